@@ -121,14 +121,26 @@ test-java: $(filter-out $(BUILT),java) ## the Java tests and examples, with real
 		$(if $(K),,&& bindings/java/tests/newest-jdk $(MVN) -f bindings/java/pom.xml surefire:test)' || code=$$?; \
 		bindings/java/tests/keep-reports $(LOGS)/test-java $(JAVA_MODULES); exit $$code
 
-# The library with test hooks is a separate build from the installed one.
+# The library with test hooks is a separate build from the installed one. AddressSanitizer watches
+# this library and the repository's crates in it. It only runs on the backends that stay fast
+# enough, because the C code and the C interface are the same on all backends. Its own memory grows,
+# so it doesn't run the test of flat memory. GCC 12's AddressSanitizer keeps allocator locks that
+# other threads held at a fork, so a child may hang in malloc. The tests of forks (G9) therefore run
+# without it.
 C_TESTS := bindings/c/tests/run $(BUILD_OUT) target/install
 C_HOOKS := $(CARGO_FLAGS) -p fencelock-c --features test-hooks --crate-type cdylib
-test-c: tools-c $(filter-out $(BUILT),c) ## the C tests, with real servers
+C_WATCHED := --without package. --without examples. --without memory_is_flat \
+	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
+test-c: tools-c $(filter-out $(BUILT),c) ## the C tests, with real servers; again with AddressSanitizer
 	@mkdir -p $(LOGS)
 	cargo test $(LOCKED) -p fencelock-c-header
 	cargo rustc $(C_HOOKS)
 	$(WITH_SERVERS) $(C_TESTS) plain --jobs 6 --junit $(LOGS)/test-c.xml $(C_K)
+ifndef K
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan cargo rustc $(C_HOOKS)
+	tests/services/run redis $(C_TESTS) asan \
+		--junit $(LOGS)/test-c-asan.xml $(C_WATCHED) --without processes.g9
+endif
 
 test-cli: tools-rust ## the tests of the command, with real servers
 	cargo test $(CARGO_FLAGS) -p fencelock-cli --no-run
@@ -305,27 +317,15 @@ site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with sea
 bench: tools-bench ## measure against targets and peers, as ratios in one run; see target/bench/report.md
 	tests/bench/run
 
-# Two tools watch the memory of the C tests, on the backends that stay fast enough. The C code and
-# the C interface are the same on all backends. The test of flat memory doesn't run there, because
-# the memory of these tools grows.
-#
-# AddressSanitizer watches the crates of this repository. GCC 12's version keeps allocator locks that
-# other threads held at a fork, so a child may hang in malloc. The tests of forks (G9) therefore run
-# without it.
-#
 # Valgrind watches the whole library, with its dependencies. It runs one thread at a time, so the
 # requests of many threads would reach a server too late. Tests with many threads therefore only run
 # in memory.
-C_WATCHED := --without package. --without examples. --without memory_is_flat \
-	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
-chaos: tools-chaos c python node ## faults at random moments against real servers; the C tests under valgrind and AddressSanitizer
+chaos: tools-chaos c python node ## faults at random moments against real servers; the C tests under valgrind
 	tests/chaos/run
 	$(WITH_SERVERS) $(VENV)/python tests/transactions/chaos.py
 	cargo rustc $(C_HOOKS)
 	tests/services/run redis $(C_TESTS) valgrind --jobs 2 $(C_WATCHED) \
 		--without conformance --without '20_threads[redis]' --without 'threads_exclude_each_other[redis]'
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan cargo rustc $(C_HOOKS)
-	tests/services/run redis $(C_TESTS) asan $(C_WATCHED) --without processes.g9
 
 # On Linux, zig links with the C library of 2012, so the packages run on systems as old as RHEL 7.
 OLD_LINUX := $(if $(filter Linux,$(shell uname -s)),$(shell uname -m)-unknown-linux-gnu)
