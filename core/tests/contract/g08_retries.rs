@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fencelock::Ended;
+use tokio::sync::Mutex;
 
 use crate::site::{Site, lock, ms, on_each_backend, soon};
 
@@ -48,28 +49,31 @@ async fn g8_releases_that_meet_are_all_told_the_truth(site: Site) {
 ///
 /// With a fast server, that happens 10,000 times in these seconds. A slow machine gets more time.
 async fn g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss(site: Site) {
+    // All backends share the engine's one thread. Together they overload it, and leases really end.
+    static ONE_BACKEND: Mutex<()> = Mutex::const_new(());
+    let _turn = ONE_BACKEND.lock().await;
     let client = site.client().await;
     let end = Instant::now() + ms(10_000);
     let mut tasks = Vec::new();
     for worker in 0..site.holders_at_once {
         let lock = lock(&client, &format!("name {worker}"), ms(300));
         tasks.push(tokio::spawn(async move {
-            let (mut holds, mut released) = (0, 0);
-            while Instant::now() < end || released < 10 {
+            let (mut holds, mut stalls) = (0, 0);
+            while Instant::now() < end || stalls >= holds / 5 {
                 let lease = lock.acquire().await.unwrap();
                 let certain_until = Instant::now() + lease.remaining();
                 // Renewals are due after 90 to 100 ms.
                 tokio::time::sleep(ms(85 + (worker + holds) % 20)).await;
-                match lease.release().await {
-                    Ok(()) => released += 1,
+                if let Err(error) = lease.release().await {
                     // The machine stood still for so long that the lease was really lost.
-                    Err(error) => assert!(Instant::now() >= certain_until, "{error}"),
+                    assert!(Instant::now() >= certain_until, "{error}");
+                    stalls += 1;
                 }
                 holds += 1;
             }
         }));
     }
     for task in tasks {
-        soon("ten leases that lasted", task).await.unwrap();
+        soon("four of five leases that last", task).await.unwrap();
     }
 }
