@@ -44,4 +44,5 @@ mod quorum;
 mod replicas;
 mod replication;
 mod sentinel;
+mod stalls;
 mod tls;

@@ -5,6 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use redis::FromRedisValue;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::ports::Port;
 use crate::redis_server::{RedisServer, unique_dir};
@@ -84,6 +85,18 @@ impl RedisService {
             .ok()
         });
         address.unwrap().1
+    }
+
+    pub(crate) fn freeze_sentinels(&self) {
+        for sentinel in &self.sentinels {
+            crate::freeze::freeze(&sentinel.process);
+        }
+    }
+
+    pub(crate) fn thaw_sentinels(&self) {
+        for sentinel in &self.sentinels {
+            kill_process(Pid::from_child(&sentinel.process), Signal::CONT).unwrap();
+        }
     }
 
     /// Sends a command to the first sentinel.

@@ -26,8 +26,8 @@ use super::link::Link;
 use super::slots::{Address, Layout};
 use crate::owner::OwnerId;
 
-/// The time limit for one node to answer with the layout.
-const ANSWER: Duration = Duration::from_millis(500);
+/// The time limit for one node to answer, if another node can answer instead.
+pub(super) const ANSWER: Duration = Duration::from_millis(500);
 /// The pause between two requests for the layout. It doubles while no node answers.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The range of a random number, in nanoseconds. Any long span works.
@@ -334,15 +334,17 @@ impl Cluster {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % nodes.len();
         nodes.rotate_left(turn);
         let limit = ANSWER.min(self.dialer.limit() / 2);
-        let mut trouble = Fault::NoNode;
+        let (mut trouble, mut is_late) = (Fault::NoNode, false);
         for node in nodes {
             match timeout(limit, self.layout_by(&node)).await {
                 Ok(Ok(layout)) => return Ok(layout),
                 Ok(Err(fault)) => trouble = fault,
-                Err(_) => {}
+                Err(_) => is_late = true,
             }
         }
-        Err(trouble)
+        // A late node may still answer, but a wrong password or certificate stays wrong.
+        let may_pass = trouble.is_silence() && !matches!(trouble, Fault::Certificate(_));
+        Err(if is_late && may_pass { Fault::Late(limit) } else { trouble })
     }
 
     async fn layout_by(&self, node: &Address) -> Result<Layout, Fault> {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::{ConnectionAddr, ErrorKind as RedisKind, RedisError};
 
@@ -24,6 +25,8 @@ pub(super) enum Fault {
     Sentinel { refused: bool, text: Arc<str> },
     /// No node of the cluster has the lock's slot.
     NoNode,
+    /// A server didn't answer within the time limit of one attempt to connect.
+    Late(Duration),
     /// The server did the write, but too few replicas acknowledged it.
     Unacknowledged { replicas: u32, within_ms: u64 },
     /// The client is closed.
@@ -62,6 +65,7 @@ impl Fault {
                 text.to_string()
             }
             Fault::NoNode => "no node of the cluster serves this name now".to_owned(),
+            Fault::Late(limit) => format!("no answer within {} ms", limit.as_millis()),
             Fault::Unacknowledged { replicas, within_ms } => format!(
                 "{replicas} {} did not acknowledge within {within_ms} ms",
                 if *replicas == 1 { "replica" } else { "replicas" }
@@ -97,7 +101,11 @@ impl Fault {
             Fault::Redis(error) => {
                 matches!(code(error), "IO" | "PARSE" | "CLUSTERDOWN" | "READONLY")
             }
-            Fault::HungUp(_) | Fault::NoTls(_) | Fault::Certificate(_) | Fault::NoNode => true,
+            Fault::HungUp(_)
+            | Fault::NoTls(_)
+            | Fault::Certificate(_)
+            | Fault::NoNode
+            | Fault::Late(_) => true,
             _ => false,
         }
     }
@@ -183,6 +191,7 @@ impl Server {
             }
             Fault::Sentinel { text, .. } => self.unavailable(&format!("cannot be found: {text}")),
             Fault::NoNode => self.unavailable("has no node that serves this name now"),
+            Fault::Late(_) => self.unavailable(&format!("cannot be reached: {}", text())),
             Fault::Unacknowledged { .. } => Error::unavailable(format!("{}: {self}", text())),
             Fault::Closed => Error::closed(),
             Fault::Interrupted => self.unavailable(&text()),

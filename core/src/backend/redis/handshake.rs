@@ -1,12 +1,15 @@
 //! The handshake. If locks can't work on a server, you find out when you connect.
 
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use redis::{Value, from_redis_value};
 
+use super::cluster::ANSWER;
 use super::fault::{Fault, is_missing_right};
 use super::keys::slot;
 use super::link::Link;
 use super::{Route, Shared, scripts};
+use crate::clock::{Instant, within};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The oldest supported major version. Older servers lack the commands that remove a contender from
@@ -15,13 +18,15 @@ const OLDEST_MAJOR: u32 = 5;
 
 impl Shared {
     /// Connects, and checks the server's version and this user's permissions. This takes one
-    /// request, and in a cluster one request per node that has slots.
+    /// request, and in a cluster one request per node that has slots. The caller limits the time.
     pub(super) async fn handshake(&self) -> Result<()> {
         let cluster = match &self.route {
             Route::One(link) => return self.greet(link, &self.prefix.nowhere()).await,
             Route::Cluster(cluster) => cluster,
         };
-        let masters = cluster.masters().await.map_err(|fault| self.server.explain(&fault))?;
+        let masters = until_answered(|| cluster.masters())
+            .await
+            .map_err(|fault| self.server.explain(&fault))?;
         let Some(slots) = masters.iter().map(|(_, s)| self.prefix.nowhere_in(*s)).collect() else {
             // All keys are in one slot, so only its node matters.
             let nowhere = self.prefix.nowhere();
@@ -30,12 +35,13 @@ impl Shared {
         };
         let slots: Vec<String> = slots;
         let greetings = masters.iter().zip(&slots).map(|((link, _), key)| self.greet(link, key));
-        // A node that is down may be replaced soon, so one reachable node is enough. All other
-        // errors are permanent.
-        let (mut up, mut trouble) = (false, None);
-        for greeted in join_all(greetings).await {
+        let mut greetings: FuturesUnordered<_> = greetings.collect();
+        // A node that is down or silent may be replaced soon, so one reachable node is enough. All
+        // other errors are permanent.
+        let (mut up, mut trouble, mut end) = (false, None, Instant::NEVER);
+        while let Some(Some(greeted)) = within(Instant::now().until(end), greetings.next()).await {
             match greeted {
-                Ok(()) => up = true,
+                Ok(()) => (up, end) = (true, Instant::now().plus(ANSWER)),
                 Err(error) if error.kind() == ErrorKind::Unavailable => trouble = Some(error),
                 Err(error) => return Err(error),
             }
@@ -52,8 +58,9 @@ impl Shared {
         if self.replicas > 0 {
             commands.cmd("WAIT").arg(0).arg(1);
         }
-        let replies =
-            link.send_all(&commands).await.map_err(|fault| self.server.explain(&fault))?;
+        let replies = until_answered(|| link.send_all(&commands))
+            .await
+            .map_err(|fault| self.server.explain(&fault))?;
         let mut replies = replies.into_iter();
         let (Some(info), Some(rights)) = (replies.next(), replies.next()) else {
             return Err(self.server.unexpected("the handshake"));
@@ -109,5 +116,21 @@ impl Shared {
                 missing.join("; ")
             ),
         ))
+    }
+}
+
+/// Repeats a request while the servers are late.
+///
+/// With Sentinel and Cluster, one attempt is much shorter than the connect timeout. This lets a
+/// client leave a silent server quickly.
+async fn until_answered<T, F>(request: impl Fn() -> F) -> Result<T, Fault>
+where
+    F: Future<Output = Result<T, Fault>>,
+{
+    loop {
+        match request().await {
+            Err(Fault::Late(_)) => {}
+            answer => return answer,
+        }
     }
 }

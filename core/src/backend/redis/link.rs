@@ -1,6 +1,5 @@
 //! The connection that carries all of a client's requests to one server, and its replacement.
 
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -153,7 +152,7 @@ impl Shared {
         let limit = self.dialer.limit();
         let opened = match timeout(limit, Connection::open(&self.endpoint, &self.dialer)).await {
             Ok(opened) => opened,
-            Err(_) => Err(no_connection_within(limit).into()),
+            Err(_) => Err(Fault::Late(limit)),
         };
         let mut state = self.state();
         if !matches!(*state, State::Ended) {
@@ -173,9 +172,4 @@ impl Shared {
         // No code under this lock can panic, so the data is intact.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn no_connection_within(limit: Duration) -> io::Error {
-    let text = format!("no connection within {} ms", limit.as_millis());
-    io::Error::new(io::ErrorKind::TimedOut, text)
 }

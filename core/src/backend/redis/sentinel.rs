@@ -37,7 +37,7 @@ impl Sentinels {
         let mut answers: FuturesUnordered<_> =
             self.addresses.iter().map(|sentinel| timeout(limit, self.ask(sentinel))).collect();
         let mut votes: Vec<(ConnectionAddr, usize)> = Vec::new();
-        let mut trouble = None;
+        let (mut trouble, mut is_late) = (None, false);
         while let Some(answer) = answers.next().await {
             let address = match answer {
                 Ok(Ok(address)) => address,
@@ -45,7 +45,10 @@ impl Sentinels {
                     trouble = Some(fault);
                     continue;
                 }
-                Err(_) => continue,
+                Err(_) => {
+                    is_late = true;
+                    continue;
+                }
             };
             let contender = votes.iter().position(|(known, _)| *known == address);
             let contender = contender.unwrap_or_else(|| {
@@ -61,8 +64,10 @@ impl Sentinels {
             Some((address, _)) => Ok(address),
             None => Err(match trouble {
                 Some(fault @ (Fault::Certificate(_) | Fault::Sentinel { .. })) => fault,
-                Some(fault) => no_answer(&format!("none can be reached ({})", fault.text())),
-                None => no_answer(&format!("none answered within {} ms", limit.as_millis())),
+                Some(fault) if !is_late => {
+                    no_answer(&format!("none can be reached ({})", fault.text()))
+                }
+                _ => Fault::Late(limit),
             }),
         }
     }
