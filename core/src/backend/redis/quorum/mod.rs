@@ -515,12 +515,13 @@ struct Votes {
 impl Votes {
     fn add(&mut self, result: Option<(bool, Option<Instant>)>) {
         match result {
-            Some((true, until)) => {
+            Some((true, until @ Some(_))) => {
                 self.ours += 1;
                 self.until = self.until.max(until);
             }
             Some((false, _)) => self.others += 1,
-            None => {}
+            // A vote that extends nothing must not end the wait for the other nodes.
+            Some((true, None)) | None => {}
         }
     }
 }

@@ -291,7 +291,7 @@ impl Place {
     }
 
     /// Records that the vote of a lease was renewed or lost. Returns the time until which the lease
-    /// lasts.
+    /// lasts, or `None` if the renewed vote doesn't count.
     pub(super) fn renewed(
         &mut self,
         node: usize,
@@ -303,7 +303,11 @@ impl Place {
         let lease = self.lease?;
         let seat = &mut self.seats[node];
         // An older request can still take a vote below the floor.
-        if is_ours && (seat.vote.is_some() || lease >= seat.floor) {
+        if is_ours && seat.vote.is_none() && lease < seat.floor {
+            seat.next = now;
+            return None;
+        }
+        if is_ours {
             let until = deadline(sent, ttl);
             let vote = seat.vote.get_or_insert(Vote { token: lease, until });
             vote.token = vote.token.max(lease);
@@ -442,7 +446,7 @@ impl Seat {
     fn ask_to_forget(&mut self) -> Ask {
         // From now on, another contender may get this vote.
         self.give_up_vote();
-        if let Some((_, queued)) = self.queued {
+        if let Some((_, queued)) = self.queued.take() {
             self.floor = self.floor.max(queued.floor);
         }
         Ask::Forget { floor: self.floor }

@@ -215,7 +215,22 @@ fn g1_no_vote_counts_that_a_late_request_to_forget_can_take() {
     place.answered(0, Answer::Nothing, at(late));
     place.answered(1, queued(8), at(late));
     place.answered(2, queued(8), at(late));
-    assert_eq!(asks(&mut place, late + 100), [(0, Ask::Vote { is_known: true, floor: 8 })]);
+    assert_eq!(asks(&mut place, late + 100), [(0, vote(8))]);
+}
+
+#[test]
+fn g4_no_lease_begins_with_a_node_that_is_asked_to_forget_it() {
+    let mut place = Place::new(3, TTL * 10, Duration::ZERO, false, at(0));
+    asks(&mut place, 0);
+    place.answered(0, queued(8), at(1));
+    asks(&mut place, 2_100);
+    place.answered(0, queued(8), at(2_101));
+    let late = 4_200;
+    assert_eq!(asks(&mut place, late), [(0, Ask::Forget { floor: 8 })]);
+    place.pushed(0, 8, at(late));
+    place.answered(1, Answer::Vote(8), at(late));
+    place.answered(0, Answer::NotOurs, at(late + 1));
+    assert!(!place.is_lost(at(late + 1)));
 }
 
 #[test]
@@ -228,7 +243,7 @@ fn g2_a_renewal_counts_no_vote_that_an_older_request_can_take() {
     place.answered(1, Answer::Vote(7), at(3));
     place.answered(2, Answer::Vote(7), at(3));
     assert_eq!(won(&place, 3), Some(7));
-    place.renewed(0, true, at(1_000), TTL, at(1_001));
+    assert_eq!(place.renewed(0, true, at(1_000), TTL, at(1_001)), None);
     place.renewed(1, false, at(1_000), TTL, at(1_001));
     assert!(place.is_lost(at(1_001)), "node 0 may vote for another contender by now");
 }
