@@ -342,9 +342,8 @@ impl Cluster {
                 Err(_) => is_late = true,
             }
         }
-        // A late node may still answer, but a wrong password or certificate stays wrong.
-        let may_pass = trouble.is_silence() && !matches!(trouble, Fault::Certificate(_));
-        Err(if is_late && may_pass { Fault::Late(limit) } else { trouble })
+        // A late node may still answer, but a wrong password or TLS setting stays wrong.
+        Err(if is_late && trouble.is_outage() { Fault::Late(limit) } else { trouble })
     }
 
     async fn layout_by(&self, node: &Address) -> Result<Layout, Fault> {

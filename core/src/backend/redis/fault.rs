@@ -110,6 +110,14 @@ impl Fault {
         }
     }
 
+    /// Returns true if the server is down or starting, and nothing points to a wrong setting.
+    pub(super) fn is_outage(&self) -> bool {
+        match self {
+            Fault::Redis(error) => code(error) == "IO",
+            other => matches!(other, Fault::NoNode | Fault::Late(_)),
+        }
+    }
+
     /// Returns the node to ask instead. An empty host means the host of the answering node.
     pub(super) fn redirection(&self) -> Option<Redirection> {
         let Fault::Redis(error) = self else {

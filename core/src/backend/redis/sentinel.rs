@@ -64,7 +64,7 @@ impl Sentinels {
             Some((address, _)) => Ok(address),
             None => Err(match trouble {
                 Some(fault @ (Fault::Certificate(_) | Fault::Sentinel { .. })) => fault,
-                Some(fault) if !is_late => {
+                Some(fault) if !is_late || !fault.is_outage() => {
                     no_answer(&format!("none can be reached ({})", fault.text()))
                 }
                 _ => Fault::Late(limit),
