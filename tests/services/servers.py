@@ -12,6 +12,7 @@ is installed.
 import contextlib
 import fcntl
 import os
+import pwd
 import shlex
 import shutil
 import socket
@@ -26,7 +27,9 @@ import mongo_wire
 import tools
 from processes import Plan, Planner, Run, ServiceError, free_ports, say, stop
 
-MEMBERS = 3  # of a replica set, and of an ensemble
+# The size of a replica set and of an ensemble. A single member can't lose an election on a busy
+# machine.
+MEMBERS = 1 if os.environ.get("FENCELOCK_TEST_TIER") == "quick" else 3
 
 
 # ---- one function per service --------------------------------------------------------------------
@@ -162,7 +165,7 @@ def zookeeper(run: Run) -> Plan:
 def postgresql(run: Run) -> Plan:
     """Plans a server with a database `shop`. Its data need not survive a crash of the machine."""
     programs, data, (port,) = tools.postgresql(), run.data_dir("postgresql"), free_ports(1)
-    as_user = unprivileged(data)
+    as_user = unprivileged(data, str(programs / "postgres"))
     create = ["--username=shop", "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync"]
     prepare([*as_user, str(programs / "initdb"), *create, str(data / "data")])
     settings = {
@@ -189,7 +192,7 @@ def postgresql(run: Run) -> Plan:
 def mariadb(run: Run) -> Plan:
     """Plans a server with a database `shop`. Its data need not survive a crash of the machine."""
     server, data, (port,) = tools.mariadb(), run.data_dir("mariadb"), free_ports(1)
-    as_user = unprivileged(data)
+    as_user = unprivileged(data, server)
     first = data / "first.sql"
     first.write_text("CREATE DATABASE shop;\nCREATE USER shop;\nGRANT ALL ON *.* TO shop;\n")
     # In a folder that servers share, a starting one deletes the temporary tables of the others.
@@ -207,12 +210,18 @@ def mariadb(run: Run) -> Plan:
     )
 
 
-def unprivileged(folder: Path) -> list[str]:
-    """Returns a prefix that runs a command without root, and gives the folder to its user."""
+def unprivileged(folder: Path, server: str) -> list[str]:
+    """Returns a prefix that runs a server without root, and gives the folder to its user."""
     if os.geteuid():
         return []
-    shutil.chown(folder, "nobody", "nogroup")
-    return ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]
+    user = pwd.getpwnam("nobody")
+    os.chown(folder, user.pw_uid, user.pw_gid)
+    prefix = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
+    if subprocess.run([*prefix, "test", "-x", server], check=False).returncode:
+        # The server is in a clone that only root can enter, such as one below /root.
+        keep = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
+        prefix += [*keep, "--securebits=+no_setuid_fixup"]
+    return prefix
 
 
 def prepare(command: list[str]) -> None:
@@ -256,7 +265,7 @@ SERVICES: dict[str, Planner] = {
     "toxiproxy": toxiproxy,
 }
 
-# `make test` doesn't need Toxiproxy, which takes a minute to build.
+# Only chaos and measurements need Toxiproxy, which takes a minute to build.
 ALL = [name for name in SERVICES if name != "toxiproxy"]
 
 

@@ -18,9 +18,6 @@ pub(crate) const MIN_SESSION: Duration = Duration::from_millis(200);
 /// The time after which a silent leader and its follower part.
 pub(crate) const SYNC_LIMIT: Duration = Duration::from_secs(2);
 
-/// The libraries that TLS needs, but that Debian's zookeeper.jar doesn't name.
-const NETTY: &str = ":/usr/share/java/netty-codec.jar:/usr/share/java/netty-resolver.jar:/usr/share/java/netty-transport-native-unix-common.jar";
-
 pub(crate) struct ZooKeeperServer {
     pub(crate) process: ServerProcess,
     port: Port,
@@ -143,12 +140,11 @@ impl ZooKeeperServer {
 
 /// Returns a command that runs Java with the server's classes.
 fn java() -> Command {
-    let of = |variable, usual: &str| std::env::var(variable).unwrap_or_else(|_| usual.into());
-    let jars = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar";
-    let mut command = Command::new(of("FENCELOCK_TEST_JAVA", "java"));
+    let of = |variable| std::env::var(variable).expect("run the tests with tests/services/run");
+    let mut command = Command::new(of("FENCELOCK_TEST_JAVA"));
     command
         .args(["-Xmx192m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
-        .arg(of("FENCELOCK_TEST_ZOOKEEPER_CLASSPATH", jars) + NETTY);
+        .arg(of("FENCELOCK_TEST_ZOOKEEPER_CLASSPATH"));
     command
 }
 
