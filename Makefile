@@ -10,12 +10,12 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 MAKEFLAGS += --no-print-directory
 
-# One profile and one target folder for cargo and maturin, so that one build serves all.
-PROFILE := dev
+# The targets that install a binding build this profile. Tests have their own builds: see `dev-%`.
+PROFILE := release
 export CARGO_TARGET_DIR := $(CURDIR)/target
 export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 # Maven only runs for seconds, so a quick start matters more than speed.
-export MAVEN_OPTS := -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+export MAVEN_OPTS ?= -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
 # The Python files that are imported here are test tools. Their caches would litter the tree.
 export PYTHONDONTWRITEBYTECODE := 1
 # All runs of mypy share what they know about libraries.
@@ -32,8 +32,10 @@ BUILD := cargo build
 BUILD_OUT := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
 # The folder in which `make c` and `make cli` install.
 PREFIX := target/install
+DEV_OUT := $(CARGO_TARGET_DIR)/debug
+DEV_PREFIX := target/test-install
+MVN_GOAL := install
 LOGS := $(CURDIR)/target/test-logs
-WITH_SERVERS := tests/services/run all
 # Tests mostly wait for servers or for time to pass, so several can run at once.
 AT_ONCE := 3
 export RUST_TEST_THREADS := $(AT_ONCE)
@@ -43,7 +45,7 @@ export RUST_TEST_THREADS := $(AT_ONCE)
 ifdef K
 PYTEST_K := -k '$(K)'
 NODE_K := --test-name-pattern='$(K)'
-CARGO_K := -- '$(K)'
+CARGO_K := '$(K)'
 C_K := '$(K)'
 # Maven selects classes and methods. The conformance cases are neither, so they read the property
 # `cases`.
@@ -51,16 +53,24 @@ MVN_K := -Dtest="*$(K)*,\#*$(K)*,ConformanceTest\#cases" -Dcases="$(K)" -Dsurefi
 endif
 PYTEST := $(VENV)/python -m pytest $(PYTEST_K)
 
+# `make test` runs the quick tier, which tests/README.md describes. A single step runs all its tests,
+# unless you add TIER=quick. $(call tier,A,B) is A in the quick tier, and B otherwise.
+TIER := all
+export FENCELOCK_TEST_TIER = $(TIER)
+tier = $(if $(filter quick,$(TIER)),$(1),$(2))
+BINDING_SERVERS := redis,postgresql
+WITH_SERVERS := tests/services/run $(call tier,$(BINDING_SERVERS),all)
+
 # The crates that `make test-core` tests. Each binding has its own step, with the tools of its
 # language.
-RUST_TESTED := --workspace $(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen chaos)
+RUST_TESTED := $(call tier,-p fencelock -p fencelock-shared -p fencelock-metrics,--workspace \
+	$(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen chaos))
 
-.PHONY: help demo test test-core test-deployments test-python test-node test-java test-c test-cli test-uniffi \
-	test-languages test-examples examples-with-servers test-docs test-packages python node java c c-header cli uniffi uniffi-generator fleets \
-	lint lint-rust lint-python lint-node docs site pictures bench chaos dist dist-tools clean
+# No target with a plain name makes a file of that name.
+.PHONY: $(shell sed -n 's/^\([a-z][a-z-]*\):.*/\1/p' Makefile)
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Installs the tools that a target needs and this machine lacks. `tests/tools` has the list.
 tools-%:
@@ -73,32 +83,58 @@ demo: tools-rust ## three flash sales: no lock, a plain lock, a transaction. mak
 	cargo run $(LOCKED) -p flash_sale \
 		$(foreach feature,redis mongodb zookeeper,$(if $(filter $(feature)%,$(FENCELOCK_URL)),--features fencelock/$(feature)))
 
-# Each step is a target that also works alone, and then builds the binding it needs. Here, earlier
-# steps build the bindings. Steps that run Maven start far apart, because two of them must not fill
-# its cache at the same time.
-test: export BUILT := python node java c cli uniffi
-test: BACKGROUND := uniffi-generator lint-python
-test: STEPS := lint-rust test-core python node java fleets c cli lint-node docs test-deployments \
-	test-java test-python test-c test-languages uniffi test-node test-examples test-packages test-cli test-uniffi test-docs
-test: ## everything, with real servers; the last line is the total
-	@tests/tools rust lint python node java c docs redis mongodb zookeeper postgresql mariadb
+test: ## the quick tier, with real servers; the last line is the total
+	@tests/tools rust python redis mongodb postgresql
 	@rm -rf $(LOGS) && mkdir -p $(LOGS)
-	@tests/steps $(LOGS) "$(BACKGROUND)" "$(STEPS)" || true
+	@for language in node java c; do tests/tools $$language || echo $$language; done >$(LOGS)/skipped
+	@$(MAKE) steps TIER=quick WITHOUT="$$(xargs <$(LOGS)/skipped)"
 	@tests/summary $(LOGS)
 
-# The build comes first, because servers start too slowly next to a build. The tests mostly wait,
-# so more of them run at once than there are cores.
+test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
+	@tests/tools rust python node java c packages docs redis mongodb postgresql mariadb
+	@rm -rf $(LOGS) && mkdir -p $(LOGS)
+	@$(MAKE) steps TIER=all
+	@tests/summary $(LOGS)
+
+# Each step is a target that also works alone, and then builds the bindings it needs. Here, the
+# builds come first, so that they don't slow the tests down. WITHOUT lists the skipped languages.
+available = $(filter-out $(addprefix %-,$(WITHOUT)),$(1))
+BUILDS := dev-java dev-python dev-node dev-c dev-cli $(call tier,,dev-uniffi)
+STEPS := test-core test-java test-python test-c test-node test-cli test-sales test-docs \
+	$(call tier,,test-deployments test-languages test-examples test-uniffi test-packages)
+steps:
+	@BUILT=yes tests/steps $(LOGS) "rust-tests downloads" "$(call available,$(BUILDS))" "$(call available,$(STEPS))"
+
+# Builds a binding for the tests: unoptimised, and in places of its own. So a test never replaces an
+# installed build.
+dev = $(if $(BUILT),,$(addprefix dev-,$(1)))
+dev-% test-% chaos: export FENCELOCK_NODE_MODULE := test.node
+dev-%:
+	@$(MAKE) $* PROFILE=dev PREFIX=$(DEV_PREFIX) MVN_GOAL=package
+
+downloads: .venv/.ready
+	$(if $(filter node,$(WITHOUT)),,$(MAKE) $(NODE_MODULES))
+	$(if $(filter java,$(WITHOUT)),,$(MAKE) fleets && tests/services/run zookeeper true)
+	$(call tier,,$(MAKE) uniffi-generator)
+
+rust-tests: tools-rust
+	cargo test $(LOCKED) $(RUST_TESTED) --no-run
+	cargo test $(LOCKED) -p fencelock-cli --no-run
+	$(call tier,,cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-run)
+
+# The tests mostly wait, so more of them run at once than there are cores.
+NO_ZOOKEEPER := $(if $(filter java,$(WITHOUT)),--skip zookeeper)
+CORE_SERVERS := tests/services/run redis,mongodb $(if $(NO_ZOOKEEPER),,tests/services/run zookeeper)
 test-core: export RUST_TEST_THREADS := 6
-test-core: tools-rust ## the Rust tests and doc tests, with real servers
-	cargo test $(CARGO_FLAGS) $(RUST_TESTED) --no-run
-	$(WITH_SERVERS) cargo test $(CARGO_FLAGS) $(RUST_TESTED) --no-fail-fast $(CARGO_K)
-	cargo test $(CARGO_FLAGS) -p fencelock --no-default-features --features memory,file --test conformance $(CARGO_K)
+test-core: $(if $(BUILT),,rust-tests) ## the Rust tests and doc tests, with real servers
+	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --no-fail-fast -- $(CARGO_K) $(NO_ZOOKEEPER) \
+		$(call tier,$(CORE_SLOW:%=--skip %))
+	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory,file --test conformance -- $(CARGO_K))
 
-test-deployments: tools-rust ## core's tests of failovers and clusters, which start their own servers
-	cargo test $(CARGO_FLAGS) $(RUST_TESTED) --test '*_deployments' --no-run
-	$(WITH_SERVERS) cargo test $(CARGO_FLAGS) $(RUST_TESTED) --test '*_deployments' --no-fail-fast $(CARGO_K)
+test-deployments: $(if $(BUILT),,rust-tests) ## core's tests of failovers and clusters, which start their own servers
+	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-fail-fast -- $(CARGO_K)
 
-test-python: $(filter-out $(BUILT),python) fleets ## the Python tests, with real servers
+test-python: $(call dev,python) fleets ## the Python tests, with real servers
 	@mkdir -p $(LOGS)
 	cd bindings/python && ../../$(WITH_SERVERS) $(PYTEST) \
 		--numprocesses=$(AT_ONCE) --dist=worksteal --junitxml=$(LOGS)/test-python.xml
@@ -108,13 +144,13 @@ NODE_TEST = node --test --test-concurrency=$(AT_ONCE) $(NODE_K) \
 	--test-reporter=spec --test-reporter-destination=stdout \
 	--test-reporter=junit --test-reporter-destination=$(LOGS)/$(1).xml
 
-test-node: $(filter-out $(BUILT),node) ## the Node tests, with real servers
+test-node: $(call dev,node) ## the Node tests, with real servers
 	@mkdir -p $(LOGS)
 	$(WITH_SERVERS) $(call NODE_TEST,test-node) bindings/node/tests/*.test.mjs
 
 # All tests run on Maven's JDK. If this machine has a newer JDK, all but the conformance cases run
 # on that one too.
-test-java: $(filter-out $(BUILT),java) ## the Java tests and examples, with real servers, on each JDK
+test-java: $(call dev,java) ## the Java tests and examples, with real servers, on each JDK
 	@mkdir -p $(LOGS)
 	@rm -rf $(JAVA_MODULES:%=%/target/surefire-reports)
 	code=0; $(WITH_SERVERS) $(SHELL) -c '$(MVN) -f bindings/java/reactor.xml verify -fae $(MVN_K) \
@@ -127,13 +163,12 @@ test-java: $(filter-out $(BUILT),java) ## the Java tests and examples, with real
 # so it doesn't run the test of flat memory. GCC 12's AddressSanitizer keeps allocator locks that
 # other threads held at a fork, so a child may hang in malloc. The tests of forks (G9) therefore run
 # without it.
-C_TESTS := bindings/c/tests/run $(BUILD_OUT) target/install
-C_HOOKS := $(CARGO_FLAGS) -p fencelock-c --features test-hooks --crate-type cdylib
+C_TESTS := bindings/c/tests/run $(DEV_OUT) $(DEV_PREFIX)
+C_HOOKS := $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
 C_WATCHED := --without package. --without examples. --without memory_is_flat \
 	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
-test-c: tools-c $(filter-out $(BUILT),c) ## the C tests, with real servers; again with AddressSanitizer
+test-c: tools-c $(call dev,c) ## the C tests, with real servers; again with AddressSanitizer
 	@mkdir -p $(LOGS)
-	cargo test $(LOCKED) -p fencelock-c-header
 	cargo rustc $(C_HOOKS)
 	$(WITH_SERVERS) $(C_TESTS) plain --jobs 6 --junit $(LOGS)/test-c.xml $(C_K)
 ifndef K
@@ -143,45 +178,49 @@ ifndef K
 endif
 
 test-cli: tools-rust ## the tests of the command, with real servers
-	cargo test $(CARGO_FLAGS) -p fencelock-cli --no-run
-	$(WITH_SERVERS) cargo test $(CARGO_FLAGS) -p fencelock-cli --no-fail-fast $(CARGO_K)
+	cargo test $(LOCKED) -p fencelock-cli --no-run
+	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast -- $(CARGO_K)
 
 # Runs Swift's own tests too, if Swift is installed.
-test-uniffi: $(filter-out $(BUILT),uniffi) ## the Kotlin tests, with a real Redis
+test-uniffi: $(call dev,uniffi) ## the Kotlin tests, with a real Redis
 	@mkdir -p $(LOGS)
 	@rm -rf bindings/uniffi/kotlin/target/surefire-reports
 	code=0; tests/services/run redis $(MVN) -f bindings/uniffi/kotlin/pom.xml \
 		kotlin:test-compile@test-compile surefire:test $(MVN_K) || code=$$?; \
 		bindings/java/tests/keep-reports $(LOGS)/test-uniffi bindings/uniffi/kotlin; exit $$code
-	@if command -v swift >/dev/null; then $(call SWIFT,test); fi
+	@if command -v swift >/dev/null; then $(call SWIFT,test,$(DEV_OUT)); fi
 
-test-languages: $(filter-out $(BUILT),python node java c) fleets ## one process of each language contends for one lock, over each server
+test-languages: $(call dev,python node java c) fleets ## one process of each language contends for one lock, over each server
 	@mkdir -p $(LOGS)
-	cargo build $(CARGO_FLAGS) $(RUST_TESTED) --bin peer
-	FENCELOCK_TEST_BUILT=$(BUILD_OUT) $(WITH_SERVERS) $(PYTEST) \
-		tests/languages tests/fleets tests/transactions --junitxml=$(LOGS)/test-languages.xml
+	cargo build $(LOCKED) $(RUST_TESTED) --bin peer
+	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_SERVERS) $(PYTEST) \
+		tests/languages tests/fleets --junitxml=$(LOGS)/test-languages.xml
+
+test-sales: $(call dev,python node java) $(if $(BUILT),,fleets) ## buyers of each language sell under the fence
+	@mkdir -p $(LOGS)
+	$(WITH_SERVERS) $(PYTEST) tests/transactions --junitxml=$(LOGS)/test-sales.xml
 
 # Packs and installs the builds of the other steps. `make dist` makes the packages to publish.
 # `test-c` leaves other builds of the C library in the target folder, so this step builds the
 # library again.
-test-packages: tools-c $(filter-out $(BUILT),python node java c cli uniffi) ## each package is installed in a clean place and used
+test-packages: tools-c tools-packages $(call dev,python node java c cli uniffi) ## each package is installed in a clean place and used
 	@mkdir -p $(LOGS)
-	cargo build $(CARGO_FLAGS) -p fencelock-c
-	bindings/dist $(BUILD_OUT) target/packages-debug
+	cargo build $(LOCKED) -p fencelock-c
+	bindings/dist $(DEV_OUT) target/packages-debug
 	FENCELOCK_TEST_DIST=target/packages-debug tests/services/run redis $(PYTEST) \
 		tests/packages --junitxml=$(LOGS)/test-packages.xml
 
-test-examples: $(filter-out $(BUILT),python node) ## the examples over each backend, and their own tests
+test-examples: $(call dev,python node) ## the examples over each backend, and their own tests
 	@mkdir -p $(LOGS)
-	cargo build $(CARGO_FLAGS) $(RUST_TESTED) --bin flash_sale --bin order_code
+	cargo build $(LOCKED) $(RUST_TESTED) --bin flash_sale --bin order_code
 	$(WITH_SERVERS) $(MAKE) examples-with-servers
 
 examples-with-servers:
-	examples/on-each-backend "$(BUILD_OUT)/flash_sale --stock 50" $(BUILD_OUT)/order_code
+	examples/on-each-backend "$(DEV_OUT)/flash_sale --stock 50" $(DEV_OUT)/order_code
 	$(PYTEST) examples --junitxml=$(LOGS)/test-examples-python.xml
 	$(call NODE_TEST,test-examples-node) examples/*_node/*.test.mjs
 
-test-docs: tools-docs $(filter-out $(BUILT),python node java c cli) ## the code blocks and links of the pages, with real servers
+test-docs: tools-docs $(call dev,python node java c cli) ## the code blocks and links of the pages, with real servers
 	@mkdir -p $(LOGS)
 	$(WITH_SERVERS) $(PYTEST) tests/docs --junitxml=$(LOGS)/test-docs.xml
 
@@ -228,14 +267,14 @@ java: tools-rust tools-java ## build the jars, native library included, and inst
 	$(BUILD) $(CARGO_FLAGS) -p fencelock-java
 	@mkdir -p $(JAVA_NATIVE)
 	cp $(BUILD_OUT)/$(JAVA_LIBRARY) $(JAVA_NATIVE)/
-	$(MVN) -f bindings/java/reactor.xml -pl :fencelock,:fencelock-spring-boot-starter install -DskipTests
+	$(MVN) -f bindings/java/reactor.xml -pl :fencelock,:fencelock-spring-boot-starter $(MVN_GOAL) -DskipTests
 
 c: tools-rust ## build the C library and install it in PREFIX, which is target/install
 	cargo build $(CARGO_FLAGS) -p fencelock-c
 	bindings/c/install $(BUILD_OUT) $(PREFIX)
 
-SWIFT = LD_LIBRARY_PATH=$(BUILD_OUT) swift $(1) --package-path bindings/uniffi/swift \
-	-Xlinker -L$(BUILD_OUT)
+SWIFT = LD_LIBRARY_PATH=$(2) swift $(1) --package-path bindings/uniffi/swift \
+	-Xlinker -L$(2)
 
 # The generator is built on its own, because the features of uniffi that it needs would make the
 # library larger. It has its own folder, because it takes two minutes, and other builds would have to
@@ -243,11 +282,12 @@ SWIFT = LD_LIBRARY_PATH=$(BUILD_OUT) swift $(1) --package-path bindings/uniffi/s
 uniffi-generator: tools-rust
 	cargo build $(LOCKED) -p fencelock-uniffi-bindgen --target-dir target/uniffi-bindgen
 
-uniffi: tools-java uniffi-generator ## build the Kotlin jar below bindings/uniffi/kotlin/target, and the Swift package where there is a Swift
-	cargo build $(CARGO_FLAGS) -p fencelock-uniffi
+# The generator reads the library's symbols, so the library is only stripped afterwards.
+uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository; the Swift package too
+	cargo rustc $(CARGO_FLAGS) -p fencelock-uniffi --lib -- -C strip=none
 	bindings/uniffi/generate $(BUILD_OUT)
-	$(MVN) -f bindings/uniffi/kotlin/pom.xml install -Dmaven.test.skip=true
-	@if command -v swift >/dev/null; then $(call SWIFT,build); \
+	$(MVN) -f bindings/uniffi/kotlin/pom.xml $(MVN_GOAL) -Dmaven.test.skip=true
+	@if command -v swift >/dev/null; then $(call SWIFT,build,$(BUILD_OUT)); \
 	else echo "swift is not installed: the Swift package is generated, not compiled"; fi
 
 cli: tools-rust ## build the command and install it in PREFIX, with manual and completions
@@ -257,19 +297,23 @@ cli: tools-rust ## build the command and install it in PREFIX, with manual and c
 c-header: tools-rust ## write include/fencelock.h anew from bindings/c/src
 	cargo run $(LOCKED) -p fencelock-c-header
 
-lint: lint-rust lint-python lint-node docs ## format, clippy, licences and sources, ruff, mypy, biome, references without a warning
+lint: lint-rust lint-macos lint-python lint-node docs ## style, types, licences, the C header, the macOS target and the references
 
 # Clippy skips uniffi's generator, which is three lines of code on top of more than fifty crates.
 lint-rust: tools-rust tools-lint .venv/.ready
 	cargo fmt --all --check
-	cargo clippy $(CARGO_FLAGS) --workspace --exclude fencelock-uniffi-bindgen --all-targets -- -D warnings
+	cargo clippy $(LOCKED) --workspace --exclude fencelock-uniffi-bindgen --all-targets -- -D warnings
 	for backend in memory file redis mongodb zookeeper; do \
-		cargo clippy $(CARGO_FLAGS) -p fencelock --no-default-features --features $$backend --all-targets \
+		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend --all-targets \
 			-- -D warnings; done
 	for backend in redis mongodb zookeeper; do \
-		cargo clippy $(CARGO_FLAGS) -p fencelock --no-default-features --features $$backend \
+		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend \
 			--test $${backend}_deployments -- -D warnings; done
 	$(VENV)/cargo-deny check bans licenses sources
+	cargo test --quiet $(LOCKED) -p fencelock-c-header
+
+lint-macos: tools-rust tools-lint
+	tests/check-macos.sh
 
 lint-python: .venv/.ready
 	$(VENV)/ruff check .
@@ -295,8 +339,8 @@ lint-node: $(NODE_MODULES)
 
 # Missing documentation, dead links and all other warnings are errors here. `--examples` selects
 # nothing, but then libraries have the features that they have in tests, and aren't checked again.
-docs: $(filter-out $(BUILT),python) $(NODE_MODULES) ## the reference of each language, below target/docs
-	RUSTDOCFLAGS='-D warnings' cargo doc $(CARGO_FLAGS) --no-deps -p fencelock --all-features --lib --examples
+docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, below target/docs
+	RUSTDOCFLAGS='-D warnings' cargo doc $(LOCKED) --no-deps -p fencelock --all-features --lib --examples
 	@mkdir -p target/docs && rm -rf target/docs/*
 	cp -r target/doc target/docs/rust
 	$(VENV)/python -W error -m pdoc --docformat google fencelock -o target/docs/python
@@ -305,7 +349,7 @@ docs: $(filter-out $(BUILT),python) $(NODE_MODULES) ## the reference of each lan
 	cp -r bindings/java/target/reports/apidocs target/docs/java
 	cp -r bindings/java/spring/target/reports/apidocs target/docs/spring
 
-pictures: $(filter-out $(BUILT),python cli) ## draw the pictures of the pages
+pictures: $(call dev,python cli) ## draw the pictures of the pages
 	$(VENV)/python core/docs/draw_top.py
 
 site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with search, below target/site
@@ -320,7 +364,7 @@ bench: tools-bench ## measure against targets and peers, as ratios in one run; s
 # Valgrind watches the whole library, with its dependencies. It runs one thread at a time, so the
 # requests of many threads would reach a server too late. Tests with many threads therefore only run
 # in memory.
-chaos: tools-chaos c python node ## faults at random moments against real servers; the C tests under valgrind
+chaos: tools-chaos tools-c $(call dev,c python node java) fleets ## faults at random moments against real servers; the C tests under valgrind
 	tests/chaos/run
 	$(WITH_SERVERS) $(VENV)/python tests/transactions/chaos.py
 	cargo rustc $(C_HOOKS)
@@ -330,11 +374,11 @@ chaos: tools-chaos c python node ## faults at random moments against real server
 # On Linux, zig links with the C library of 2012, so the packages run on systems as old as RHEL 7.
 OLD_LINUX := $(if $(filter Linux,$(shell uname -s)),$(shell uname -m)-unknown-linux-gnu)
 RELEASE := cargo $(if $(OLD_LINUX),zigbuild --target $(OLD_LINUX).2.17,build)
-RELEASED := $(abspath $(CARGO_TARGET_DIR)/$(OLD_LINUX)/dist)
+RELEASED := $(abspath $(CARGO_TARGET_DIR)/$(OLD_LINUX)/release)
 dist: export PATH := $(VENV):$(PATH)
 dist: dist-tools ## the packages to publish, with checksums and sizes, below target/packages
-	$(MAKE) uniffi
-	$(RELEASE) --profile dist --locked $(addprefix -p fencelock-,node java uniffi c cli)
+	$(MAKE) dev-uniffi
+	$(RELEASE) --release --locked $(addprefix -p fencelock-,node java uniffi c cli)
 	$(MAKE) node java BUILD=true BUILD_OUT=$(RELEASED)
 	bindings/dist $(RELEASED) target/packages
 

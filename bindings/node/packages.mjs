@@ -27,13 +27,13 @@ const HERE = fileURLToPath(new URL('.', import.meta.url))
 const LICENSE = join(HERE, '../../LICENSE')
 const TARGET = `${process.platform}-${process.arch}${process.platform === 'linux' ? '-gnu' : ''}`
 const MODULE = `fencelock.${TARGET}.node`
+const PLACED = join(HERE, process.env.FENCELOCK_NODE_MODULE || MODULE)
 
 function place(folder) {
   const library = `libfencelock_node.${process.platform === 'darwin' ? 'dylib' : 'so'}`
-  const module = join(HERE, MODULE)
   // The module must be a new file, because running processes have loaded the old one.
-  rmSync(module, { force: true })
-  cpSync(join(folder, library), module)
+  rmSync(PLACED, { force: true })
+  cpSync(join(folder, library), PLACED)
 }
 
 function pack(folder, notices) {
@@ -55,7 +55,7 @@ function pack(folder, notices) {
 
     const platform = join(scratch, 'platform')
     cpSync(join(HERE, 'npm', TARGET), platform, { recursive: true })
-    cpSync(join(HERE, MODULE), join(platform, MODULE))
+    cpSync(PLACED, join(platform, MODULE))
     if (notices && existsSync(notices)) cpSync(notices, join(platform, basename(notices)))
 
     for (const source of [main, platform]) {

@@ -21,7 +21,7 @@ from rich.console import Console
 from rich.text import Text
 
 HERE = Path(__file__).parent
-COMMAND = HERE.parents[1] / "target" / "install" / "bin" / "fencelock"
+COMMAND = HERE.parents[1] / "target" / "test-install" / "bin" / "fencelock"
 WIDTH, HEIGHT = 108, 9
 # The holder and the queue of each lock, in order.
 SHOP = {

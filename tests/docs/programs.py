@@ -19,7 +19,7 @@ AROUND = Path(__file__).parent / "around"
 INTERPRETER = Path(sys.executable)
 NODE_PACKAGE = ROOT / "bindings" / "node"
 JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
-INSTALLED = ROOT / "target" / "install"
+INSTALLED = ROOT / "target" / "test-install"
 LIMIT = 60
 
 # Names that pages use for locks and data. Tests replace them, because the servers are shared.

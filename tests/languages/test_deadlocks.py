@@ -13,7 +13,7 @@ import fencelock
 import pytest
 
 HERE = Path(__file__).parent
-COMMAND = HERE.parents[1] / "target" / "install" / "bin" / "fencelock"
+COMMAND = HERE.parents[1] / "target" / "test-install" / "bin" / "fencelock"
 PLANTED = 100
 # 100,000 sales took minutes. A false report appears at once or never.
 SALES = int(os.environ.get("FENCELOCK_TEST_SALES", "4000"))

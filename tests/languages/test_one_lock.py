@@ -15,7 +15,7 @@ import pytest
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 BUILT = Path(os.environ["FENCELOCK_TEST_BUILT"])
-INSTALLED = ROOT / "target" / "install"
+INSTALLED = ROOT / "target" / "test-install"
 JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
 ROUNDS = 200
 # 1,000 turns take seconds. The limit is for a busy machine.

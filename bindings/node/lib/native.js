@@ -1,7 +1,7 @@
 'use strict'
 
 // The native module. A module built by `make node` comes first, then that of the platform's
-// package.
+// package. FENCELOCK_NODE_MODULE names another file for the first, such as the build of the tests.
 
 const { existsSync } = require('node:fs')
 const { createRequire } = require('node:module')
@@ -11,7 +11,7 @@ const platform = `${process.platform}-${process.arch}`
 
 function built() {
   const module = `fencelock.${platform}${process.platform === 'linux' ? '-gnu' : ''}.node`
-  const file = join(__dirname, '..', module)
+  const file = join(__dirname, '..', process.env.FENCELOCK_NODE_MODULE || module)
   // Webpack warns about a plain `require` if it can't read the argument.
   return existsSync(file) ? createRequire(__filename)(file) : undefined
 }
