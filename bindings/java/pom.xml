@@ -191,4 +191,19 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <profile>
+      <id>quick-tests</id>
+      <activation>
+        <property>
+          <name>env.FENCELOCK_TEST_TIER</name>
+          <value>quick</value>
+        </property>
+      </activation>
+      <properties>
+        <excludedGroups>slow</excludedGroups>
+      </properties>
+    </profile>
+  </profiles>
 </project>

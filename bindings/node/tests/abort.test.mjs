@@ -11,6 +11,8 @@ import {
   LIMIT,
   onEach,
   ownRedis,
+  SLOW,
+  slow,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -65,7 +67,7 @@ test('a signal that is aborted later does nothing to a lease', async () => {
   await client.close()
 })
 
-test('g7 an attempt at a silent server ends when it is aborted', { timeout: 60_000 }, async (t) => {
+slow('g7 an attempt at a silent server ends when it is aborted', { timeout: 60_000 }, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 20_000 })
   const lock = client.lock(uniqueName())
@@ -123,7 +125,7 @@ async function abortAtRandomMoments(url, prefix) {
 }
 
 onEach(
-  BACKENDS.filter((backend) => backend !== 'redis'),
+  SLOW.filter((backend) => backend !== 'redis'),
   'g7 300 acquires aborted at random moments leave nothing',
   async (_, url, name) => {
     const client = await abortAtRandomMoments(url, name)
@@ -146,7 +148,7 @@ async function leftovers(redis) {
 }
 
 const ON_REDIS = 'g7 300 acquires aborted at random moments leave nothing [redis]'
-test(ON_REDIS, { timeout: 120_000 }, async (t) => {
+slow(ON_REDIS, { timeout: 120_000 }, async (t) => {
   const { url, redis } = await ownRedis(t)
   const client = await abortAtRandomMoments(url, 'cancel')
   await waitUntil(async () => (await leftovers(redis)).length === 0)

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import ts from 'typescript'
 import { connect, LockLost, LockTimeout, Unavailable } from '../index.mjs'
-import { BACKENDS, LIMIT, lost, onEach, ownRedis, uniqueName, waitUntil } from './support.mjs'
+import { BACKENDS, LIMIT, lost, onEach, ownRedis, slow, uniqueName, waitUntil } from './support.mjs'
 
 const SHORT = { ttl: 200, renew: false }
 
@@ -120,7 +120,7 @@ test('g2 what cannot have a cause goes on as it is', async () => {
 
 test('g2 disposers throw what leaving a block throws', async () => {
   await using_('memory:', async (client) => {
-    const lease = await client.lock('a', SHORT).acquire()
+    const lease = await client.lock('a').acquire()
     await lease[Symbol.asyncDispose]()
     await lease[Symbol.asyncDispose]()
     client.lock('a').acquireSync()[Symbol.dispose]()
@@ -203,7 +203,7 @@ test('g2 `await using` tells a loss, together with what the block threw', async 
   await client.close()
 })
 
-test('g7 leaving never throws Unavailable; an explicit release does', async (t) => {
+slow('g7 leaving never throws Unavailable; an explicit release does', async (t) => {
   const { url, freeze, thaw } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName(), { ttl: 20_000 })

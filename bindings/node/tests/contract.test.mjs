@@ -1,7 +1,6 @@
 // Tests of all operations on every backend. Each test is named after the guarantee that it checks.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as fencelock from '../index.mjs'
 import {
@@ -12,6 +11,8 @@ import {
   lost,
   onEach,
   ownRedis,
+  SLOW,
+  slow,
   uniqueName,
   waitUntil,
 } from './support.mjs'
@@ -62,12 +63,13 @@ onEach(BACKENDS, 'g1 the blocking form is the same lock', async (t, url, name) =
   const [, other] = await clients(t, url)
   const client = fencelock.connectSync(url)
   const lock = client.lock(name)
-  const lease = lock.acquireSync({ timeout: 1000 })
+  const lease = lock.acquireSync({ timeout: LIMIT })
   assert.ok(lease.held && lease.remaining > 0)
   assert.equal(lock.tryAcquireSync(), null)
   assert.throws(() => lock.acquireSync({ timeout: 20 }), LockTimeout)
   assert.throws(() => lock.acquireSync({ timeout: 0 }), LockTimeout)
   assert.equal(await other.lock(name).tryAcquire(), null)
+  await emptyQueue(other, name)
   lease.releaseSync()
   lease.releaseSync()
   assert.throws(() => lease.check(), LockLost)
@@ -77,7 +79,7 @@ onEach(BACKENDS, 'g1 the blocking form is the same lock', async (t, url, name) =
   assert.throws(() => lock.acquireSync(), Closed)
 })
 
-onEach(BACKENDS, 'g2 a fixed lease ends at its ttl, which is told', async (t, url, name) => {
+onEach(SLOW, 'g2 a fixed lease ends at its ttl, which is told', async (t, url, name) => {
   const [client, other] = await clients(t, url)
   const lease = await client.lock(name, { ttl: 400, renew: false }).acquire()
   const { signal } = lease
@@ -98,7 +100,7 @@ onEach(BACKENDS, 'g2 a fixed lease ends at its ttl, which is told', async (t, ur
 
 onEach(BACKENDS, 'g2 renewing sets a fixed lease to a full ttl', async (t, url, name) => {
   const [client] = await clients(t, url)
-  const lease = await client.lock(name, { ttl: 5000, renew: false }).acquire()
+  const lease = await client.lock(name, { renew: false }).tryAcquire()
   await sleep(100)
   const before = performance.now() + lease.remaining
   await lease.renew()
@@ -108,7 +110,7 @@ onEach(BACKENDS, 'g2 renewing sets a fixed lease to a full ttl', async (t, url, 
   await lease.release()
 })
 
-onEach(BACKENDS, 'g2 the watchdog renews, max_hold ends that', async (t, url, name) => {
+onEach(SLOW, 'g2 the watchdog renews, max_hold ends that', async (t, url, name) => {
   const [client] = await clients(t, url)
   const lease = await client.lock(name, { ttl: 1200, maxHold: 2700 }).acquire()
   await sleep(1500)
@@ -119,7 +121,7 @@ onEach(BACKENDS, 'g2 the watchdog renews, max_hold ends that', async (t, url, na
 
 onEach(BACKENDS, 'g6 a force release is told to the former holder', async (t, url, name) => {
   const [client, other] = await clients(t, url)
-  const lease = await client.lock(name).acquire()
+  const lease = await client.lock(name).tryAcquire()
   assert.equal(await other.forceRelease(name), true)
   assert.equal(await other.forceRelease(name), false)
   await assert.rejects(lease.renew(), LockLost)
@@ -147,7 +149,7 @@ onEach(BACKENDS, 'inspect and list show the holder and who waits', async (t, url
   assert.deepEqual({ state, owner, token, ttlLeftMs, metadata }, free)
 })
 
-onEach(BACKENDS, 'g7 close during 20 concurrent calls ends them all', async (t, url, name) => {
+onEach(SLOW, 'g7 close during 20 concurrent calls ends them all', async (t, url, name) => {
   const client = await connect(url)
   const [other] = await clients(t, url)
   const lease = await client.lock(name).acquire()
@@ -171,7 +173,7 @@ onEach(BACKENDS, 'g7 close during 20 concurrent calls ends them all', async (t, 
   await emptyQueue(other, name)
 })
 
-test('g10 waits are limited whatever the server does', { timeout: 60_000 }, async (t) => {
+slow('g10 waits are limited whatever the server does', { timeout: 60_000 }, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName())
@@ -190,7 +192,7 @@ test('g10 waits are limited whatever the server does', { timeout: 60_000 }, asyn
   await client.close()
 })
 
-test('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async (t) => {
+slow('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async (t) => {
   const { url, frozen } = await ownRedis(t)
   const client = await connect(url)
   const lock = client.lock(uniqueName(), { ttl: 500 })
@@ -209,13 +211,13 @@ test('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async
   await client.close()
 })
 
-test('nobody listening is told at once', async () => {
+slow('nobody listening is told at once', async () => {
   const started = performance.now()
   await assert.rejects(connect('redis://127.0.0.1:1/', { connectTimeout: 2000 }), Unavailable)
   assert.ok(performance.now() - started < 2000 + LATE)
 })
 
-test('g7 a second close waits for the first', async (t) => {
+slow('g7 a second close waits for the first', async (t) => {
   const { url } = await ownRedis(t)
   const [client, other] = [await connect(url), await connect(url)]
   for (let number = 0; number < 50; number += 1) await client.lock(`a${number}`).acquire()

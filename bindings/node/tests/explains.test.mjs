@@ -8,7 +8,7 @@ import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
 import { BasicTracerProvider } from '@opentelemetry/sdk-trace-base'
 import { connect, LockTimeout } from 'fencelock'
 import { instrument } from 'fencelock/opentelemetry'
-import { waitUntil as until } from './support.mjs'
+import { slow, waitUntil as until } from './support.mjs'
 
 async function open(t) {
   const client = await connect('memory:')
@@ -71,41 +71,44 @@ test('the numbers reach OpenTelemetry', async (t) => {
   }
 })
 
-test('a lock carries its trace, and the span of a waiter links to that of the holder', async (t) => {
-  context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
-  const tracer = new BasicTracerProvider().getTracer('test')
-  const client = await open(t)
-  instrument(client)
-  const lock = client.lock('a')
-  const within = (name, body) =>
-    tracer.startActiveSpan
-      ? context.with(trace.setSpan(context.active(), tracer.startSpan(name)), body)
-      : body()
-  let holder
-  let holding
-  const held = new Promise((resolve) => {
-    holding = within('holder', () =>
+slow(
+  'a lock carries its trace, and the span of a waiter links to that of the holder',
+  async (t) => {
+    context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
+    const tracer = new BasicTracerProvider().getTracer('test')
+    const client = await open(t)
+    instrument(client)
+    const lock = client.lock('a')
+    const within = (name, body) =>
+      tracer.startActiveSpan
+        ? context.with(trace.setSpan(context.active(), tracer.startSpan(name)), body)
+        : body()
+    let holder
+    let holding
+    const held = new Promise((resolve) => {
+      holding = within('holder', () =>
+        lock.using(async () => {
+          holder = trace.getActiveSpan()
+          resolve()
+          await until(async () => (await client.inspect('a')).queue.length === 1)
+          await new Promise((then) => setTimeout(then, 100))
+        }),
+      )
+    })
+    await held
+    await within('waiter', () =>
       lock.using(async () => {
-        holder = trace.getActiveSpan()
-        resolve()
-        await until(async () => (await client.inspect('a')).queue.length === 1)
-        await new Promise((then) => setTimeout(then, 100))
+        const waiter = trace.getActiveSpan()
+        const [shown] = (await client.inspect('a')).holders
+        assert.ok(shown.trace.includes(waiter.spanContext().traceId))
+        assert.equal(waiter.links[0].context.traceId, holder.spanContext().traceId)
       }),
     )
-  })
-  await held
-  await within('waiter', () =>
-    lock.using(async () => {
-      const waiter = trace.getActiveSpan()
-      const [shown] = (await client.inspect('a')).holders
-      assert.ok(shown.trace.includes(waiter.spanContext().traceId))
-      assert.equal(waiter.links[0].context.traceId, holder.spanContext().traceId)
-    }),
-  )
-  await holding
-})
+    await holding
+  },
+)
 
-test('units of work that wait for each other are told so', async (t) => {
+slow('units of work that wait for each other are told so', async (t) => {
   const client = await open(t)
   const embrace = (first, second) =>
     client.lock(first).using(async () => {

@@ -20,6 +20,11 @@ export const LIMIT = 20_000
 /** Milliseconds by which a busy machine may be late. A request to a silent server takes longer. */
 export const LATE = 1900
 
+/** Whether only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
+const QUICK = process.env.FENCELOCK_TEST_TIER === 'quick'
+/** Declares a test that the quick tier leaves out. The script `run` lists the slow files. */
+export const slow = QUICK ? () => {} : test
+
 const PACKAGE = new URL('../index.mjs', import.meta.url)
 
 /** Returns the URL of a backend's shared server. */
@@ -36,12 +41,18 @@ export function serverUrl(backend) {
 export function backendUrl(t, backend) {
   if (backend === 'memory') return `memory:${randomUUID()}`
   if (backend === 'file') return `file://${directory(t)}/locks`
-  return serverUrl(backend)
+  const url = serverUrl(backend)
+  // In the quick tier, a stalled server must not fail a request.
+  const patient = 'fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000'
+  return QUICK ? `${url}${url.includes('?') ? '&' : '?'}${patient}` : url
 }
 
 /** The backends that several processes can share. */
-export const SHARED = ['file', 'redis', 'mongodb', 'zookeeper']
+export const SHARED = QUICK ? ['redis'] : ['file', 'redis', 'mongodb', 'zookeeper']
 export const BACKENDS = ['memory', ...SHARED]
+/** The backends of a slow test. The quick tier has none. */
+export const SLOW = QUICK ? [] : BACKENDS
+export const DATABASE_KINDS = QUICK ? ['postgresql'] : ['postgresql', 'mariadb']
 
 /** Declares one test for each backend. `run` gets the context, the URL, and a unique name. */
 export function onEach(backends, name, run) {
@@ -77,7 +88,8 @@ export async function waitUntil(condition, limit = LIMIT) {
  * for a moment. A contender that was left behind would stay for 6 s or more.
  */
 export function emptyQueue(client, name) {
-  return waitUntil(async () => (await client.inspect(name)).queue.length === 0, 5000)
+  const limit = QUICK ? LIMIT : 5000
+  return waitUntil(async () => (await client.inspect(name)).queue.length === 0, limit)
 }
 
 /**

@@ -10,7 +10,7 @@ import mysql from 'mysql2/promise'
 import pg from 'pg'
 import { Conflict, connect, LockLost, LockTimeout, Unsupported } from '../index.mjs'
 import native from '../lib/native.js'
-import { serverUrl, uniqueName } from './support.mjs'
+import { DATABASE_KINDS, serverUrl, slow, uniqueName } from './support.mjs'
 
 const SELL = 'UPDATE product SET stock = stock - 1'
 
@@ -52,7 +52,7 @@ async function shop(t, kind) {
 }
 
 function onEachDatabase(name, run) {
-  for (const kind of Object.keys(DATABASES)) {
+  for (const kind of DATABASE_KINDS) {
     test(`${name} [${kind}]`, { timeout: 60_000 }, async (t) => {
       const found = await shop(t, kind)
       await found.fence()
@@ -164,7 +164,7 @@ onEachDatabase('nothing is thrown after the commit', async ({ pool, client, lock
   assert.equal(await stock(), 99)
 })
 
-for (const kind of Object.keys(DATABASES)) {
+for (const kind of DATABASE_KINDS) {
   test(`a missing table is named with its statement [${kind}]`, async (t) => {
     const { pool, lock } = await shop(t, kind)
     await assert.rejects(
@@ -185,7 +185,7 @@ test('a commit that PostgreSQL answers by a quiet rollback throws', async (t) =>
   assert.equal(await stock(), 100)
 })
 
-test('what follows a deadlock is not committed', async (t) => {
+slow('what follows a deadlock is not committed', async (t) => {
   const { pool, lock, stock, fence } = await shop(t, 'mariadb')
   await fence()
   const body = async (connection) => {
@@ -202,8 +202,9 @@ test('a connection that the server ends fails the transaction, not the process',
   await fence()
   const body = async (connection) => {
     await connection.query(SELL)
+    const ended = new Promise((resolve) => connection.once('end', resolve))
     await connection.query("SET idle_in_transaction_session_timeout = '50ms'")
-    await sleep(300)
+    await ended
   }
   await assert.rejects(lock.transaction(pool, body))
   assert.equal(await stock(), 100)
@@ -223,7 +224,7 @@ test('g7: an aborted wait begins no transaction', async (t) => {
   await lease.release()
 })
 
-test('a pool of callbacks serves too; what is no pool is refused before the lock', async (t) => {
+slow('a pool of callbacks serves too; what is no pool is refused before the lock', async (t) => {
   const { lock, fence, stock, url } = await shop(t, 'mariadb')
   await fence()
   const pool = callbacks.createPool(url)

@@ -13,11 +13,35 @@ import fencelock
 
 pytest.register_assert_rewrite("support")
 
-from support import RedisServer, redis_server  # noqa: E402 - only now, so that its asserts explain
+from support import QUICK, RedisServer, redis_server  # noqa: E402 - after the line above
 
 # A shell starts background jobs with SIGINT ignored. The tests' programs would inherit that, and
 # Ctrl-C would never reach them. A signal with a handler has its default action in these programs.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+SLOW_FILES = [
+    *("busy", "cancel", "django", "exit", "fork", "gevent", "memory", "migrate_pages"),
+    *("mixed_fleet", "services", "signals", "zookeeper_fleets"),
+]
+SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb"]
+
+collect_ignore = [f"test_{name}.py" for name in SLOW_FILES if QUICK]
+
+
+def is_slow(test: pytest.Function) -> bool:
+    """Returns whether a marker, a backend, a database or a separate server makes a test slow."""
+    parameters = test.callspec.params.values() if hasattr(test, "callspec") else ()
+    return bool(
+        test.get_closest_marker("slow")
+        or (test.get_closest_marker("slow_on_redis") and "redis" in parameters)
+        or any(slow in parameters for slow in SLOW_PARAMETERS)
+        or "own_redis" in test.fixturenames
+    )
+
+
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    if QUICK:
+        items[:] = [test for test in items if not is_slow(test)]
 
 
 def server_url(backend: str) -> str:
@@ -38,7 +62,11 @@ def backend_url(backend: str, tmp_path: Path) -> str:
         return f"memory:{uuid.uuid4()}"
     if backend == "file":
         return f"file://{tmp_path}/locks"
-    return server_url(backend)
+    url = server_url(backend)
+    if QUICK:  # a stalled server must not fail a request
+        url += "&" if "?" in url else "?"
+        url += "fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000"
+    return url
 
 
 SERVERS = ["redis", "mongodb", "zookeeper"]

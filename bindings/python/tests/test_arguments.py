@@ -53,6 +53,7 @@ def test_g10_a_timeout_is_0_to_10_years(client: Client, name: str, value: float)
 
 
 @pytest.mark.parametrize("value", [0, 0.0, -0.0, 1e-9, 0.0004, 5, 315_360_000, None])
+@pytest.mark.slow_on_redis
 def test_g10_good_timeouts(client: Client, name: str, value: float | None) -> None:
     # Such a short wait may end before the server answers, but it is still a wait.
     for lock in (client.lock(name, timeout=value), client.lock(name)):
@@ -109,7 +110,7 @@ def test_g10_a_name_is_a_string(client: Client, wrong: Any) -> None:
 
 def test_g10_each_good_name_is_a_lock_of_its_own(client: Client, name: str) -> None:
     # A common prefix separates the tests. This also tries the names without a prefix.
-    leases = [client.lock(good, ttl=5).acquire(timeout=30) for good in GOOD_NAMES]
+    leases = [client.lock(good).acquire(timeout=30) for good in GOOD_NAMES]
     names = [f"{name}{good}"[:1000] for good in GOOD_NAMES]
     leases += [client.lock(good).acquire(timeout=0) for good in dict.fromkeys(names)]
     assert all(lease.held for lease in leases)

@@ -37,10 +37,11 @@ async def lose(client: Client, lease: Lease) -> None:
         await lease.renew_async()
 
 
+@pytest.mark.slow_on_redis
 def test_all_verbs(url: str, name: str) -> None:
     async def main() -> None:
         async with await fencelock.connect_async(url) as client:
-            lock = client.lock(name, ttl=5)
+            lock = client.lock(name, ttl=30)
             async with lock as lease:
                 assert lease.held and await lock.locked_async()
                 assert await lock.try_acquire_async() is None
@@ -89,6 +90,7 @@ def test_g1_tasks_that_share_one_lock_object(client: Client, other: Client, name
     assert counter == 160
 
 
+@pytest.mark.slow
 def test_the_loop_runs_while_a_task_waits(client: Client, name: str) -> None:
     async def main() -> None:
         async with client.lock(name):
@@ -103,6 +105,7 @@ def test_the_loop_runs_while_a_task_waits(client: Client, name: str) -> None:
     run(main)
 
 
+@pytest.mark.slow
 def test_a_lost_lease_cancels_the_body(client: Client, name: str) -> None:
     async def main() -> None:
         start = time.monotonic()
@@ -131,6 +134,7 @@ def test_a_body_that_swallows_the_cancellation(client: Client, name: str) -> Non
     run(main)
 
 
+@pytest.mark.slow
 def test_the_error_of_the_body_goes_on(client: Client, name: str) -> None:
     async def main() -> None:
         with pytest.raises(KeyError) as raised:
@@ -148,6 +152,7 @@ def test_the_error_of_the_body_goes_on(client: Client, name: str) -> None:
     run(main)
 
 
+@pytest.mark.slow
 def test_a_cancellation_from_outside_is_not_swallowed(client: Client, name: str) -> None:
     async def body(started: asyncio.Event) -> None:
         async with client.lock(name, ttl=0.3, renew=False):
@@ -217,6 +222,7 @@ def test_a_task_group_ends_with_the_loss(client: Client, name: str) -> None:
     run(main)
 
 
+@pytest.mark.slow
 def test_lost_can_be_awaited(client: Client, name: str) -> None:
     async def main() -> None:
         lease = await client.lock(name, ttl=0.3, renew=False).acquire_async()
@@ -257,6 +263,7 @@ def test_g7_cancelled_acquire_leaves_nothing(client: Client, other: Client, name
     run(main)
 
 
+@pytest.mark.slow
 def test_g7_wait_for_close_to_the_end(client: Client, other: Client, name: str) -> None:
     lock = client.lock(name, ttl=30)
 
@@ -425,6 +432,7 @@ def test_one_lock_for_threads_tasks_and_several_loops(client: Client, name: str)
     assert counter == 20
 
 
+@pytest.mark.slow
 def test_a_plain_with_in_a_coroutine_fails_instead_of_stopping_the_loop(
     client: Client, name: str
 ) -> None:

@@ -24,6 +24,7 @@ def lose(client: Client, lease: Lease) -> None:
     assert not lease.held
 
 
+@pytest.mark.slow_on_redis
 def test_the_body_does_not_run_without_the_lock(client: Client, name: str) -> None:
     impatient = client.lock(name, timeout=0.05)
     with client.lock(name), pytest.raises(fencelock.LockTimeout), impatient:
@@ -31,11 +32,13 @@ def test_the_body_does_not_run_without_the_lock(client: Client, name: str) -> No
     assert not impatient.locked()
 
 
+@pytest.mark.slow_on_redis
 def test_leaving_raises_if_the_lease_was_lost(client: Client, name: str) -> None:
     with pytest.raises(fencelock.LockLost), client.lock(name) as lease:
         lose(client, lease)
 
 
+@pytest.mark.slow_on_redis
 def test_leaving_never_masks_the_error_of_the_body(client: Client, name: str) -> None:
     with pytest.raises(BodyError) as raised, client.lock(name) as lease:
         lose(client, lease)
@@ -44,6 +47,7 @@ def test_leaving_never_masks_the_error_of_the_body(client: Client, name: str) ->
     assert any("LockLost" in note for note in raised.value.__notes__)
 
 
+@pytest.mark.slow_on_redis
 def test_a_loss_is_attached_behind_an_earlier_context(client: Client, name: str) -> None:
     with pytest.raises(BodyError) as raised, client.lock(name) as lease:
         lose(client, lease)
@@ -55,6 +59,7 @@ def test_a_loss_is_attached_behind_an_earlier_context(client: Client, name: str)
     assert isinstance(raised.value.__context__.__context__, fencelock.LockLost)
 
 
+@pytest.mark.slow_on_redis
 def test_the_body_itself_finds_the_loss(client: Client, name: str) -> None:
     with pytest.raises(fencelock.LockLost) as raised, client.lock(name) as lease:
         lose(client, lease)

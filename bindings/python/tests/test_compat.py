@@ -51,6 +51,7 @@ def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> Non
     assert len(outcomes) - len(failed) >= 20, run.stdout
 
 
+@pytest.mark.slow
 def test_the_locks_of_redis_py_and_ours_exclude_each_other(redis_url: str, name: str) -> None:
     client = redis.Redis.from_url(redis_url)
     ours, theirs = RedisLock(client, name, timeout=5), client.lock(name, timeout=5)
@@ -98,7 +99,8 @@ def test_it_connects_as_its_client_does(own_redis: RedisServer, name: str) -> No
         RedisLock("redis://localhost", name)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow_on_redis
 def test_it_takes_any_client_of_ours(url: str, name: str) -> None:
-    with fencelock.connect(url) as client, RedisLock(client, name, timeout=5) as lock:
+    with fencelock.connect(url) as client, RedisLock(client, name, timeout=30) as lock:
         assert lock.owned() and not RedisLock(client, name).acquire(blocking=False)
         assert lock.extend(30) and lock.reacquire()

@@ -81,6 +81,7 @@ def test_the_numbers_reach_prometheus_and_opentelemetry() -> None:
             assert 0.02 <= getattr(use, "sum") < 60  # noqa: B009
 
 
+@pytest.mark.slow
 def test_a_lock_carries_its_trace_and_the_waiters_span_links_to_the_holders() -> None:
     tracer = TracerProvider().get_tracer("test")
     with fencelock.connect("memory:") as client:

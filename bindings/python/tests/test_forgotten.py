@@ -100,6 +100,7 @@ def test_g1_one_job_at_a_time_under_if_try_acquire(client: Client, name: str) ->
     first.join()
 
 
+@pytest.mark.slow
 def test_g2_a_forgotten_lease_is_renewed(client: Client, other: Client, name: str) -> None:
     client.lock(name, ttl=3.0).acquire()
     with pytest.raises(fencelock.LockTimeout):

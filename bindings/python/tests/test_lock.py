@@ -34,6 +34,7 @@ def test_g1_at_most_one_lease_is_held(client: Client, other: Client, name: str) 
     assert counter == 200
 
 
+@pytest.mark.slow_on_redis
 def test_g1_threads_that_share_one_lock_object_exclude_each_other(
     client: Client, name: str
 ) -> None:
@@ -59,6 +60,7 @@ def test_g1_threads_that_share_one_lock_object_exclude_each_other(
             assert lease.token > token.result(LIMIT)
 
 
+@pytest.mark.slow
 def test_g2_a_lease_that_is_not_renewed_ends_before_its_ttl(client: Client, name: str) -> None:
     before = time.clock_gettime(time.CLOCK_BOOTTIME)
     lease = client.lock(name, ttl=0.4, renew=False).acquire()
@@ -75,6 +77,7 @@ def test_g2_a_lease_that_is_not_renewed_ends_before_its_ttl(client: Client, name
         lease.release()
 
 
+@pytest.mark.slow
 def test_g2_renewal_keeps_a_lease_much_longer_than_its_ttl(client: Client, name: str) -> None:
     with client.lock(name, ttl=3.0) as lease:
         assert not lease.lost.wait(6.0)
@@ -82,6 +85,7 @@ def test_g2_renewal_keeps_a_lease_much_longer_than_its_ttl(client: Client, name:
         lease.check()
 
 
+@pytest.mark.slow
 def test_g2_renew_sets_a_fixed_lease_to_a_full_ttl(client: Client, name: str) -> None:
     lease = client.lock(name, ttl=4.0, renew=False).acquire()
     time.sleep(0.5)
@@ -154,6 +158,7 @@ def test_g6_a_late_owner_disturbs_nobody(client: Client, other: Client, name: st
     lease.release()
 
 
+@pytest.mark.slow
 def test_g7_a_timeout_leaves_nothing(client: Client, name: str) -> None:
     with client.lock(name):
         start = time.monotonic()
@@ -165,6 +170,7 @@ def test_g7_a_timeout_leaves_nothing(client: Client, name: str) -> None:
     assert client.inspect(name).state == "free"
 
 
+@pytest.mark.slow_on_redis
 def test_g7_a_second_acquire_does_not_disturb_the_first(client: Client, name: str) -> None:
     lock = client.lock(name)
     lease = lock.acquire()
@@ -175,6 +181,7 @@ def test_g7_a_second_acquire_does_not_disturb_the_first(client: Client, name: st
     assert not lock.locked()
 
 
+@pytest.mark.slow
 def test_g7_a_lease_outlives_its_client_object(url: str, name: str) -> None:
     lease = fencelock.connect(url).lock(name, ttl=3.0).acquire()
     assert not lease.lost.wait(3.5)
@@ -202,6 +209,7 @@ def test_a_lease_may_be_released_by_another_thread(client: Client, name: str) ->
     assert not client.lock(name).locked()
 
 
+@pytest.mark.slow_on_redis
 def test_closing_a_client_releases_and_ends_waits(url: str, other: Client, name: str) -> None:
     client = fencelock.connect(url)
     lease = client.lock(name).acquire()
@@ -252,7 +260,7 @@ def test_inspect_list_and_force_release(client: Client, other: Client, name: str
     assert client.inspect(name) == fencelock.LockInfo(
         name, "free", None, None, None, None, None, ()
     )
-    lease = client.lock(name, ttl=20, metadata="first").acquire()
+    lease = client.lock(name, ttl=20, metadata="first").acquire(timeout=0)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(other.lock(name, metadata="second").acquire)
         wait_until(lambda: client.inspect(name).queue)
@@ -287,6 +295,7 @@ def test_the_default_metadata_names_the_language(client: Client, name: str) -> N
     assert metadata is not None and "lang=python" in metadata
 
 
+@pytest.mark.slow
 def test_g10_seconds_are_exact_to_the_millisecond(client: Client, name: str) -> None:
     with client.lock(name, ttl=1.5, renew=False) as lease:
         assert 0.5 < lease.remaining <= 1.483

@@ -10,6 +10,7 @@ from fencelock import Client
 from support import LIMIT, wait_until
 
 
+@pytest.mark.slow_on_redis
 def test_a_lost_lease_is_a_warning(
     client: Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -23,6 +24,7 @@ def test_a_lost_lease_is_a_warning(
     assert f"token={lease.token}" in record.getMessage()
 
 
+@pytest.mark.slow
 def test_a_handler_may_block_and_use_locks(client: Client, name: str) -> None:
     entered, leave, used = threading.Event(), threading.Event(), threading.Event()
 

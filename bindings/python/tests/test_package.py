@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import fencelock
 from fencelock import FencelockError, LockInfo, WaiterInfo, _errors, _native
 
@@ -70,6 +72,7 @@ def test_public_things_are_documented_and_shown() -> None:
     assert repr(client) == "<fencelock.Client closed>"
 
 
+@pytest.mark.slow
 def test_the_stubs_are_those_of_the_native_module(tmp_path: Path) -> None:
     checked = subprocess.run(
         [sys.executable, "-m", "mypy.stubtest", "fencelock._native", "--ignore-disjoint-bases"],

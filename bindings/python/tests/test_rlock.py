@@ -87,6 +87,7 @@ def test_each_hold_is_given_back_once(client: Client, name: str) -> None:
     assert not lock.locked()
 
 
+@pytest.mark.slow_on_redis
 def test_re_entry_finds_a_loss(client: Client, name: str) -> None:
     lock = client.rlock(name)
     with pytest.raises(LockLost), lock as lease:
@@ -174,6 +175,7 @@ def test_g6_a_thread_that_threading_did_not_start_never_inherits(client: Client,
     assert found[1:] == [None, False] * 5
 
 
+@pytest.mark.slow
 def test_a_fixed_lease_that_ran_out_bars_nobody(client: Client, name: str) -> None:
     once_a_minute = client.rlock(name, ttl=0.2, renew=False)
     tokens = []

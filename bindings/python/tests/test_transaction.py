@@ -220,9 +220,12 @@ def test_an_open_transaction_is_refused(client: Client, name: str, engine: Engin
 def test_g4_a_holder_that_was_overtaken_writes_nothing(
     client: Client, name: str, engine: Engine
 ) -> None:
-    late = client.lock(name, ttl=0.1, renew=False).acquire()
+    late = client.lock(name, renew=False).acquire()
     with late.transaction(engine) as connection:
         connection.execute(text("SELECT stock FROM product"))
+    client.force_release(name)
+    with pytest.raises(LockLost):
+        late.renew()
     with client.lock(name, timeout=LIMIT).transaction(engine) as connection:
         connection.execute(text(SELL))
 
@@ -459,6 +462,7 @@ def test_g7_a_cancelled_task_rolls_back_and_releases(
     engine.dispose()
 
 
+@pytest.mark.slow
 def test_what_follows_a_deadlock_is_not_committed(
     client: Client, name: str, tmp_path: Path
 ) -> None:
@@ -481,6 +485,7 @@ def test_what_follows_a_deadlock_is_not_committed(
         shop.dispose()
 
 
+@pytest.mark.slow
 def test_a_connection_that_commits_each_statement_does_so_again_afterwards(
     client: Client, name: str, tmp_path: Path
 ) -> None:
@@ -501,6 +506,7 @@ def test_a_connection_that_commits_each_statement_does_so_again_afterwards(
 
 
 @pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
+@pytest.mark.slow
 def test_many_names_are_used_for_the_first_time_at_once(
     client: Client, name: str, kind: str, tmp_path: Path
 ) -> None:

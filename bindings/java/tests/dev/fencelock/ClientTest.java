@@ -19,6 +19,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.logging.Handler;
 import java.util.logging.LogRecord;
 import java.util.logging.Logger;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -156,7 +157,7 @@ class ClientTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#backends")
+    @MethodSource("dev.fencelock.Support#slowOnRedis")
     void closingEndsWaitsAndReleases(String backend) throws Exception {
         String url = Support.url(backend, directory);
         try (Fencelock other = Fencelock.connect(url)) {
@@ -180,7 +181,7 @@ class ClientTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#backends")
+    @MethodSource("dev.fencelock.Support#slowOnRedis")
     void closedDuringCallsFromTwentyThreads(String backend) throws Exception {
         String url = Support.url(backend, directory);
         for (int round = 0; round < 5; round++) {
@@ -209,6 +210,7 @@ class ClientTest {
     }
 
     @Test
+    @Tag("slow")
     void oneLockReleasedByTwentyThreads() throws Exception {
         try (Fencelock client = Fencelock.connect("memory:")) {
             for (int round = 0; round < 200; round++) {
@@ -223,6 +225,7 @@ class ClientTest {
     }
 
     @Test
+    @Tag("slow")
     void g2BlockedCallbacksDoNotStopRenewals() throws Exception {
         LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(1500));
         try (Fencelock client = Fencelock.connect(Support.url("redis", directory))) {
@@ -245,6 +248,7 @@ class ClientTest {
     }
 
     @Test
+    @Tag("slow")
     void g10ABlackHoleDoesNotHoldUpTryLock() throws Exception {
         try (RedisServer server = new RedisServer(directory);
                 Fencelock client = Fencelock.connect(server.url)) {
@@ -271,6 +275,7 @@ class ClientTest {
     }
 
     @Test
+    @Tag("slow")
     void g2AFrozenServerMeansLostByTheDeadline() throws Exception {
         LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(500));
         try (RedisServer server = new RedisServer(directory);
@@ -317,6 +322,7 @@ class ClientTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {true, false})
+    @Tag("slow")
     void g7AForgottenLockIsNamedInAWarningAndStaysHeld(boolean ofThread) throws Exception {
         String url = Support.url("redis", directory);
         String name = "forgotten-" + ofThread;

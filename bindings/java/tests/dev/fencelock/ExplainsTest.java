@@ -19,6 +19,7 @@ import io.opentelemetry.sdk.trace.SpanProcessor;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Tests the errors, numbers and traces of a lock. */
@@ -103,6 +104,7 @@ class ExplainsTest {
     }
 
     @Test
+    @Tag("slow")
     void aLockCarriesItsTraceAndTheSpanOfAWaiterLinksToThatOfTheHolder() throws Exception {
         SdkTracerProviderBuilder builder = SdkTracerProvider.builder().addSpanProcessor(new Processor());
         try (SdkTracerProvider provider = builder.build()) {

@@ -20,10 +20,12 @@ import java.util.jar.JarOutputStream;
 import java.util.jar.Manifest;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /** Tests the built jar in a program outside this repository. */
+@Tag("slow")
 class JarTest {
     private static final Path JAR = Path.of(System.getProperty("fencelock.jar"));
 

@@ -17,10 +17,10 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReadWriteLock;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests the contract of {@code java.util.concurrent.locks.Lock} on every backend. */
 class LockTest {
@@ -294,7 +294,7 @@ class LockTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#backends")
+    @MethodSource("dev.fencelock.Support#slowOnRedis")
     void theCloseOfTheClientIsNoLoss(String backend) throws Exception {
         NamedLock lock = open(backend);
         try (RustLock outer = lock.acquire();
@@ -317,7 +317,7 @@ class LockTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#backends")
+    @MethodSource("dev.fencelock.Support#slowOnRedis")
     void aLostLock(String backend) throws Exception {
         NamedLock lock = open(backend);
         lock.lock();
@@ -344,6 +344,7 @@ class LockTest {
     /** A fixed lock can limit a job to one run per minute, without an unlock. */
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
+    @Tag("slow")
     void aFixedLockThatRanOutDoesNotBarItsThread(String backend) throws Exception {
         open(backend);
         Duration ttl = Duration.ofMillis(300);
@@ -379,8 +380,12 @@ class LockTest {
     }
 
     /** ZooKeeper is left out, because its session also limits {@code remaining}. */
+    static List<String> withoutSessions() {
+        return Support.slowOnRedis().stream().filter(name -> !name.equals("zookeeper")).toList();
+    }
+
     @ParameterizedTest
-    @ValueSource(strings = {"memory", "file", "redis", "mongodb"})
+    @MethodSource("withoutSessions")
     void renewExtendsAFixedLock(String backend) throws Exception {
         open(backend);
         Duration ttl = Duration.ofSeconds(20);
@@ -397,7 +402,7 @@ class LockTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#backends")
+    @MethodSource("dev.fencelock.Support#slowOnRedis")
     void aBodyThatFailsOnALostLockGetsTheLossAsSuppressed(String backend) {
         NamedLock lock = open(backend);
         IllegalStateException body =

@@ -107,7 +107,7 @@ class PagesTest {
      */
     @Test
     void withoutAPrefixItExcludesHandWrittenLocks() throws Exception {
-        String url = Support.server("redis");
+        String url = Support.patient(Support.server("redis"));
         String name = "hand-written-" + UUID.randomUUID();
         String[] setIfAbsent = {"SET", name, "a uuid", "NX", "PX", "30000"};
         try (Fencelock client = Fencelock.connect(url, ClientOptions.defaults().prefix(""))) {

@@ -28,18 +28,33 @@ final class Support {
      */
     static final Duration LIMIT = Duration.ofSeconds(20);
 
-    /** The delay that a busy machine may cause. A request to a silent server takes longer. */
-    static final Duration LATE = Duration.ofMillis(1900);
+    /** Whether only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
+    private static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
+
+    /**
+     * The delay that a busy machine may cause. A request to a silent server takes longer. The quick
+     * tier only guards against hangs.
+     */
+    static final Duration LATE = QUICK ? LIMIT : Duration.ofMillis(1900);
 
     private Support() {}
 
     static List<String> backends() {
-        return List.of("memory", "file", "redis", "mongodb", "zookeeper");
+        return Stream.concat(Stream.of("memory"), shared().stream()).toList();
+    }
+
+    /** Returns the backends of a test that needs a prompt server. The quick tier uses no server. */
+    static List<String> slowOnRedis() {
+        return QUICK ? List.of("memory") : backends();
+    }
+
+    static List<String> databases() {
+        return QUICK ? List.of("postgresql") : List.of("postgresql", "mariadb");
     }
 
     /** Returns the backends that several processes can share. */
     static List<String> shared() {
-        return List.of("file", "redis", "mongodb", "zookeeper");
+        return QUICK ? List.of("redis") : List.of("file", "redis", "mongodb", "zookeeper");
     }
 
     /** Returns the URL of a test server from the environment. */
@@ -54,13 +69,18 @@ final class Support {
         return url + (url.contains("?") ? "&" : "?") + query;
     }
 
+    /** Adds long timeouts in the quick tier, where a stalled server must not fail a request. */
+    static String patient(String url) {
+        return QUICK ? withQuery(url, "fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000") : url;
+    }
+
     /** Returns a URL with a new, empty namespace. */
     static String url(String backend, Path directory) {
         String id = UUID.randomUUID().toString();
         return switch (backend) {
             case "memory" -> "memory:" + id;
             case "file" -> "file://" + directory.resolve("locks-" + id);
-            case "redis" -> withQuery(server(backend), "fl.prefix=java-" + id + ":");
+            case "redis" -> withQuery(patient(server(backend)), "fl.prefix=java-" + id + ":");
             case "mongodb" -> withQuery(server(backend), "fl.collection=fencelock." + id);
             case "zookeeper" -> withQuery(server(backend), "fl.root=/java-" + id);
             default -> fail(backend);

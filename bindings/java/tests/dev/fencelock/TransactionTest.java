@@ -17,10 +17,11 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.MethodSource;
 
 /** Tests that locks exclude each other until the commit, over JDBC. */
 class TransactionTest {
@@ -64,7 +65,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void theLockIsHeldUntilAfterTheCommit(String kind) throws Exception {
         int left =
                 lock.inTransaction(
@@ -79,7 +80,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void aBodyThatThrowsWritesNothing(String kind) throws Exception {
         DataSource source = open(kind);
         IOException error =
@@ -97,7 +98,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void oneLockCoversSeveralTransactions(String kind) throws Exception {
         DataSource source = open(kind);
         try (RustLock held = lock.acquire()) {
@@ -155,7 +156,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void aHolderThatWasOvertakenBetweenTwoTransactionsWritesNothing(String kind) throws Exception {
         DataSource source = open(kind);
         try (RustLock held = lock.acquire()) {
@@ -172,7 +173,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void aHolderThatWasOvertakenBeforeItsFirstStatementBeginsAgain(String kind) throws Exception {
         DataSource source = open(kind);
         AtomicInteger attempts = new AtomicInteger();
@@ -280,7 +281,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void anEarlierTransactionThatStaysOpenIsATimeout(String kind) throws Exception {
         DataSource source = open(kind);
         lock.runInTransaction(
@@ -294,6 +295,7 @@ class TransactionTest {
     }
 
     @Test
+    @Tag("slow")
     void aShorterLimitOfTheDatabaseIsNoTimeout() throws Exception {
         DataSource source = open("postgresql");
         Shop.run(source, "ALTER ROLE shop IN DATABASE " + database(source) + " SET lock_timeout = 50");
@@ -328,7 +330,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void aDatabaseThatHasSeenHigherTokensIsAConflict(String kind) throws Exception {
         DataSource source = open(kind);
         lock.runInTransaction(source, connection -> {});
@@ -345,7 +347,7 @@ class TransactionTest {
      * After a failover, the clock of the new server may be late, and its tokens are then too low.
      */
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void tokensThatLagForAMomentAreWaitedFor(String kind) throws Exception {
         DataSource source = open(kind);
         lock.runInTransaction(source, connection -> {});
@@ -392,7 +394,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void aMissingTableIsNamedWithItsStatement(String kind) throws Exception {
         DataSource source = open(kind);
         Shop.run(source, "DROP TABLE fencelock_fence");
@@ -428,6 +430,7 @@ class TransactionTest {
      * transaction without the fence.
      */
     @Test
+    @Tag("slow")
     void whatFollowsADeadlockIsNotCommitted() throws Exception {
         DataSource source = open("mariadb");
         Shop.run(source, "INSERT INTO product VALUES (2, 100)");
@@ -455,7 +458,7 @@ class TransactionTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.Support#databases")
     void nothingIsThrownAfterTheCommit(String kind) throws Exception {
         lock.runInTransaction(
                 open(kind),
@@ -468,6 +471,7 @@ class TransactionTest {
     }
 
     @Test
+    @Tag("slow")
     void aLockServerThatHangsAfterTheCommitHoldsNobodyUp(@TempDir Path directory) throws Exception {
         DataSource source = open("postgresql");
         try (RedisServer server = new RedisServer(directory);

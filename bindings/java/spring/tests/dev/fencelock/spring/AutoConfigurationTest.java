@@ -24,6 +24,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -101,6 +102,7 @@ class AutoConfigurationTest {
     }
 
     @Test
+    @Tag("slow")
     void withoutAUrlTheLocksAreInTheRedisOfSpringBoot() {
         application
                 .withConfiguration(AutoConfigurations.of(RedisAutoConfiguration.class))
@@ -167,6 +169,7 @@ class AutoConfigurationTest {
     }
 
     @Test
+    @Tag("slow")
     void healthSaysWhetherTheBackendAnswers() {
         application
                 .withPropertyValues("fencelock.url=" + REDIS)
@@ -208,6 +211,7 @@ class AutoConfigurationTest {
     }
 
     @Test
+    @Tag("slow")
     void leadershipPassesToTheNextCandidate() {
         application
                 .withPropertyValues(memory())

@@ -31,6 +31,12 @@ final class Database implements AutoCloseable {
         run(url, "INSERT INTO product VALUES (1, 100)");
     }
 
+    /** Returns the kinds of servers that this tier of the tests uses. */
+    static Stream<String> kinds() {
+        boolean quick = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
+        return quick ? Stream.of("postgresql") : Stream.of("postgresql", "mariadb");
+    }
+
     private void run(String on, String sql) throws SQLException {
         try (Connection connection = DriverManager.getConnection(on, user, null);
                 Statement statement = connection.createStatement()) {

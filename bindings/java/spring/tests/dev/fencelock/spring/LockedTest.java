@@ -29,9 +29,10 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -104,7 +105,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void theLockIsHeldUntilAfterTheCommit(String kind) throws Exception {
         start(kind);
         List<Boolean> free = new ArrayList<>();
@@ -127,7 +128,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void noUnitIsSoldTwice(String kind) throws Exception {
         start(kind);
         Locks locks = context.getBean("locks", Locks.class);
@@ -168,7 +169,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void aNewTransactionInsideDoesNotWaitForItsOuterOne(String kind) throws Exception {
         start(kind);
         int stock = shop.locked(1, () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell)));
@@ -177,7 +178,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void rollingBackToASavepointKeepsOthersOut(String kind) throws Exception {
         start(kind);
         shop.locked(
@@ -226,7 +227,7 @@ class LockedTest {
     // The errors.
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void aReadOnlyTransactionCannotWrite(String kind) throws Exception {
         start(kind);
         assertThrows(DataAccessException.class, () -> shop.lockedAndReadOnly(1, shop::sell));
@@ -284,7 +285,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void aHolderThatWasOvertakenBeforeItsTransactionBeginsAgain(String kind) throws Exception {
         start(kind);
         DataSource source = context.getBean(DataSource.class);
@@ -300,7 +301,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void aHolderThatWasOvertakenBetweenTwoTransactionsWritesNothing(String kind) throws Exception {
         start(kind);
         fails(
@@ -319,7 +320,7 @@ class LockedTest {
 
     /** The first transaction has committed, so it no longer locks the row. */
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void aTransactionAfterTheCommitHasItsOwnFence(String kind) throws Exception {
         start(kind);
         TransactionSynchronization after =
@@ -364,7 +365,7 @@ class LockedTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"postgresql", "mariadb"})
+    @MethodSource("dev.fencelock.spring.Database#kinds")
     void anEarlierTransactionThatStaysOpenIsATimeout(String kind) throws Exception {
         start(kind);
         shop.locked(
@@ -378,6 +379,7 @@ class LockedTest {
     }
 
     @Test
+    @Tag("slow")
     void aMissingTableIsNamedWithItsStatement() throws Exception {
         start("mariadb");
         database.run("DROP TABLE fencelock_fence");
@@ -450,6 +452,7 @@ class LockedTest {
     }
 
     @Test
+    @Tag("slow")
     void aShortJobKeepsItsNameForTheMinHold() throws Exception {
         start("postgresql");
         shop.lockedAtLeast(1, () -> null);

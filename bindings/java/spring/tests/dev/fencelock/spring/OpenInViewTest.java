@@ -20,6 +20,7 @@ import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.autoconfigure.mongo.MongoAutoConfiguration;
@@ -36,6 +37,7 @@ import org.springframework.web.bind.annotation.RestController;
  * Tests entities that were read before the lock was acquired. By default, Spring Boot keeps them
  * for the whole request, so later reads would return old values.
  */
+@Tag("slow")
 class OpenInViewTest {
     private static Database database;
     private static ConfigurableApplicationContext context;

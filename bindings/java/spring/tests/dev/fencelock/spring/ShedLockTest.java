@@ -9,9 +9,11 @@ import java.time.Duration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.test.support.AbstractLockProviderIntegrationTest;
 import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Runs ShedLock's own tests for lock providers. */
+@Tag("slow")
 class ShedLockTest extends AbstractLockProviderIntegrationTest {
     private static final Fencelock CLIENT =
             Fencelock.connect(System.getenv("FENCELOCK_TEST_REDIS_URL"));
