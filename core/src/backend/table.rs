@@ -73,7 +73,7 @@ impl Owner {
 }
 
 impl Holder {
-    fn rests(&self) -> bool {
+    pub(super) fn rests(&self) -> bool {
         self.owner.ttl.is_zero()
     }
 
@@ -102,7 +102,7 @@ impl Entry {
             if holder.rests() {
                 return Look::Gone;
             }
-            holder.until = now.plus(me.ttl);
+            holder.until = holder.until.max(now.plus(me.ttl));
             return Look::Granted(holder.token, Term::FullTtl);
         }
         match self.queue.iter_mut().find(|c| c.owner.id == me.id) {
@@ -273,5 +273,43 @@ impl Entry {
         let since = around.now();
         self.holders.push(Holder { owner, token, since, until: since.plus(period) });
         token
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::testing::{granted, ms};
+
+    /// A clock that stands still, and clients that never die.
+    struct Still;
+
+    impl Surroundings for Still {
+        fn now(&self) -> Instant {
+            Instant::default()
+        }
+        fn mint(&mut self) -> Token {
+            Token::at_least(1)
+        }
+        fn floor(&self) -> u64 {
+            1
+        }
+        fn is_alive(&mut self, _: ClientId) -> bool {
+            true
+        }
+        fn granted(&mut self, _: &Owner, _: Token) {}
+        fn revoked(&mut self, _: &Owner) {}
+    }
+
+    #[test]
+    fn g1_no_late_request_shortens_a_lease() {
+        let (id, client) = (OwnerId::random(), ClientId::random());
+        let me = Owner { id, client, ttl: ms(100), limit: 1, about: "".into() };
+        let mut entry = Entry::default();
+        granted(entry.contend(me.clone(), Mode::Intro, &mut Still));
+        entry.renew(id, ms(900), &Still);
+        entry.renew(id, me.ttl, &Still);
+        granted(entry.contend(me, Mode::Again, &mut Still));
+        assert_eq!(entry.holders[0].until, Still.now().plus(ms(900)));
     }
 }

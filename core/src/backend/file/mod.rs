@@ -13,7 +13,7 @@
 //! locks of these clients.
 //!
 //! All processes share one clock, CLOCK_BOOTTIME, so a deadline means the same instant to each of
-//! them.
+//! them. A reboot starts that clock again; see [`stamp`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,6 +26,7 @@ use percent_encoding::percent_decode_str;
 
 use self::client::Present;
 use self::directory::{Directory, Files};
+use self::stamp::{BootId, Stamp};
 use self::text::Kept;
 use super::table::{Entry, Owner, Surroundings};
 use super::{Backend, Contender, Look, Mode, Renewal, Renewed, Request, Verdict};
@@ -41,6 +42,7 @@ use crate::url::Target;
 
 mod client;
 mod directory;
+mod stamp;
 mod text;
 
 const TOKEN: &str = "token";
@@ -53,12 +55,14 @@ pub(super) struct FileLocks {
 struct Shared {
     directory: Directory,
     me: Present,
+    boot: BootId,
 }
 
 impl FileLocks {
     pub(super) async fn open(target: &Target, events: Arc<dyn Events>) -> Result<Self> {
         let directory = Directory::open(&path_of(target)?)?;
-        let shared = Arc::new(Shared { directory, me: Present::new(events) });
+        let shared =
+            Arc::new(Shared { directory, me: Present::new(events), boot: stamp::boot_id() });
         let locks = FileLocks { shared };
         locks.run(|step| client::sweep(step.files)).await?;
         Ok(locks)
@@ -86,11 +90,11 @@ impl FileLocks {
     {
         let shared = self.shared.clone();
         Box::pin(async move {
-            let Shared { directory, me } = &*shared;
+            let Shared { directory, me, boot } = &*shared;
             directory
                 .exclusively(|files| {
                     me.announce(files)?;
-                    step(&mut Step { files, me })
+                    step(&mut Step { files, me, boot: *boot })
                 })
                 .await
         })
@@ -176,7 +180,7 @@ impl Backend for FileLocks {
             let mut infos = BTreeMap::new();
             for file in step.files.of_names()? {
                 // Other files in the directory are no locks.
-                let Ok(Some((name, _))) = step.read(&file) else { continue };
+                let Ok(Some((name, _))) = step.read(&file, Stamp::now(step.boot)) else { continue };
                 let Ok(name) = Name::new(&name) else { continue };
                 let info = step.at(&name, |entry, around| entry.info(&name, around))?;
                 if info.is_in_use() {
@@ -207,6 +211,7 @@ impl Backend for FileLocks {
 struct Step<'a> {
     files: &'a Files,
     me: &'a Present,
+    boot: BootId,
 }
 
 impl Step<'_> {
@@ -217,7 +222,8 @@ impl Step<'_> {
     ) -> io::Result<T> {
         let files = self.files;
         let file = file_of(name);
-        let before = self.read(&file)?;
+        let now = Stamp::now(self.boot);
+        let before = self.read(&file, now)?;
         let existed = before.is_some();
         let mut entry = match before {
             Some((kept, entry)) if kept == name.as_str() => entry,
@@ -227,7 +233,7 @@ impl Step<'_> {
         let last_token = files.read(TOKEN)?.and_then(|text| text.parse().ok());
         let mut around = Around {
             files,
-            now: Instant::now(),
+            now: now.uptime,
             last_token: last_token.unwrap_or(0),
             minted: false,
             notices: Vec::new(),
@@ -244,7 +250,7 @@ impl Step<'_> {
                 files.remove(&file)?;
             }
         } else {
-            files.write(&file, &text::write(name.as_str(), &entry))?;
+            files.write(&file, &text::write(name.as_str(), &entry, now))?;
         }
         for (client, notice) in notices {
             client::tell(files, client, &notice);
@@ -252,8 +258,8 @@ impl Step<'_> {
         Ok(result)
     }
 
-    fn read(&self, file: &str) -> io::Result<Option<(String, Entry)>> {
-        match self.files.read(file)?.map(|line| text::read(&line)) {
+    fn read(&self, file: &str, now: Stamp) -> io::Result<Option<(String, Entry)>> {
+        match self.files.read(file)?.map(|line| text::read(&line, now)) {
             None => Ok(None),
             Some(Kept::Entry(name, entry)) => Ok(Some((name, entry))),
             Some(Kept::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),

@@ -3,13 +3,16 @@
 //! The line begins with `fencelock 1 <name>`. Eight fields follow for each holder and each
 //! contender: token (0 for a contender), since, until, owner id, client id, ttl, limit, metadata.
 //!
-//! Times are in nanoseconds. Spaces, percent signs and control characters in the name and metadata
-//! are percent-encoded.
+//! A line with a released lease ends with a [`Stamp`]: `<boot id>/<uptime>/<microseconds since 1970>`.
+//!
+//! Other times are in nanoseconds. Spaces, percent signs and control characters in the name and
+//! metadata are percent-encoded.
 
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
+use super::stamp::Stamp;
 use crate::backend::table::{Entry, Holder, Owner, Waiting};
 use crate::clock::Instant;
 use crate::token::Token;
@@ -25,7 +28,7 @@ pub(super) enum Kept {
     NotOurs,
 }
 
-pub(super) fn write(name: &str, entry: &Entry) -> String {
+pub(super) fn write(name: &str, entry: &Entry, now: Stamp) -> String {
     let holders = entry.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
     let queue = entry.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
     let mut line = format!("fencelock {LAYOUT} {}", utf8_percent_encode(name, NOT_PLAIN));
@@ -35,14 +38,18 @@ pub(super) fn write(name: &str, entry: &Entry) -> String {
         let metadata = utf8_percent_encode(&about, NOT_PLAIN);
         line += &format!(" {token} {since} {until} {id} {client} {ttl} {limit} {metadata}");
     }
+    if entry.holders.iter().any(Holder::rests) {
+        line += &format!(" {}/{}/{}", now.boot, now.uptime.as_nanos(), now.unix_micros);
+    }
     line
 }
 
-pub(super) fn read(line: &str) -> Kept {
+/// Parses a line. The times of the result belong to the clock of `now`.
+pub(super) fn read(line: &str, now: Stamp) -> Kept {
     let fields: Vec<&str> = line.split(' ').collect();
     match fields.as_slice() {
         ["fencelock", LAYOUT, name, rest @ ..] => {
-            let read = || Some((plain(name)?, entry(rest)?));
+            let read = || Some((plain(name)?, entry(rest, now)?));
             read().map_or(Kept::NotOurs, |(name, entry)| Kept::Entry(name, entry))
         }
         ["fencelock", layout, ..] if layout.parse::<u32>().is_ok() => Kept::NewerLayout,
@@ -50,9 +57,10 @@ pub(super) fn read(line: &str) -> Kept {
     }
 }
 
-fn entry(fields: &[&str]) -> Option<Entry> {
+fn entry(fields: &[&str], now: Stamp) -> Option<Entry> {
     let mut entry = Entry::default();
-    for fields in fields.chunks(FIELDS) {
+    let mut owners = fields.chunks_exact(FIELDS);
+    for fields in &mut owners {
         let [token, since, until, id, client, ttl, limit, metadata] = fields else { return None };
         let owner = Owner {
             id: id.parse().ok()?,
@@ -68,7 +76,23 @@ fn entry(fields: &[&str]) -> Option<Entry> {
             None => entry.queue.push_back(Waiting { owner, since, alive_until: until }),
         }
     }
+    let written = match owners.remainder() {
+        [field] => stamp(field)?,
+        // A line without a stamp was written no earlier than its last grant.
+        [] => {
+            let grants = entry.holders.iter().map(|holder| holder.since);
+            Stamp { uptime: grants.fold(now.uptime, Instant::max), ..now }
+        }
+        _ => return None,
+    };
+    now.convert(&mut entry, written);
     Some(entry)
+}
+
+fn stamp(field: &str) -> Option<Stamp> {
+    let mut numbers = field.splitn(3, '/');
+    let mut next = || numbers.next()?.parse().ok();
+    Some(Stamp { boot: next()?, uptime: Instant::from_nanos(next()?), unix_micros: next()? })
 }
 
 fn plain(field: &str) -> Option<String> {

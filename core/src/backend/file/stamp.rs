@@ -1,0 +1,116 @@
+//! Carries `min_hold` over a reboot.
+//!
+//! Files keep times since boot, which mean nothing after the next boot. Leases and waiters end with
+//! their processes, but a released lease stays until its `min_hold` is over. So its file has a
+//! stamp, and the calendar time tells how much time has passed since a stamp of another boot.
+
+use std::fs::read_to_string;
+use std::time::Duration;
+
+use hmac_sha256::Hash;
+
+use crate::backend::table::Entry;
+use crate::clock::{Instant, unix_micros};
+
+/// Identifies the clock that counts from boot. Zero stands for an unknown clock.
+pub(super) type BootId = u64;
+
+/// Returns the id of this process's clock. Only Linux has one.
+pub(super) fn boot_id() -> BootId {
+    let Ok(boot) = read_to_string("/proc/sys/kernel/random/boot_id") else { return 0 };
+    // A time namespace shifts the clock within one boot.
+    let shift = read_to_string("/proc/self/timens_offsets").unwrap_or_default();
+    let hash = Hash::hash((boot + &shift).as_bytes());
+    hash.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+/// One moment, as a time since boot and as a calendar time.
+#[derive(Clone, Copy)]
+pub(super) struct Stamp {
+    pub(super) boot: BootId,
+    pub(super) uptime: Instant,
+    pub(super) unix_micros: u64,
+}
+
+impl Stamp {
+    pub(super) fn now(boot: BootId) -> Self {
+        Stamp { boot, uptime: Instant::now(), unix_micros: unix_micros() }
+    }
+
+    /// Converts the times of released leases from the clock of `written` to this stamp's clock.
+    pub(super) fn convert(self, entry: &mut Entry, written: Stamp) {
+        if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
+            return;
+        }
+        // If the calendar was set back, no time has passed. So the remaining time never grows.
+        let passed = Duration::from_micros(self.unix_micros.saturating_sub(written.unix_micros));
+        let old_now = written.uptime.plus(passed);
+        for holder in entry.holders.iter_mut().filter(|holder| holder.rests()) {
+            let age = old_now.as_nanos().saturating_sub(holder.since.as_nanos());
+            holder.since = Instant::from_nanos(self.uptime.as_nanos().saturating_sub(age));
+            holder.until = self.uptime.plus(old_now.until(holder.until));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::text::{self, Kept};
+    use super::*;
+    use crate::owner::{ClientId, OwnerId};
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn stamp(boot: BootId, uptime: u64, unix: u64) -> Stamp {
+        Stamp { boot, uptime: Instant::from_nanos(uptime * SECOND), unix_micros: unix * 1_000_000 }
+    }
+
+    fn read(line: &str, now: Stamp) -> Entry {
+        let Kept::Entry(_, entry) = text::read(line, now) else { panic!("rejected: {line}") };
+        entry
+    }
+
+    /// Returns a line without a stamp. Its lease lasts from an uptime of 1,000 s until 1,060 s.
+    fn line(ttl: u64) -> String {
+        let (owner, client) = (OwnerId::random(), ClientId::random());
+        format!("fencelock 1 a 7 {} {} {owner} {client} {ttl} 1 m", 1_000 * SECOND, 1_060 * SECOND)
+    }
+
+    /// Returns the file of that lease, released at once at the calendar time 5,000 s.
+    fn released(boot: BootId) -> String {
+        let now = stamp(boot, 1_000, 5_000);
+        text::write("a", &read(&line(0), now), now)
+    }
+
+    fn seconds_left(line: &str, now: Stamp) -> u64 {
+        now.uptime.until(read(line, now).holders[0].until).as_secs()
+    }
+
+    #[test]
+    fn g4_min_hold_ends_on_time_after_a_reboot_with_any_uptime() {
+        for (before, after) in [(1, 2), (0, 0)] {
+            for uptime in [5, 1_010, 9_000] {
+                let left = |unix| seconds_left(&released(before), stamp(after, uptime, unix));
+                assert_eq!([5_020, 5_060, 10].map(left), [40, 0, 60], "{before} {uptime}");
+            }
+        }
+    }
+
+    #[test]
+    fn g4_min_hold_never_grows_in_a_file_without_a_stamp() {
+        assert_eq!(seconds_left(&line(0), stamp(1, 5, 5_000)), 60);
+    }
+
+    #[test]
+    fn g1_the_calendar_does_not_change_min_hold_within_one_boot() {
+        for unix in [10, 9_000] {
+            assert_eq!(seconds_left(&released(1), stamp(1, 1_010, unix)), 50);
+        }
+    }
+
+    #[test]
+    fn g1_the_calendar_never_ends_a_held_lease() {
+        let line = format!("{} 0/{}/0", line(60 * SECOND), 1_000 * SECOND);
+        assert_eq!(seconds_left(&line, stamp(0, 1_010, 9_000)), 50);
+    }
+}
