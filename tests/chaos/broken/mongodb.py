@@ -20,9 +20,9 @@ MUTANTS = [
            "floor: token + 1,", "floor: token,"),
     # What a late or lost request leaves behind.
     ("mongodb: no tombstone", MONGODB + "steps.rs",
-           '"x": { "$cond": [\n            "$_mark",', '"x": { "$cond": [\n            false,'),
+           '["$_mark", "$_receipt"]', '[false, "$_receipt"]'),
     ("mongodb: always a tombstone", MONGODB + "steps.rs",
-           '"x": { "$cond": [\n            "$_mark",', '"x": { "$cond": [\n            true,'),
+           '["$_mark", "$_receipt"]', '[true, "$_receipt"]'),
     ("mongodb: the tombstone is not looked at", MONGODB + "steps.rs",
            '{ "$in": ["$_me", "$x.o"] }] },', 'false] },'),
     ("mongodb: tombstones never run out", MONGODB + "steps.rs",
@@ -184,4 +184,6 @@ MUTANTS = [
     ("mongodb: rest: none", MONGODB + "steps.rs", '            ("$_rest", resting.into()),\n', '            ("$_never", resting.into()),\n'),
     ("mongodb: rest: counts as lost", MONGODB + "steps.rs",
      '"$eq": [{ "$substrBytes": ["$$h.k", 0, 1] }, "o"],', '"$ne": ["$$h.k", ""],'),
+    ("mongodb: a release leaves no receipt", MONGODB + "steps.rs",
+     '["$_mark", "$_receipt"]', '["$_mark"]'),
 ]

@@ -12,7 +12,7 @@
 //! | `d` | when the first contender counts as dead, if only its own limit keeps the queue waiting; else the year 9999 |
 //! | `n` | `client:owner` of the first contender in the queue |
 //! | `w` | ` client:owner:token` of each contender that the last handover let in |
-//! | `x` | the tombstones: owner ids that must not join the queue again, each for two minutes |
+//! | `x` | the tombstones: owner ids that must not join the queue again, each for two minutes. A token `t` is the receipt for the release of a lease older than `l` |
 //! | `z` | when a step last changed the document |
 //! | `purge` | when the server may delete the document |
 
@@ -59,10 +59,11 @@ pub(super) fn look_fields(owner: OwnerId) -> RawDocumentBuf {
     fields
 }
 
-pub(super) fn release_fields() -> RawDocumentBuf {
+pub(super) fn release_fields(token: Option<Token>) -> RawDocumentBuf {
+    let receipt = rawdoc! { "$elemMatch": { "t": token.map_or(0, Token::get) as i64 } };
     // No entry has the key `none`. So the answer shows that `h` and `q` exist, but not their
     // entries.
-    rawdoc! { "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "h.none": 1, "q.none": 1 }
+    rawdoc! { "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "h.none": 1, "q.none": 1, "x": receipt }
 }
 
 pub(super) fn looked(
@@ -130,12 +131,14 @@ fn parse_ended(document: &Document, token: u64) -> Option<Ended> {
     document.get_document("h").ok()?;
     document.get_document("q").ok()?;
     let ends = document.get_datetime("u").ok()?.timestamp_millis();
+    let has_receipt = document.get_array("x").is_ok_and(|found| !found.is_empty());
     let verdict = if last == 0 || token > last {
         Verdict::Unknown
     } else {
         match token.cmp(&lost) {
             std::cmp::Ordering::Greater => Verdict::Released,
             std::cmp::Ordering::Equal => Verdict::Lost,
+            std::cmp::Ordering::Less if has_receipt => Verdict::Released,
             std::cmp::Ordering::Less => Verdict::Unknown,
         }
     };

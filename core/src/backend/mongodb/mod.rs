@@ -312,7 +312,8 @@ impl Shared {
             }
             self.uncontended.remove(&contender.name);
         }
-        let ending = self.end(contender, mark, rest).await;
+        let pipeline = || steps::release(contender, self.client, mark, rest);
+        let ending = self.step(contender, pipeline, mark, document::release_fields(token)).await;
         let answer = ending.map_err(|fault| self.store.explain(&fault))?;
         let ended = document::ended(answer.as_ref(), contender.name.as_str(), token)?;
         if ended.uncontended && token.is_some() {
@@ -321,16 +322,6 @@ impl Shared {
             self.uncontended.remove(&contender.name);
         }
         Ok(ended.verdict)
-    }
-
-    async fn end(
-        &self,
-        contender: &Contender,
-        mark: bool,
-        rest: Duration,
-    ) -> Result<Option<Document>, Fault> {
-        let pipeline = || steps::release(contender, self.client, mark, rest);
-        self.step(contender, pipeline, mark, document::release_fields()).await
     }
 
     /// Sends a full step, and sends it again after a conflict with another first step on the name.

@@ -406,6 +406,11 @@ fn leave() -> [Document; 2] {
             "_mine": { "$in": ["$_key", "$_holders.k"] },
             "_queued": { "$in": ["$_key", "$_queue.k"] },
             "_queue": without_me("$_queue"),
+            "_receipt": { "$max": { "$map": { "input": "$_holders", "as": "e", "in": { "$cond": [
+                { "$and": [{ "$eq": ["$$e.k", "$_key"] }, { "$lt": ["$$e.v.t", "$l"] }] },
+                "$$e.v.t",
+                null,
+            ] } } } },
         } },
         doc! { "$set": { "_holders": choose([
             ("$_rest", resting.into()),
@@ -414,15 +419,18 @@ fn leave() -> [Document; 2] {
     ]
 }
 
-/// Remembers an owner id that has ended, if the release asks for it.
+/// Remembers an owner id that has ended, if the release asks for it or needs a receipt.
+///
+/// `l` says nothing about leases older than a lost one. So the release of such a lease leaves its
+/// token in the tombstone.
 fn entomb() -> Document {
     doc! { "$set": {
         "x": { "$cond": [
-            "$_mark",
+            { "$or": ["$_mark", "$_receipt"] },
             { "$slice": [
                 { "$concatArrays": [
                     "$x",
-                    [{ "o": "$_me", "e": { "$add": ["$$NOW", TOMBSTONE_MS] } }],
+                    [{ "o": "$_me", "t": "$_receipt", "e": { "$add": ["$$NOW", TOMBSTONE_MS] } }],
                 ] },
                 -MOST_TOMBSTONES,
             ] },
@@ -441,10 +449,10 @@ fn entomb() -> Document {
 /// Writes holders and queue back and removes the temporary fields. If the step changed nothing, the
 /// document stays the same, and the server writes nothing.
 fn close() -> [Document; 3] {
-    const TEMPORARY: [&str; 24] = [
+    const TEMPORARY: [&str; 25] = [
         "_me", "_key", "_client", "_ttl", "_limit", "_meta", "_again", "_try", "_mark", "_rest",
         "_upto", "_holders", "_queue", "_over", "_mine", "_queued", "_gone", "_live", "_count",
-        "_least", "_token", "_enter", "_new", "_changed",
+        "_least", "_token", "_enter", "_new", "_changed", "_receipt",
     ];
     let changed = |value: Bson, field: &str| doc! { "$cond": ["$_changed", value, field] };
     let first = |then: Document| {

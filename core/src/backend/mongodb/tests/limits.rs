@@ -213,3 +213,24 @@ async fn g1_a_name_has_at_most_1024_leases() {
     assert_eq!(scene.attempt(&of_limit(NO_LIMIT)).await, Look::Busy);
     queued(scene.intro(&of_limit(NO_LIMIT)).await);
 }
+
+#[tokio::test]
+async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
+    for (limit, rest) in [(5, Duration::ZERO), (NO_LIMIT, TTL)] {
+        let scene = Scene::new().await;
+        let (older, older_token) = scene.hold_limited(limit).await;
+        let healthy = [scene.hold_limited(limit).await, scene.hold_limited(limit).await];
+        let (newer, newer_token) = scene.hold_limited(limit).await;
+        scene.set_end_of(&older, -1).await;
+        scene.set_end_of(&newer, -1).await;
+        // The second round repeats each release, as after a lost reply.
+        for (holder, token) in healthy.iter().chain(&healthy) {
+            let verdict = answered(|| scene.mongo.rest(holder, *token, false, rest)).await;
+            assert_eq!(verdict.unwrap(), Verdict::Released);
+        }
+        // A tombstone alone doesn't prove a release.
+        let verdict = scene.mongo.release(&older, Some(older_token), true).await;
+        assert_eq!(verdict.unwrap(), Verdict::Unknown);
+        assert_eq!(scene.release(&newer, newer_token).await, Verdict::Lost);
+    }
+}
