@@ -12,7 +12,8 @@
 --                   microseconds). The order is the sign of life until the contender looks again
 --                 - After the line, owner ids -> BEHIND + microseconds. A contender in the line
 --                   counts as alive until then. Any other owner id has ended, and the server
---                   remembers that until then
+--                   remembers that until then. A token in place of an owner id is the receipt of a
+--                   release; see release.lua
 -- token record    string, "token flag lost", both tokens with 16 digits. Flag H: the last lease has
 --                 not been released. Flag R: it has been released. lost: newest token of a lease
 --                 that ended without a release
@@ -68,10 +69,10 @@ local function leave(owner)
   end
 end
 
--- Remembers that this owner id has ended and never comes back.
-local function entomb(owner)
+-- Remembers that this owner id or token has ended and never comes back.
+local function entomb(id)
   redis.call('ZREMRANGEBYSCORE', QUEUE, BEHIND, BEHIND + now())
-  redis.call('ZADD', QUEUE, BEHIND + now() + QUEUE_TTL * 1000, string.sub(owner, 5, 36))
+  redis.call('ZADD', QUEUE, BEHIND + now() + QUEUE_TTL * 1000, id)
   redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 end
 

@@ -5,15 +5,17 @@
 --   {'granted', token} if an earlier call granted it, {'gone'}, {'busy'}, {'newer'}, or
 --   {'queued', ms until there may be room, smallest token of a later grant, 1 if first in line,
 --    1 if the holder is foreign}
--- Redis calls: free 5, queued 9, repeated look 8, granted by a handover 3.
+-- Redis calls: free 5, queued 9, repeated look 8, granted by a handover 4.
 local me, ttl, mode, limit = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[6] or 1)
 local id = string.sub(me, 5, 36)
 seen = tonumber(ARGV[5])
 
 local holder = redis.call('GET', LOCK)
 if holder == me then
-  -- Granted by a handover, or by an earlier request that lost its answer.
+  -- Granted by a handover, or by an earlier request that lost its answer. This request may be
+  -- late, so it must not undo a longer renewal.
   read_record()
+  ttl = math.max(ttl, redis.call('PTTL', LOCK))
   redis.call('PEXPIRE', LOCK, ttl)
   if not token then
     token, flag, lost = now(), 'H', now() - 1
@@ -33,7 +35,7 @@ if least and limit > 1 then
     -- The same, for a lease that shares the lock.
     read_record()
     redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
-    redis.call('ZADD', LEASES, math.floor(now() / 1000) + ttl, me)
+    redis.call('ZADD', LEASES, math.max(tonumber(till), math.floor(now() / 1000) + ttl), me)
     open_group(least)
     group.settle(true)
     return {'granted', tonumber(redis.call('ZSCORE', LEASES, id))}

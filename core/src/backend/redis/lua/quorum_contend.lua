@@ -48,8 +48,10 @@ end
 
 read_record()
 if holder == me then
+  -- This request may be late, so it must not undo a longer renewal.
+  local left = math.max(ttl, redis.call('PTTL', LOCK))
   if token and token >= floor then
-    redis.call('PEXPIRE', LOCK, ttl)
+    redis.call('PEXPIRE', LOCK, left)
     return {'granted', now(), token}
   end
   -- The contender has given this vote back. An earlier contender gets it, or `me` gets a new vote.
@@ -57,9 +59,9 @@ if holder == me then
   if head and head < me then
     redis.call('DEL', LOCK)
     wait_here()
-    holder = hand_over(me, ttl, floor)
+    holder = hand_over(me, left, floor)
   else
-    grant(me, ttl, floor)
+    grant(me, left, floor)
   end
 elseif not holder and redis.call('EXISTS', QUEUE) == 0 then
   grant(me, ttl, floor)

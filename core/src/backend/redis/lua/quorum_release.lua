@@ -34,6 +34,6 @@ if noted and not next_holder then
   write_record(rest)
 end
 if ARGV[4] == '1' then
-  entomb(me)
+  entomb(string.sub(me, 5, 36))
 end
 return released and 1 or 0

@@ -1,4 +1,4 @@
--- Renews one vote. It never votes again, not even if the vote is free.
+-- Renews one vote. It never shortens the vote, and never votes again.
 -- KEYS: lock, token record.  ARGV: 1 owner value, 2 ttl ms, 3 token of the lease, 16 digits
 -- Returns {1 = renewed for a full ttl, or 0 = the lease has no vote here; server microseconds}
 local time = redis.call('TIME')
@@ -6,8 +6,9 @@ local now = time[1] * 1000000 + time[2]
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then
   return {0, now}
 end
-local record, record_ttl = redis.call('GET', KEYS[2]), 600000 + ARGV[2]
-redis.call('PEXPIRE', KEYS[1], ARGV[2])
+local left = math.max(tonumber(ARGV[2]), redis.call('PTTL', KEYS[1]))
+local record, record_ttl = redis.call('GET', KEYS[2]), 600000 + left
+redis.call('PEXPIRE', KEYS[1], left)
 -- Texts of 16 digits compare like numbers.
 if record and string.sub(record, 1, 16) >= ARGV[3] then
   redis.call('PEXPIRE', KEYS[2], record_ttl)

@@ -41,14 +41,14 @@ elseif its and mine == its then
   verdict = redis.call('ZSCORE', LEASES, resting(me)) and 'released' or 'lost'
 elseif not token or mine > token then
   verdict = 'unknown'
+elseif mine == lost then
+  verdict = 'lost'
 elseif mine == token then
   verdict = flag == 'R' and 'released' or 'lost'
 elseif mine > lost then
   verdict = 'released'
-elseif mine == lost then
-  verdict = 'lost'
 else
-  verdict = 'unknown'
+  verdict = redis.call('ZSCORE', QUEUE, ARGV[3]) and 'released' or 'unknown'
 end
 
 -- This comes before the next grant, which would otherwise count this lease as lost.
@@ -70,7 +70,11 @@ if group then
 elseif ours and token and not has_granted then
   write_record(rest)
 end
+-- The record says nothing about leases older than a lost one, so a repeated release needs a receipt.
+if lasts and mine == its and mine < (lost or 0) then
+  entomb(ARGV[3])
+end
 if ARGV[4] == '1' then
-  entomb(me)
+  entomb(id)
 end
 return verdict

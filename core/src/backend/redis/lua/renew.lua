@@ -1,11 +1,12 @@
--- Renews one lease. It never creates the lock again, not even if the lock is free.
+-- Renews one lease. It never shortens the lease, and never creates the lock again.
 -- KEYS: lock, token record, and with a limit above 1 also the leases; see queue.lua
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
--- Returns 1 if the lease now lasts for a full ttl, or 0 if it has ended.
--- Redis calls: 3, and 8 if the lease shares the lock.
+-- Returns 1 if the lease now lasts for at least a full ttl, or 0 if it has ended.
+-- Redis calls: 4, and 8 if the lease shares the lock.
 local left, flag = tonumber(ARGV[2]), 'H'
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] then
+  left = math.max(left, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
 elseif KEYS[3] and holder and string.find(holder, '^fl1:limit:') then
   local time, till = redis.call('TIME'), redis.call('ZSCORE', KEYS[3], ARGV[1])

@@ -223,7 +223,7 @@ impl Place {
             Answer::Vote(token) => {
                 seat.may_arrive = false;
                 seat.queued = None;
-                seat.vote = Some(Vote { token, until: deadline(sent, ttl) });
+                seat.count_vote(token, deadline(sent, ttl));
             }
             Answer::Queued(queued) => {
                 seat.may_arrive = false;
@@ -302,16 +302,15 @@ impl Place {
     ) -> Option<Instant> {
         let lease = self.lease?;
         let seat = &mut self.seats[node];
-        // An older request can still take a vote below the floor.
-        if is_ours && seat.vote.is_none() && lease < seat.floor {
+        // An older request can still take a vote below the floor. The renewal may have found
+        // that vote, unless it was sent after the node's reply.
+        let may_be_old = seat.vote.is_none() || seat.answered > Some(sent);
+        if is_ours && may_be_old && lease < seat.floor {
             seat.next = now;
             return None;
         }
         if is_ours {
-            let until = deadline(sent, ttl);
-            let vote = seat.vote.get_or_insert(Vote { token: lease, until });
-            vote.token = vote.token.max(lease);
-            vote.until = vote.until.max(until);
+            seat.count_vote(lease, deadline(sent, ttl));
         } else {
             seat.vote = None;
             seat.next = now;
@@ -429,6 +428,13 @@ impl Seat {
         self.vote.filter(|vote| now < vote.until)
     }
 
+    /// Counts a vote. Replies and pushes come in any order, so its token and its end only rise.
+    fn count_vote(&mut self, token: u64, until: Instant) {
+        let vote = self.vote.get_or_insert(Vote { token, until });
+        vote.token = vote.token.max(token);
+        vote.until = vote.until.max(until);
+    }
+
     /// Gives up the vote. From now on, only a vote with a higher token counts at this node.
     fn give_up_vote(&mut self) {
         if let Some(vote) = self.vote.take() {
@@ -437,6 +443,10 @@ impl Seat {
     }
 
     fn ask_for_vote(&mut self, lease: Option<u64>) -> Ask {
+        if lease.is_some() {
+            // A lease never gives a vote back, because its deadline may rely on that vote.
+            self.vote = None;
+        }
         self.give_up_vote();
         self.was_asked = true;
         self.floor = self.floor.max(lease.unwrap_or_default());
@@ -466,7 +476,7 @@ impl Seat {
             return;
         }
         self.queued = None;
-        self.vote = Some(Vote { token: self.pushed, until });
+        self.count_vote(self.pushed, until);
     }
 
     fn pause(&mut self, queued: Queued, period: Duration, jitter: Duration) -> Duration {

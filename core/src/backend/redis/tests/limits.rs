@@ -348,3 +348,50 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does() {
         }
     }
 }
+
+#[tokio::test]
+async fn g1_no_late_request_shortens_a_lease() {
+    const HOUR: Duration = ms(3_600_000);
+    let mut shortened = Vec::new();
+    for limit in [1, 2, NO_LIMIT] {
+        let mut scene = Scene::new().await;
+        let (holder, token) = scene.hold_limited(limit).await;
+        for late in [None, Some(Mode::Intro), Some(Mode::Again), Some(Mode::Try)] {
+            let long = Renewal { ttl: HOUR, ..Renewal::new(holder.clone(), token) };
+            scene.redis.renew(vec![long]).await.unwrap();
+            match late {
+                Some(mode) => _ = granted(scene.redis.contend(&holder, mode).await.unwrap()),
+                None => assert_ne!(scene.renew_one(&holder, token).await, Renewed::NotOurs),
+            }
+            let lease = scene.known().await.holders[0].ttl_left.unwrap();
+            let keys = scene.all_keys().into_iter().map(|key| ms(scene.pttl(&key) as u64));
+            if keys.fold(lease, Duration::min) < HOUR / 2 {
+                shortened.push((limit, late));
+            }
+        }
+    }
+    assert_eq!(shortened, []);
+}
+
+#[tokio::test]
+async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
+    let mut scene = Scene::new().await;
+    let healthy = [scene.hold_limited(5).await, scene.hold_limited(5).await];
+    let (dead, _) = scene.hold_limited(5).await;
+    scene.lapse(&dead);
+    // The second round repeats each release, as after a lost reply.
+    for (holder, token) in healthy.iter().chain(&healthy) {
+        assert_eq!(scene.end(holder, *token).await, Verdict::Released);
+    }
+    assert!(!scene.known().await.is_in_use());
+}
+
+#[tokio::test]
+async fn g8_the_newest_lease_stays_lost_after_the_release_of_an_older_one() {
+    let mut scene = Scene::new().await;
+    let [(healthy, older), (dead, newer)] =
+        [scene.hold_limited(2).await, scene.hold_limited(2).await];
+    scene.lapse(&dead);
+    scene.end(&healthy, older).await;
+    assert_eq!(scene.end(&dead, newer).await, Verdict::Lost);
+}

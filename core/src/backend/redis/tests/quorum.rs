@@ -154,3 +154,26 @@ async fn g7_a_request_that_arrives_after_the_end_of_its_place_gets_no_vote() {
     assert!(!matches!(look, Ok(Look::Granted(..))), "{look:?}");
     granted(quorum.contend(&live, Mode::Intro).await.unwrap());
 }
+
+#[test]
+fn g1_no_late_request_shortens_a_vote() {
+    const HOUR: u64 = 3_600_000;
+    let mut server = Voter::start();
+    let (place, KeyNames { lock, record, .. }) = (server.place(1), keys("n"));
+    let token = server.vote(&place, 0);
+    let renew = |server: &mut Voter, ttl: u64| {
+        let mut call = scripts::vote::RENEW.call(2);
+        call.arg(&lock).arg(&record).arg(&place).arg(ttl).arg(format!("{token:016}"));
+        scripts::vote::RENEW.with_source(&call).exec(&mut server.raw).unwrap();
+    };
+    let is_kept = [None, Some(token), Some(token + 1)].map(|floor| {
+        renew(&mut server, HOUR);
+        match floor {
+            Some(floor) => _ = server.vote(&place, floor),
+            None => renew(&mut server, 30_000),
+        }
+        let mut left = |key| redis::cmd("PTTL").arg(key).query::<u64>(&mut server.raw).unwrap();
+        left(&lock).min(left(&record)) > HOUR / 2
+    });
+    assert_eq!(is_kept, [true; 3]);
+}

@@ -278,3 +278,46 @@ fn g7_every_node_that_may_know_of_a_place_hears_of_its_end() {
     place.answered(0, Answer::Vote(7), at(1));
     assert_eq!(place.traces(), [(0, false), (1, true)], "node 1 may still get the request");
 }
+
+/// Returns a lease that nodes 0 and 2 renewed for 30 s. Node 2 still owes its first reply.
+fn renewed_before_a_reply() -> Place {
+    let mut place = place(3);
+    asks(&mut place, 0);
+    place.answered(0, Answer::Vote(7), at(1));
+    place.answered(1, Answer::Vote(7), at(1));
+    place.renewed(0, true, at(2), TTL * 10, at(3));
+    assert_eq!(place.renewed(2, true, at(2), TTL * 10, at(3)), Some(deadline(at(2), TTL * 10)));
+    place
+}
+
+#[test]
+fn g2_no_late_reply_or_push_shortens_a_renewed_vote() {
+    for reply in [Answer::Vote(7), queued(7)] {
+        let mut place = renewed_before_a_reply();
+        place.answered(2, reply, at(4));
+        place.pushed(2, 7, at(5));
+        assert_eq!(place.standing(at(5)), Standing::Won(7, deadline(at(2), TTL * 10)));
+    }
+}
+
+#[test]
+fn g1_a_lease_never_gives_back_a_vote_that_its_deadline_may_rely_on() {
+    let mut place = renewed_before_a_reply();
+    place.answered(2, queued(8), at(4));
+    place.pushed(2, 8, at(5));
+    assert_eq!(asks(&mut place, 4_000), [(1, vote(7)), (2, vote(7))]);
+}
+
+#[test]
+fn g2_the_renewal_of_a_vote_that_was_given_back_does_not_count_for_the_next_vote() {
+    let mut place = place(3);
+    asks(&mut place, 0);
+    place.answered(0, Answer::Vote(9), at(1));
+    place.changed(0, at(2));
+    assert_eq!(asks(&mut place, 2), [(0, vote(10))]);
+    place.answered(1, Answer::Vote(7), at(3));
+    place.answered(2, Answer::Vote(7), at(3));
+    place.answered(0, Answer::Vote(10), at(5));
+    assert_eq!(place.renewed(0, true, at(4), TTL * 10, at(6)), None);
+    assert!(place.renewed(0, true, at(7), TTL * 10, at(8)).is_some());
+}
