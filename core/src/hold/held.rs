@@ -139,18 +139,22 @@ impl Held {
     /// lease.
     pub(crate) fn renewal(&self, ttl: Duration, now: Instant) -> Renewal {
         let mut renewal = Renewal::new(self.contender.clone(), self.token);
-        let left = now.until(self.deadline());
-        // Some backends can also shorten a lease, but no lease may end before its deadline.
+        let ttl_until = |end| now.until(end) + 2 * margin(now.until(end));
+        // No later request takes time back, so a long renewal stops at `max_hold`.
+        let ttl = ttl.min(ttl_until(self.limit).max(self.contender.ttl));
+        // The request covers the deadline, because a new primary may have missed a longer renewal.
         let longer = deadline(now, ttl) < self.deadline();
-        renewal.ttl = if longer { left + 2 * margin(left) } else { ttl };
+        renewal.ttl = if longer { ttl_until(self.deadline()) } else { ttl };
         renewal
     }
 
     /// Moves the deadline after a successful renewal that was sent at `sent`. A lease that has
     /// ended stays ended.
     pub(crate) fn extend(&self, ttl: Duration, sent: Instant, term: Term, now: Instant) {
-        self.fixed_end.fetch_max(deadline(sent, ttl).as_nanos(), Ordering::AcqRel);
-        self.extend_to(term.deadline(sent, ttl), now);
+        let wanted = deadline(sent, ttl);
+        self.fixed_end.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
+        // The request may have asked for more. If that counted, each renewal would add a margin.
+        self.extend_to(term.deadline(sent, ttl).min(wanted), now);
     }
 
     /// Moves the deadline to `until`, or as close to it as the options allow.

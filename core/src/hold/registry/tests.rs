@@ -287,3 +287,24 @@ fn g2_renewing_a_fixed_lease_gives_it_another_full_ttl_in_its_session() {
     held.extend_to(at(60_000), at(10_002));
     assert_eq!(held.deadline(), at(39_698));
 }
+
+#[test]
+fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
+    let held = renewed();
+    held.extend(ms(600_000), at(0), Term::FullTtl, at(1));
+    let promised = held.deadline();
+    // A quorum replies with the end of the time that the request asked for.
+    let end = Term::FullTtl.deadline(at(2), held.renewal(ms(30_000), at(2)).ttl);
+    assert!(end >= promised);
+    held.extend(ms(30_000), at(2), Term::Until(end), at(3));
+    assert_eq!(held.deadline(), promised);
+}
+
+#[test]
+fn g4_a_long_renewal_asks_for_little_more_than_max_hold() {
+    let held = lease(1, LockOptions::new().max_hold(ms(60_000)), false);
+    let asked = held.renewal(ms(600_000), at(0)).ttl;
+    held.extend(ms(600_000), at(0), Term::FullTtl, at(1));
+    assert_eq!(held.deadline(), at(60_000));
+    assert!(Term::FullTtl.deadline(at(0), asked) >= at(60_000) && asked < ms(62_000), "{asked:?}");
+}
