@@ -5,6 +5,8 @@ import re
 import subprocess
 import sys
 import tarfile
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -104,3 +106,15 @@ def test_it_takes_any_client_of_ours(url: str, name: str) -> None:
     with fencelock.connect(url) as client, RedisLock(client, name, timeout=30) as lock:
         assert lock.owned() and not RedisLock(client, name).acquire(blocking=False)
         assert lock.extend(30) and lock.reacquire()
+
+
+def test_extend_adds_to_the_whole_timeout_after_a_handover(own_redis: RedisServer) -> None:
+    with fencelock.connect(own_redis.url) as client, ThreadPoolExecutor() as pool:
+        lock = RedisLock(client, "a", timeout=1000, thread_local=False)
+        with client.lock("a"):
+            extended = pool.submit(lambda: lock.acquire() and lock.extend(1000))
+            while not client.inspect("a").queue and not extended.done():
+                time.sleep(0.01)
+        assert extended.result()
+        assert (client.inspect("a").ttl_left_ms or 0) > 1_500_000
+        lock.release()

@@ -12,6 +12,7 @@ import contextlib
 import logging
 import ssl
 import threading
+import time
 import weakref
 from collections.abc import Iterator
 from types import SimpleNamespace, TracebackType
@@ -89,6 +90,7 @@ class RedisLock:
         except LockTimeout:
             return False
         if lease is not None:
+            self.local.end = time.monotonic() + (self.timeout or 0)
             self.local.lease = lease
         return lease is not None
 
@@ -113,7 +115,9 @@ class RedisLock:
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
         """Adds to the remaining time, or replaces it. It never shortens the remaining time."""
         lease = self._held("extend", "unlocked")
-        return self._renew(lease, additional_time + (0 if replace_ttl else lease.remaining))
+        # Right after a handover, `lease.remaining` is only a part of the timeout.
+        left = 0 if replace_ttl else max(0, self.local.end - time.monotonic())
+        return self._renew(lease, additional_time + left)
 
     def reacquire(self) -> Literal[True]:
         """Sets the remaining time to ``timeout`` again."""
@@ -122,8 +126,10 @@ class RedisLock:
     def _renew(self, lease: Lease, ttl: float) -> Literal[True]:
         if self.timeout is None:
             raise LockError("Cannot extend a lock with no timeout", lock_name=self._name)
+        end = time.monotonic() + ttl
         with _errors_of_redis(self._name):
             lease.renew(ttl)
+        self.local.end = max(self.local.end, end)
         return True
 
     def _lease(self) -> Lease | None:
