@@ -277,6 +277,27 @@ async fn g2_g4_a_node_dies_and_its_replica_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_after_a_planned_failover_the_old_node_grants_nothing() {
+    for option in [&[][..], &["FORCE"], &["TAKEOVER"]] {
+        let cluster = RedisCluster::start_with(1, &[]);
+        let (holder, idle) = (client(&cluster).await, client(&cluster).await);
+        let name = name_at(&cluster, 0);
+        let kept = lock(&holder, &name, LONG).acquire().await.unwrap();
+        let key = format!("in step {{fencelock:{name}}}");
+        wait_for_replicas(&mut connection(&cluster.nodes[0]), &key, 1);
+        cluster.ask::<()>(3, &[&["CLUSTER", "FAILOVER"], option].concat());
+        cluster.until(3, &["INFO", "replication"], |info| info.contains("role:master"));
+        // The new primary tells the old one at once.
+        tokio::time::sleep(ms(1_000)).await;
+        kept.renew().await.unwrap();
+        kept.release().await.unwrap();
+        let next = soon("a grant", lock(&idle, &name, LONG).acquire()).await.unwrap();
+        let owner: String = cluster.ask(3, &["GET", &format!("fencelock:{name}")]);
+        assert!(owner.contains(&next.owner()), "{option:?}: {owner}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_the_wake_up_subscription_moves_away_from_a_node_that_died() {
     let mut cluster = RedisCluster::start_with(0, NODE_TIMEOUT);
     let client = client(&cluster).await;

@@ -81,7 +81,6 @@ async fn g1_g4_a_primary_that_is_demoted_alive_is_left() {
     replicated(&service);
     let _: Value = service.sentinel(&["SENTINEL", "FAILOVER", SERVICE]);
     failed_over(&service, old).await;
-    // For a while, both servers accept writes. A client of the old one stays there.
     until("the demotion", || async {
         // The demotion also cuts the connection of this test.
         let role: Result<Vec<Value>, _> = ask(old, &["ROLE"]);
@@ -118,6 +117,85 @@ async fn g4_an_answer_of_a_replica_makes_the_client_ask_the_sentinels_again() {
     let lease = soon("a lock of the real primary", waiting).await.unwrap().unwrap();
     let owner: String = ask(new.port(), &["GET", "fencelock:a"]).unwrap();
     assert!(owner.contains(&lease.owner()), "{owner}");
+}
+
+/// Longer than a client relies on an answer of the sentinels.
+const STALE: Duration = ms(150);
+
+fn has_lock(port: u16, name: &str) -> bool {
+    ask(port, &["EXISTS", &format!("fencelock:{name}")]).unwrap()
+}
+
+/// The old primary accepts writes for about ten more seconds, and keeps its connections.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_after_a_planned_failover_the_old_primary_grants_nothing() {
+    let service = RedisService::start(1);
+    let idle = Client::connect(&service.url()).await.unwrap();
+    let old = service.primary();
+    (1..3).for_each(|number| service.freeze_sentinel(number));
+    let _: Value = service.sentinel(&["SENTINEL", "FAILOVER", SERVICE]);
+    failed_over(&service, old).await;
+    let new = Client::connect(&format!("redis://127.0.0.1:{}/", service.primary())).await.unwrap();
+    let _lease = lock(&new, "a", LONG).acquire().await.unwrap();
+    tokio::time::sleep(STALE).await;
+    assert!(lock(&idle, "a", LONG).try_acquire().await.unwrap().is_none(), "two hold the lock");
+}
+
+/// The old primary is never demoted here, and the sentinel publishes nothing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_g4_holders_and_waiters_follow_the_sentinels() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let named = Arc::new(AtomicU16::new(old.port()));
+    let url = format!("redis-sentinel://127.0.0.1:{}/{SERVICE}", play_sentinel(named.clone()));
+    let (one, other) = (Client::connect(&url).await.unwrap(), Client::connect(&url).await.unwrap());
+    let has_listener =
+        |port| !ask::<Vec<String>>(port, &["PUBSUB", "CHANNELS"]).unwrap().is_empty();
+    let holder = lock(&one, "a", LONG).acquire().await.unwrap();
+    let waiting = queue_up(&other, &lock(&other, "a", LONG)).await;
+    until("a subscription", || async { has_listener(old.port()) }).await;
+    named.store(new.port(), Ordering::Relaxed);
+    tokio::time::sleep(STALE).await;
+    assert_eq!(holder.renew().await.unwrap_err().kind().code(), "LOST");
+    let _lease = soon("a grant", waiting).await.unwrap();
+    assert!(has_lock(new.port(), "a"));
+    until("a moved subscription", || async {
+        has_listener(new.port()) && !has_listener(old.port())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_without_sentinels_a_primary_counts_only_while_its_replicas_follow_it() {
+    let service = RedisService::start(1);
+    replicated(&service);
+    let client = Client::connect(&service.url()).await.unwrap();
+    let lease = lock(&client, "a", LONG).acquire().await.unwrap();
+    service.freeze_sentinels();
+    tokio::time::sleep(STALE).await;
+    lease.renew().await.unwrap();
+    // A sentinel that this client can't reach would send the same command.
+    ask::<()>(service.servers[1].port(), &["REPLICAOF", "NO", "ONE"]).unwrap();
+    tokio::time::sleep(STALE).await;
+    let error = lock(&client, "b", LONG).try_acquire().await.unwrap_err();
+    assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
+    assert!(!has_lock(service.servers[0].port(), "b"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_frozen_sentinels_delay_a_client_only_once() {
+    let service = RedisService::start(0);
+    let client = Client::connect(&service.url()).await.unwrap();
+    let lease = lock(&client, "a", LONG).acquire().await.unwrap();
+    (1..3).for_each(|number| service.freeze_sentinel(number));
+    let mut delays = Vec::new();
+    for _ in 0..7 {
+        tokio::time::sleep(STALE).await;
+        let start = std::time::Instant::now();
+        lease.renew().await.unwrap();
+        delays.push(start.elapsed());
+    }
+    delays.sort();
+    assert!(delays[3] < ms(400), "{delays:?}");
 }
 
 /// Plays a sentinel that names this port.

@@ -93,6 +93,10 @@ impl RedisService {
         }
     }
 
+    pub(crate) fn freeze_sentinel(&self, number: usize) {
+        crate::freeze::freeze(&self.sentinels[number].process);
+    }
+
     pub(crate) fn thaw_sentinels(&self) {
         for sentinel in &self.sentinels {
             kill_process(Pid::from_child(&sentinel.process), Signal::CONT).unwrap();

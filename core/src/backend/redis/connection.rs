@@ -2,13 +2,13 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, Pipeline, RedisResult, Value};
+use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisResult, Value};
 use tokio::runtime::Handle;
 use tokio::task::unconstrained;
 
@@ -16,8 +16,9 @@ use super::dial::{Dialer, Endpoint};
 use super::fault::Fault;
 use super::readers::Readers;
 use super::replies;
+use super::sentinel::Sentinels;
 use super::wire::Wire;
-use crate::clock::Instant;
+use crate::clock::{Instant, within};
 
 /// The maximum number of requests in the write queue. Further requests wait for room, in order.
 const BUFFERED_REQUESTS: usize = 4096;
@@ -48,13 +49,17 @@ pub(super) struct Connection {
     /// The first request that timed out: its send time, and the number of arrivals at that time.
     given_up: Mutex<Option<(Instant, u64)>>,
     doubtful: AtomicBool,
+    address: ConnectionAddr,
+    /// The number of replicas that followed a primary of Sentinel when the connection opened.
+    replicas: AtomicUsize,
 }
 
 type Driver = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Connection {
     pub(super) async fn open(endpoint: &Endpoint, dialer: &Dialer) -> Result<Arc<Self>, Fault> {
-        let socket = endpoint.open(dialer).await?;
+        let address = endpoint.address().await?;
+        let socket = dialer.open(&address).await?;
         let (wire, refusal, plain) = (socket.wire(), socket.refusal(), socket.is_plain_tcp());
         // The core sets the time limit of each request.
         let config = AsyncConnectionConfig::new()
@@ -82,9 +87,11 @@ impl Connection {
             used: AtomicU64::new(Instant::now().as_nanos()),
             given_up: Mutex::new(None),
             doubtful: AtomicBool::new(false),
+            address,
+            replicas: AtomicUsize::new(0),
         });
-        if endpoint.may_be_a_replica() {
-            connection.check_role().await?;
+        if matches!(endpoint, Endpoint::Primary(_)) {
+            connection.replicas.store(connection.check_role().await?, Ordering::Relaxed);
         }
         Ok(connection)
     }
@@ -170,16 +177,33 @@ impl Connection {
         self.broken.store(true, Ordering::Release);
     }
 
-    /// Fails if the server is not the primary. The sentinels may name an old or a future primary.
-    async fn check_role(self: &Arc<Self>) -> Result<(), Fault> {
-        let role = match self.send(&redis::cmd("ROLE")).await? {
-            Value::Array(fields) => fields.into_iter().next(),
+    /// Returns true if the sentinels still name this server.
+    ///
+    /// If no sentinel answers, the server must show within `limit` that it still has its replicas.
+    /// A failover takes them away.
+    pub(super) async fn is_primary(
+        self: &Arc<Self>,
+        sentinels: &Sentinels,
+        limit: Duration,
+    ) -> bool {
+        if let Ok(named) = sentinels.primary_without_delay().await {
+            return named == self.address;
+        }
+        let needed = self.replicas.load(Ordering::Relaxed).max(1);
+        matches!(within(limit, self.check_role()).await, Some(Ok(replicas)) if replicas >= needed)
+    }
+
+    /// Returns the number of replicas, or fails if the server is not a primary. The sentinels may
+    /// name an old or a future primary.
+    async fn check_role(self: &Arc<Self>) -> Result<usize, Fault> {
+        let fields = match self.send(&redis::cmd("ROLE")).await? {
+            Value::Array(fields) => fields,
             // If the user may not call ROLE, the first write reveals a replica.
-            Value::ServerError(_) => return Ok(()),
-            _ => None,
+            Value::ServerError(_) => return Ok(0),
+            _ => Vec::new(),
         };
-        match role.as_ref().and_then(replies::bytes) {
-            Some(b"master") => Ok(()),
+        match fields.first().and_then(replies::bytes) {
+            Some(b"master") => Ok(fields.get(2).and_then(Value::as_sequence).map_or(0, <[_]>::len)),
             _ => Err(Fault::Sentinel {
                 refused: false,
                 text: "the server that the sentinels name is not the primary (yet)".into(),

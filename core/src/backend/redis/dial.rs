@@ -61,16 +61,19 @@ pub(super) enum Endpoint {
 }
 
 impl Endpoint {
-    pub(super) async fn open(&self, dialer: &Dialer) -> Result<Socket, Fault> {
+    pub(super) async fn address(&self) -> Result<ConnectionAddr, Fault> {
         match self {
-            Endpoint::Fixed(address) => dialer.open(address).await,
-            Endpoint::Primary(sentinels) => dialer.open(&sentinels.primary().await?).await,
-            Endpoint::AnyNode(cluster) => dialer.open(&cluster.next_node()).await,
+            Endpoint::Fixed(address) => Ok(address.clone()),
+            Endpoint::Primary(sentinels) => sentinels.primary().await,
+            Endpoint::AnyNode(cluster) => Ok(cluster.next_node()),
         }
     }
 
-    /// Returns true if the server may turn out to be a replica.
-    pub(super) fn may_be_a_replica(&self) -> bool {
-        matches!(self, Endpoint::Primary(_))
+    /// Waits until another server has taken the place of the one at this address.
+    pub(super) async fn replaced(&self, address: &ConnectionAddr) {
+        match self {
+            Endpoint::Primary(sentinels) => sentinels.replaced(address).await,
+            Endpoint::Fixed(_) | Endpoint::AnyNode(_) => std::future::pending().await,
+        }
     }
 }

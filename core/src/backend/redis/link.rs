@@ -10,6 +10,9 @@ use tokio::time::timeout;
 use super::connection::Connection;
 use super::dial::{Dialer, Endpoint};
 use super::fault::Fault;
+use super::sentinel::FRESH;
+use crate::clock;
+use crate::engine::Engine;
 
 /// The pause between two attempts to connect. It doubles each time.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -33,9 +36,17 @@ struct Shared {
 enum State {
     Closed(Retry),
     Opening(Outcome),
-    Open(Arc<Connection>),
+    Open(Current),
     /// Closed permanently.
     Ended,
+}
+
+/// An open connection.
+#[derive(Clone)]
+struct Current {
+    connection: Arc<Connection>,
+    /// Requests that begin later need a new answer of the sentinels.
+    confirmed_until: clock::Instant,
 }
 
 /// The start time of the next attempt to connect, and the pause after it.
@@ -57,7 +68,7 @@ impl Retry {
 }
 
 /// The result of an attempt to connect, or `None` while it runs.
-type Outcome = watch::Receiver<Option<Result<Arc<Connection>, Fault>>>;
+type Outcome = watch::Receiver<Option<Result<Current, Fault>>>;
 
 impl Link {
     pub(super) fn new(endpoint: Endpoint, dialer: Dialer) -> Self {
@@ -100,6 +111,9 @@ impl Link {
     pub(super) fn end(&self) {
         *self.shared.state() = State::Ended;
         *self.waiting.state() = State::Ended;
+        if let Endpoint::Primary(sentinels) = &self.shared.endpoint {
+            sentinels.end();
+        }
     }
 }
 
@@ -116,48 +130,82 @@ impl Shared {
         Err(fault)
     }
 
-    /// Returns the current connection, and opens one if necessary.
+    /// Returns the current connection, and opens or confirms it if necessary.
     async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, Fault> {
-        let mut outcome = match &mut *self.state() {
-            State::Open(connection) if connection.is_usable() => {
-                return Ok(connection.clone());
+        let begun = clock::Instant::now();
+        loop {
+            let mut outcome = match &mut *self.state() {
+                State::Open(Current { connection, confirmed_until })
+                    if begun <= *confirmed_until && connection.is_usable() =>
+                {
+                    return Ok(connection.clone());
+                }
+                State::Ended => return Err(Fault::Closed),
+                // An attempt without a sender has ended with its runtime. Then the next arm starts
+                // another one.
+                State::Opening(outcome) if outcome.has_changed().is_ok() => outcome.clone(),
+                state => self.start_opening(state),
+            };
+            let current = match outcome.wait_for(Option::is_some).await.as_deref() {
+                Ok(Some(result)) => result.clone()?,
+                _ => return Err(Fault::Interrupted),
+            };
+            // The attempt may be much older than this request. The next attempt can't be.
+            if begun <= current.confirmed_until {
+                return Ok(current.connection);
             }
-            State::Ended => return Err(Fault::Closed),
-            // An attempt without a sender has ended with its runtime. Then the next arm starts
-            // another one.
-            State::Opening(outcome) if outcome.has_changed().is_ok() => outcome.clone(),
-            state => {
-                let retry =
-                    if let State::Closed(retry) = state { *retry } else { Retry::at_once() };
-                let (result, outcome) = watch::channel(None);
-                *state = State::Opening(outcome.clone());
-                // A separate task, because other requests wait for it too. The time limit of one
-                // request must not end it.
-                tokio::spawn(self.clone().open(retry, result));
-                outcome
-            }
-        };
-        match outcome.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(result)) => Ok(result.clone()?),
-            _ => Err(Fault::Interrupted),
         }
+    }
+
+    /// Starts a separate task, because other requests wait for it too. The time limit of one
+    /// request must not end it.
+    fn start_opening(self: &Arc<Self>, state: &mut State) -> Outcome {
+        let (result, outcome) = watch::channel(None);
+        let before = std::mem::replace(state, State::Opening(outcome.clone()));
+        let work = self.clone().open(before, result);
+        match (&self.endpoint, Engine::current()) {
+            // Confirmations are frequent, and a caller that blocks its runtime must not stop
+            // renewals.
+            (Endpoint::Primary(_), Ok(engine)) => engine.spawn(work),
+            _ => tokio::spawn(work),
+        };
+        outcome
+    }
+
+    /// Returns the old connection if it still leads to the primary, and otherwise a new one.
+    async fn confirm_or_connect(&self, before: State) -> Result<Current, Fault> {
+        let limit = self.dialer.limit();
+        let mut confirmed_until = clock::Instant::NEVER;
+        if let Endpoint::Primary(sentinels) = &self.endpoint {
+            confirmed_until = clock::Instant::now().plus(FRESH);
+            if let State::Open(Current { connection, .. }) = before
+                && connection.is_usable()
+                && connection.is_primary(sentinels, limit).await
+            {
+                return Ok(Current { connection, confirmed_until });
+            }
+        } else {
+            drop(before);
+        }
+        let opened = timeout(limit, Connection::open(&self.endpoint, &self.dialer)).await;
+        Ok(Current { connection: opened.map_err(|_| Fault::Late(limit))??, confirmed_until })
     }
 
     async fn open(
         self: Arc<Self>,
-        retry: Retry,
-        result: watch::Sender<Option<Result<Arc<Connection>, Fault>>>,
+        before: State,
+        result: watch::Sender<Option<Result<Current, Fault>>>,
     ) {
-        tokio::time::sleep_until(retry.at.into()).await;
-        let limit = self.dialer.limit();
-        let opened = match timeout(limit, Connection::open(&self.endpoint, &self.dialer)).await {
-            Ok(opened) => opened,
-            Err(_) => Err(Fault::Late(limit)),
-        };
+        let mut retry = Retry::at_once();
+        if let State::Closed(next) = before {
+            retry = next;
+            tokio::time::sleep_until(retry.at.into()).await;
+        }
+        let opened = self.confirm_or_connect(before).await;
         let mut state = self.state();
         if !matches!(*state, State::Ended) {
             *state = match &opened {
-                Ok(connection) => State::Open(connection.clone()),
+                Ok(current) => State::Open(current.clone()),
                 Err(fault) => {
                     tracing::debug!(error = fault.text(), "cannot connect to Redis");
                     State::Closed(retry.after_failure())

@@ -150,7 +150,7 @@ impl Redis {
             Kind::Sentinel(service) => {
                 let credentials = address::sentinel_settings(&settings.sentinel)?;
                 let sentinels =
-                    Sentinels::new(service, addresses, Dialer::new(credentials, tls, limit));
+                    Sentinels::new(&service, addresses, &Dialer::new(credentials, tls, limit));
                 let at = Endpoint::Primary(Arc::new(sentinels));
                 // A primary that is frozen or cut off must not delay the next question to the
                 // sentinels.

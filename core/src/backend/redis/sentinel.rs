@@ -1,51 +1,104 @@
 //! Redis Sentinel: finds the primary of a service.
+//!
+//! A replaced primary keeps its connections and accepts writes until Sentinel demotes it, about ten
+//! seconds later. So a request needs a recent answer of the sentinels. fencelock asks them instead
+//! of waiting for `+switch-master`, because a client can miss that message without noticing.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, ConnectionAddr, from_redis_value};
-use tokio::time::timeout;
+use futures_util::{FutureExt, StreamExt};
+use redis::{ConnectionAddr, from_redis_value};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-use super::dial::Dialer;
+use super::dial::{Dialer, Endpoint};
 use super::fault::Fault;
+use super::link::Link;
+use crate::clock::within;
+use crate::engine::Engine;
 
 /// The time limit for the answer of one sentinel.
 const ANSWER: Duration = Duration::from_millis(500);
+/// How long requests rely on an answer of the sentinels, counted from before the question.
+pub(super) const FRESH: Duration = Duration::from_millis(100);
 
-/// The sentinels of one service. fencelock asks them only when it connects, because a connection
-/// ends when its server stops being the primary. Sentinel disconnects the clients of a demoted
-/// server, and a dead primary loses its connections anyway.
+/// The sentinels of one service.
 pub(super) struct Sentinels {
+    all: Vec<Arc<Sentinel>>,
+    /// The time limit for one answer.
+    limit: Duration,
+    /// The primary that the sentinels named last.
+    named: watch::Sender<Option<ConnectionAddr>>,
+}
+
+struct Sentinel {
     service: String,
-    addresses: Vec<ConnectionAddr>,
-    dialer: Dialer,
+    link: Link,
+    /// The last question got an error or no answer.
+    has_failed: AtomicBool,
 }
 
 impl Sentinels {
-    pub(super) fn new(service: String, addresses: Vec<ConnectionAddr>, dialer: Dialer) -> Self {
-        Sentinels { service, addresses, dialer }
+    pub(super) fn new(service: &str, addresses: Vec<ConnectionAddr>, dialer: &Dialer) -> Self {
+        let sentinel = |address| {
+            let link = Link::new(Endpoint::Fixed(address), dialer.clone());
+            Arc::new(Sentinel { service: service.to_owned(), link, has_failed: false.into() })
+        };
+        Sentinels {
+            all: addresses.into_iter().map(sentinel).collect(),
+            limit: ANSWER.min(dialer.limit() / 2),
+            named: watch::Sender::new(None),
+        }
     }
 
     /// Returns the address that more than half of the sentinels name. Without such a majority, it
     /// returns the most frequent answer within the time limit. A sentinel that is cut off may still
     /// name a primary that the others have replaced.
     pub(super) async fn primary(&self) -> Result<ConnectionAddr, Fault> {
-        let limit = ANSWER.min(self.dialer.limit() / 2);
-        let mut answers: FuturesUnordered<_> =
-            self.addresses.iter().map(|sentinel| timeout(limit, self.ask(sentinel))).collect();
+        self.ask_all(|_| true).await
+    }
+
+    /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that failed last time.
+    pub(super) async fn primary_without_delay(&self) -> Result<ConnectionAddr, Fault> {
+        self.ask_all(|sentinel| !sentinel.has_failed.load(Ordering::Relaxed)).await
+    }
+
+    /// Waits until a request finds that the sentinels name another primary.
+    pub(super) async fn replaced(&self, primary: &ConnectionAddr) {
+        // The wait can't fail, because `self` owns the sender.
+        let _ = self.named.subscribe().wait_for(|named| named.as_ref() != Some(primary)).await;
+    }
+
+    /// Closes the connections permanently.
+    pub(super) fn end(&self) {
+        self.all.iter().for_each(|sentinel| sentinel.link.end());
+    }
+
+    async fn ask_all(&self, waits_for: fn(&Sentinel) -> bool) -> Result<ConnectionAddr, Fault> {
+        let engine = Engine::current().map_err(|_| Fault::Interrupted)?;
+        let (mut answers, mut awaited) = (FuturesUnordered::new(), 0);
+        for sentinel in &self.all {
+            let is_awaited = waits_for(sentinel);
+            awaited += usize::from(is_awaited);
+            let answer = sentinel.clone().spawn_question(engine, self.limit);
+            answers.push(answer.map(move |answer| (is_awaited, answer.ok().flatten())));
+        }
         let mut votes: Vec<(ConnectionAddr, usize)> = Vec::new();
         let (mut trouble, mut is_late) = (None, false);
-        while let Some(answer) = answers.next().await {
+        while awaited > 0
+            && let Some((is_awaited, answer)) = answers.next().await
+        {
+            awaited -= usize::from(is_awaited);
             let address = match answer {
-                Ok(Ok(address)) => address,
-                Ok(Err(fault)) => {
+                Some(Ok(address)) => address,
+                Some(Err(fault)) => {
                     trouble = Some(fault);
                     continue;
                 }
-                Err(_) => {
+                None => {
                     is_late = true;
                     continue;
                 }
@@ -56,41 +109,48 @@ impl Sentinels {
                 votes.len() - 1
             });
             votes[contender].1 += 1;
-            if votes[contender].1 * 2 > self.addresses.len() {
+            if votes[contender].1 * 2 > self.all.len() {
                 break;
             }
         }
         match votes.into_iter().reduce(|best, next| if next.1 > best.1 { next } else { best }) {
-            Some((address, _)) => Ok(address),
+            Some((address, _)) => {
+                self.named.send_replace(Some(address.clone()));
+                Ok(address)
+            }
             None => Err(match trouble {
                 Some(fault @ (Fault::Certificate(_) | Fault::Sentinel { .. })) => fault,
                 Some(fault) if !is_late || !fault.is_outage() => {
                     no_answer(&format!("none can be reached ({})", fault.text()))
                 }
-                _ => Fault::Late(limit),
+                _ => Fault::Late(self.limit),
             }),
         }
     }
+}
 
-    async fn ask(&self, sentinel: &ConnectionAddr) -> Result<ConnectionAddr, Fault> {
-        let socket = self.dialer.open(sentinel).await?;
-        let settings = self.dialer.settings();
-        let config =
-            AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
-        let question = async {
-            let (mut connection, driver) =
-                MultiplexedConnection::new_with_config(settings, socket, config).await?;
-            let mut question = redis::cmd("SENTINEL");
-            question.arg("GET-MASTER-ADDR-BY-NAME").arg(&self.service);
-            let answer = question.query_async(&mut connection);
-            // The driver runs only until the answer arrives.
-            tokio::pin!(driver, answer);
-            tokio::select! {
-                answer = &mut answer => answer,
-                () = &mut driver => answer.await,
-            }
-        };
-        let answer = question.await.map_err(|error| Fault::Redis(error).of_sentinel())?;
+impl Sentinel {
+    /// Asks in a separate task, so that the outcome is noted even if the caller stops waiting.
+    fn spawn_question(
+        self: Arc<Self>,
+        engine: &Engine,
+        limit: Duration,
+    ) -> JoinHandle<Option<Result<ConnectionAddr, Fault>>> {
+        engine.spawn(async move {
+            let answer = within(limit, self.ask()).await;
+            self.has_failed.store(!matches!(answer, Some(Ok(_))), Ordering::Relaxed);
+            answer
+        })
+    }
+
+    async fn ask(&self) -> Result<ConnectionAddr, Fault> {
+        let mut question = redis::cmd("SENTINEL");
+        question.arg("GET-MASTER-ADDR-BY-NAME").arg(&self.service);
+        let answer = self.link.send(&question).await.map_err(|fault| match fault {
+            // A proxy in front of a dead sentinel hangs up. That is only an outage.
+            Fault::HungUp(error) => Fault::Redis(error),
+            other => other.of_sentinel(),
+        })?;
         let address: Option<(String, u16)> =
             from_redis_value(answer).map_err(|_| no_answer("one gave an unexpected answer"))?;
         match address {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use redis::ConnectionAddr;
 use redis::aio::{PubSub, PubSubSink};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -144,10 +145,15 @@ impl Shared {
         let mut backoff = BACKOFF;
         loop {
             match timeout(self.dialer.limit(), self.subscribe()).await {
-                Ok(Ok(connection)) => {
+                Ok(Ok((connection, address))) => {
                     backoff = BACKOFF;
                     self.listener.subscribed();
-                    self.listen(connection).await;
+                    tokio::select! {
+                        // A grant from a replaced primary must not count.
+                        biased;
+                        () = self.endpoint.replaced(&address) => {}
+                        () = self.listen(connection) => {}
+                    }
                     tracing::debug!("the wake-up subscription broke; subscribing again");
                 }
                 Ok(Err(fault)) => self.report(&fault),
@@ -158,11 +164,12 @@ impl Shared {
         }
     }
 
-    async fn subscribe(&self) -> Result<PubSub, Fault> {
-        let socket = self.endpoint.open(&self.dialer).await?;
+    async fn subscribe(&self) -> Result<(PubSub, ConnectionAddr), Fault> {
+        let address = self.endpoint.address().await?;
+        let socket = self.dialer.open(&address).await?;
         let mut connection = PubSub::new(self.dialer.settings(), socket).await?;
         connection.subscribe(&self.channel).await?;
-        Ok(connection)
+        Ok((connection, address))
     }
 
     /// Logs the fault. Without a subscription, contenders still get the lock, but only when they
