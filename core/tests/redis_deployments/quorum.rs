@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, Lease, LockOptions, LockState};
+use fencelock::{Client, Lease, LockOptions, LockState, Safety};
 
 use crate::links::{Caller, Links, Way};
+use crate::redis_pair::ask;
 use crate::redis_server::RedisServer;
 use crate::site::{lock, ms, queue_up, soon, until};
 
@@ -125,6 +126,70 @@ async fn g1_g3_servers_without_their_data_give_no_votes_until_older_leases_have_
     assert!(Instant::now() >= until, "two hold the lock");
     assert!(next.token() > lease.token());
     next.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_server_with_older_data_gives_no_votes_until_older_leases_have_ended() {
+    for is_new_client in [false, true] {
+        let mut quorum = Quorum::start(3);
+        let links = Links::new();
+        let (one, mut other) = (quorum.client_by(&links, 3).await, quorum.client().await);
+        ask::<()>(&quorum.servers[1], &["SAVE"]);
+        links.cut(3, 2);
+        let (lease, until) = fixed(&one, "a").await;
+        links.cut(3, 1);
+        quorum.servers[1].restart();
+        if is_new_client {
+            other = quorum.client().await;
+        }
+        let next = soon("a grant", lock(&other, "a", TTL).acquire()).await.unwrap();
+        assert!(Instant::now() >= until, "two hold the lock");
+        assert!(next.token() > lease.token());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
+    let mut quorum = Quorum::start(3);
+    let client = quorum.client().await;
+    let outage = || async { client.guarantees().await.unwrap().remove(0) };
+    let found = outage().await;
+    assert!(found.safety == Safety::Safe && found.text.contains("experimental"), "{found:?}");
+    ask::<()>(&quorum.servers[0], &["SAVE"]);
+    quorum.servers[..2].iter_mut().for_each(RedisServer::restart);
+    let found = outage().await;
+    assert_eq!(found.safety, Safety::Unknown);
+    let error = lock(&client, "a", TTL).try_acquire().await.unwrap_err().to_string();
+    for server in &quorum.servers[..2] {
+        let text = format!("{} gives no votes", server.port());
+        assert!(found.text.contains(&text) && error.contains(&text), "{found:?} {error}");
+    }
+    until("all servers in service", || async { outage().await.safety == Safety::Safe }).await;
+    quorum.servers[2].freeze();
+    assert!(outage().await.text.contains(&quorum.servers[2].port().to_string()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g10_the_smallest_user_of_a_quorum() {
+    let page = include_str!("../../docs/backends/redis.md");
+    let user = page.lines().find(|line| line.starts_with("ACL SETUSER fencelock on >")).unwrap();
+    let quorum = Quorum::start(3);
+    let everywhere = |command: &str| {
+        let command: Vec<_> = command.split(' ').collect();
+        quorum.servers.iter().for_each(|server| ask::<()>(server, &command));
+    };
+    let hosts: Vec<_> = quorum.servers.iter().map(|s| format!("127.0.0.1:{}", s.port())).collect();
+    let url = format!("redis-quorum://fencelock:secret@{}/", hosts.join(","));
+    everywhere(&format!("{user} +info"));
+    let client = Client::connect(&url).await.unwrap();
+    let lease = client.lock("a").unwrap().acquire().await.unwrap();
+    everywhere("ACL SETUSER fencelock -info");
+    lease.release().await.unwrap();
+    let at_acquire = lock(&client, "a", TTL).acquire().await.unwrap_err();
+    for error in [at_acquire, Client::connect(&url).await.unwrap_err()] {
+        assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+        assert!(error.to_string().contains("+info"), "{error}");
+    }
 }
 
 /// The contender's place is older than the token that the servers forgot.

@@ -39,7 +39,8 @@ pub(super) mod vote {
     pub(crate) static RENEW: Constant<Script> = script!("lua/quorum_renew.lua");
     pub(crate) static FORCE_RELEASE: Constant<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_force_release.lua");
-    pub(crate) static MARK: Constant<Script> = script!("lua/quorum_mark.lua");
+    pub(crate) static MARK: Constant<Script> =
+        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_mark.lua");
 }
 
 pub(super) static RIGHTS: Constant<Script> = script!("lua/rights.lua");

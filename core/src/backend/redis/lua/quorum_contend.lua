@@ -1,6 +1,6 @@
 -- Asks one server of a quorum for its vote.
 -- ARGV: 1 owner value, 2 start of the channel names, 3 ttl ms, 4 mode: intro | again, 5 smallest
---   token that counts, 6 ms for which a server without a mark stays out
+--   token that counts, 6 ms for which a server without a mark of this run stays out
 -- Returns {result, server microseconds, ...}:
 --   'granted', token; 'cold', ms until it is in service; 'gone'; 'newer';
 --   'queued', holder's remaining ms, smallest token of a later vote, 1 if first in line,
@@ -8,15 +8,17 @@
 local me, ttl, mode, floor = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[5])
 local id = string.sub(me, 5, 36)
 
-local out = out_for()
-if not out then
-  out = tonumber(ARGV[6])
-  redis.call('SET', MARK, string.format('out %.0f', now() + out * 1000), 'PX', MARK_TTL)
+read_mark()
+if not run then
+  return redis.error_reply(NO_INFO)
+elseif not state then
+  write_mark('out', now() + ARGV[6] * 1000)
+elseif redis.call('PTTL', MARK) < MARK_TTL / 2 then
+  write_mark(state, since)
 end
-if out > 0 then
-  return {'cold', now(), out}
+if not is_in_service() then
+  return {'cold', now(), math.ceil((since - now()) / 1000)}
 end
-is_in = true
 
 local holder = redis.call('GET', LOCK)
 local foreign = holder and not shape(holder)

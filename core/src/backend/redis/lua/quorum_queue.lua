@@ -1,28 +1,62 @@
 -- Gives the vote of one independent server and chooses the tokens. This part comes after
 -- common.lua, in place of queue.lua.
--- KEYS: see common.lua. The fourth key is the mark.
+-- KEYS: see common.lua. The last key is the mark.
 --
 -- queue   ordered by ticket: the time, in microseconds, at which a contender began to wait. Owner
 --         ids begin with it, so all servers have the same order and compute the same token
--- mark    string, "in <start>" or "out <end>", in server microseconds. A server without a mark is
---         new or has lost its data. Leases that it forgot may still last, so it gives no votes
---         while it is out
-local MARK, MARK_TTL = KEYS[4], 2592000000
+-- mark    string, "in <start> <run>" or "out <end> <run>", in server microseconds. A server
+--         without a mark is new or has lost its data. With the mark of another run, its data may
+--         be an older copy. Leases that it forgot may still last, so it gives no votes while it
+--         is out
+local MARK, MARK_TTL = KEYS[#KEYS], 2592000000
+local NO_INFO = 'NOPERM a quorum needs the INFO command to notice restarts; allow it with +info'
 
 local function ticket(owner)
   return tonumber(string.sub(owner, 5, 17), 16)
 end
 
--- Returns the ms for which this server stays out, or nil without a mark.
-local function out_for()
-  local word, at = string.match(redis.call('GET', MARK) or '', '^(%a+) (%d+)$')
-  return word and (word == 'out' and math.max(0, math.ceil((at - now()) / 1000)) or 0)
+local function info(section, field)
+  local text = redis.pcall('INFO', section)
+  local start = type(text) == 'string' and string.find(text, field, 1, true)
+  return start and string.match(text, '^%x+', start + #field)
+end
+
+-- The run changes with each restart, and each time a replica becomes a primary. It stays nil if the
+-- server doesn't reveal it. state and since stay nil without a mark of this run.
+local run, state, since
+
+-- Returns true if there is a mark, even one of another run.
+local function read_mark()
+  local process, promotion = info('server', 'run_id:'), info('replication', 'master_replid2:')
+  local mark = redis.call('GET', MARK)
+  local word, at, of = string.match(mark or '', '^(%a+) (%d+) (%x+)$')
+  run = process and process .. (promotion or '') or nil
+  if run and of == run then
+    state, since = word, tonumber(at)
+  end
+  return mark ~= false
+end
+
+local function write_mark(word, at)
+  state, since = word, at
+  redis.call('SET', MARK, string.format('%s %.0f %s', word, at, run), 'PX', MARK_TTL)
+end
+
+local function is_in_service()
+  if not run then
+    read_mark()
+  end
+  return state == 'in' or state == 'out' and since <= now()
 end
 
 -- Votes for this contender, even if another one had the vote. Read the record before this call.
 local function grant(owner, ttl, floor)
   -- Without a record, the last token is unknown. It was at most one second ahead of the clock.
   local new = math.max(token and token + 1 or now() - 1000000, ticket(owner), floor or 0)
+  if state == 'out' then
+    -- The record may be an older copy that lacks the last tokens.
+    new = math.max(new, since - 1000000)
+  end
   if flag == 'H' or not lost then
     lost = new - 1
   end
@@ -33,12 +67,10 @@ end
 
 -- Gives the free vote to the first live contender, and removes the dead ones before it. This works
 -- as in queue.lua, but a ticket is no sign of life, because it isn't this server's time.
-local is_in
 local function hand_over(me, my_ttl, floor)
-  is_in = is_in or out_for() == 0
-  for _ = 1, is_in and MOST_DEAD or 0 do
+  for _ = 1, MOST_DEAD do
     local owner = first_in_line()
-    if not owner then
+    if not owner or not is_in_service() then
       return nil
     end
     local id = string.sub(owner, 5, 36)

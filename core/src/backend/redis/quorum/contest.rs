@@ -73,13 +73,14 @@ impl Contest {
             tokio::select! {
                 Some((node, answer)) = answers.next() => {
                     let (answer, error) = match answer {
+                        Ok(Answer::Out) => (Answer::Out, Some(nodes.nodes[node].out_of_service())),
                         Ok(answer) => (answer, None),
-                        Err(error) => (Answer::Nothing, Some((error.kind(), error.to_string()))),
+                        Err(error) => (Answer::Nothing, Some(error)),
                     };
                     if matches!(answer, Answer::Queued(_)) {
                         nodes.listen();
                     }
-                    self.state().errors[node] = error;
+                    self.state().errors[node] = error.map(|error| (error.kind(), error.to_string()));
                     self.change(&nodes, |place, now| place.answered(node, answer, now));
                 }
                 () = self.changed.notified() => {}

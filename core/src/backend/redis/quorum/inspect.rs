@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use redis::Value;
 
 use super::Nodes;
-use super::node::Node;
+use super::node::{Node, Service};
 use crate::backend::redis::replies::newer_layout;
 use crate::backend::redis::scripts::{self, vote};
 use crate::backend::redis::{Shared, value};
@@ -58,19 +59,41 @@ impl Nodes {
         Ok(ends.iter().filter(|end| **end == Value::Int(1)).count() > self.minority())
     }
 
-    /// Returns the guarantees of the quorum. A restart is safe, because a server without its data
-    /// gives no votes at first. So only the memory and the clocks of single servers matter.
+    /// Returns the guarantees of the quorum. A restart is safe, because the server gives no votes
+    /// at first. So only the memory and the clocks of single servers matter.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let minority = self.minority();
-        let servers = self.nodes.len();
-        let outage = format!(
-            "Locks are kept, and given, while {minority} of {servers} servers are down. One that lost its data stays out until its locks have ended."
-        );
-        let mut all = vec![Guarantee::new("outage", Safety::Safe, outage)];
-        let of_nodes = self.ask_all(|node| node.server.guarantees()).await?;
+        let (outage, of_nodes) =
+            tokio::join!(self.outage(), self.ask_all(|node| node.server.guarantees()));
+        let (mut all, of_nodes) = (vec![outage], of_nodes?);
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
         all.extend(of_nodes.into_iter().flatten().filter(matters));
         Ok(Guarantee::worst(all))
+    }
+
+    /// Names the servers that give no votes. It also starts the guard of a restarted server, as the
+    /// next acquire would.
+    async fn outage(&self) -> Guarantee {
+        let troubles = self.nodes.iter().map(|node| async move {
+            let error = match within(self.request_timeout / 2, node.mark("guard", self.longest_ttl))
+                .await
+            {
+                Some(Ok((Service::Since(_), _))) => return None,
+                Some(Ok(_)) => node.out_of_service(),
+                Some(Err(error)) => error,
+                None => node.server.server.unavailable("does not answer"),
+            };
+            Some(format!(" {error}."))
+        });
+        let troubles: String = join_all(troubles).await.into_iter().flatten().collect();
+        let (majority, servers) = (self.majority(), self.nodes.len());
+        let (safety, state) = match troubles.as_str() {
+            "" => (Safety::Safe, " A restarted server stays out until its locks have ended."),
+            troubles => (Safety::Unknown, troubles),
+        };
+        let text = format!(
+            "The quorum is experimental. Locks need {majority} of {servers} servers.{state}"
+        );
+        Guarantee::new("outage", safety, text)
     }
 
     pub(super) async fn eviction(&self) -> Result<Option<Guarantee>> {

@@ -1,4 +1,4 @@
-//! One lock on 3 or 5 independent Redis servers.
+//! One lock on 3 or 5 independent Redis servers (experimental).
 //!
 //! Each server has a queue and gives one *vote*. The contender with the votes of a majority holds
 //! the lock. Each owner id begins with a *ticket*: the time at which the contender began to wait.
@@ -217,7 +217,7 @@ impl Nodes {
         let greetings = self.nodes.iter().enumerate().map(|(number, node)| async move {
             node.server.handshake().await?;
             let sent = Instant::now();
-            let (service, time) = node.mark("look", Duration::ZERO).await?;
+            let (service, time) = node.mark("look", self.longest_ttl).await?;
             self.clock.says(number, time, sent, Instant::now());
             Ok::<_, Error>(service)
         });
@@ -254,7 +254,7 @@ impl Nodes {
         if known.len() == self.nodes.len()
             && known.iter().all(|service| **service == Service::Never)
         {
-            join_all(self.nodes.iter().map(|node| node.mark("in", Duration::ZERO))).await;
+            join_all(self.nodes.iter().map(|node| node.mark("in", self.longest_ttl))).await;
         } else if known.iter().any(|service| **service == Service::Never)
             && known.iter().any(|service| matches!(service, Service::Since(age) if *age < YOUNG))
         {

@@ -16,7 +16,7 @@ use crate::backend::redis::value::owner_value;
 use crate::backend::redis::{Shared, millis};
 use crate::backend::{Contender, Renewal};
 use crate::clock::Instant;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::token::Token;
 
 pub(super) struct Node {
@@ -77,6 +77,13 @@ impl Node {
             }
             _ => {}
         }
+    }
+
+    /// Returns the error for a server that is out of service.
+    pub(super) fn out_of_service(&self) -> Error {
+        self.server.server.unavailable(
+            "gives no votes for longest_ttl after a restart, lost data or a clock jump",
+        )
     }
 
     /// Sends one request of a place. Returns the answer and the server's time.
@@ -147,8 +154,7 @@ impl Node {
         replies.into_iter().map(renewed).collect()
     }
 
-    /// Returns the service state of the server. `in` first puts a new server in service, and `out`
-    /// takes it out for a while.
+    /// Returns the service state of the server. `quorum_mark.lua` lists the values of `what`.
     pub(super) async fn mark(&self, what: &str, out: Duration) -> Result<(Service, Micros)> {
         let mut call = vote::MARK.call(1);
         call.arg(self.server.prefix.mark()).arg(what).arg(millis(out));

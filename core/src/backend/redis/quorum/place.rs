@@ -304,8 +304,9 @@ impl Place {
         let seat = &mut self.seats[node];
         // An older request can still take a vote below the floor. The renewal may have found
         // that vote, unless it was sent after the node's reply.
-        let may_be_old = seat.vote.is_none() || seat.answered > Some(sent);
-        if is_ours && may_be_old && lease < seat.floor {
+        let may_be_old = seat.answered > Some(sent) && lease < seat.floor;
+        // A renewal never adds a vote, because a snapshot may have brought that vote back.
+        if is_ours && (may_be_old || seat.vote.is_none()) {
             seat.next = now;
             return None;
         }

@@ -15,9 +15,27 @@ struct Voter {
 impl Voter {
     fn start() -> Self {
         let server = RedisServer::start();
-        let (mut raw, prefix) = (raw(server.port()), Prefix::new(PREFIX).unwrap());
-        let () = redis::cmd("SET").arg(prefix.mark()).arg("in 1").query(&mut raw).unwrap();
-        Voter { server, raw, prefix, client: ClientId::random() }
+        let (raw, prefix) = (raw(server.port()), Prefix::new(PREFIX).unwrap());
+        let mut voter = Voter { server, raw, prefix, client: ClientId::random() };
+        voter.mark("in", 0);
+        voter
+    }
+
+    /// Returns the ms for which the server has been in service, or a negative number.
+    fn mark(&mut self, what: &str, out_ms: u64) -> i64 {
+        let mut call = scripts::vote::MARK.call(1);
+        call.arg(self.prefix.mark()).arg(what).arg(out_ms);
+        scripts::vote::MARK.with_source(&call).query::<(i64, u64)>(&mut self.raw).unwrap().0
+    }
+
+    fn run<T: redis::FromRedisValue>(&mut self, command: &[&str]) -> T {
+        redis::Cmd::new().arg(command).query(&mut self.raw).unwrap()
+    }
+
+    fn restart_from_a_snapshot(&mut self) {
+        self.run::<()>(&["SAVE"]);
+        self.server.restart();
+        self.raw = raw(self.server.port());
     }
 
     /// Returns the owner value of a contender that began to wait at this time.
@@ -120,6 +138,50 @@ fn g3_without_a_record_a_token_comes_from_the_clock() {
     let answer = server.ask(&place, "intro", 0);
     let [time, token] = [1, 2].map(|field| answer[field].parse::<u64>().unwrap());
     assert!(token + 1_000_000 >= time, "{answer:?}");
+}
+
+#[test]
+fn g1_a_restarted_server_neither_votes_nor_hands_over() {
+    let mut server = Voter::start();
+    let [holder, waiter, late] = [1, 2, 3].map(|ticket| server.place(ticket));
+    let token = server.vote(&holder, 0);
+    server.queue(&waiter, "intro", 0);
+    server.restart_from_a_snapshot();
+    server.forget(&holder, token + 1);
+    assert!(!server.run::<bool>(&["EXISTS", &format!("{PREFIX}n")]), "the waiter got the vote");
+    assert_eq!(server.mark("in", 3_600_000), -2, "it was taken for a new server");
+    assert_eq!(server.ask(&late, "intro", 0)[0], "cold");
+}
+
+/// The process is the same, but a replica gets its data from another server.
+#[test]
+fn g1_a_promoted_replica_gives_no_votes() {
+    let mut server = Voter::start();
+    server.run::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
+    server.run::<()>(&["REPLICAOF", "NO", "ONE"]);
+    assert_eq!(server.ask(&server.place(1), "intro", 0)[0], "cold");
+}
+
+#[test]
+fn g3_after_a_restart_a_token_comes_from_the_clock_despite_an_old_record() {
+    let mut server = Voter::start();
+    let record = server.prefix.keys(&Name::new("n").unwrap()).record();
+    redis::cmd("SET").arg(record).arg("7 R 6").exec(&mut server.raw).unwrap();
+    let (seconds, _): (u64, u64) = server.run(&["TIME"]);
+    server.restart_from_a_snapshot();
+    server.mark("look", 0);
+    assert!(server.vote(&server.place(1), 0) >= (seconds - 1) * 1_000_000);
+}
+
+#[test]
+fn g4_a_server_returns_to_service_and_stays_there_while_it_is_used() {
+    let mut server = Voter::start();
+    server.mark("out", 0);
+    assert!(server.mark("look", 0) >= 0);
+    let mark = server.prefix.mark();
+    server.run::<()>(&["EXPIRE", &mark, "3600"]);
+    server.vote(&server.place(1), 0);
+    assert!(server.run::<u64>(&["TTL", &mark]) > 3_600);
 }
 
 #[test]

@@ -248,6 +248,20 @@ fn g2_a_renewal_counts_no_vote_that_an_older_request_can_take() {
     assert!(place.is_lost(at(1_001)), "node 0 may vote for another contender by now");
 }
 
+/// Node 0 gave the vote to another contender, and then loaded a snapshot from before that.
+#[test]
+fn g1_a_renewal_counts_no_vote_that_a_snapshot_brought_back() {
+    let mut place = place(3);
+    asks(&mut place, 0);
+    place.answered(0, Answer::Vote(5), at(1));
+    place.changed(0, at(2));
+    asks(&mut place, 2);
+    place.answered(0, queued(7), at(3));
+    place.answered(1, Answer::Vote(7), at(3));
+    place.answered(2, Answer::Vote(7), at(3));
+    assert_eq!(place.renewed(0, true, at(1_000), TTL, at(1_001)), None);
+}
+
 #[test]
 fn g5_a_try_ends_when_an_earlier_contender_is_in_its_way() {
     let mut place = Place::new(3, TTL, Duration::ZERO, true, at(0));
