@@ -342,9 +342,9 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the longest ttl that a lock may have (a quorum of Redis servers). Default 30 s.
+    /// Sets the longest ttl that a lock may have (experimental Redis quorum). Default 30 s.
     ///
-    /// A server that has lost its data gives no votes for this time, because leases that it forgot
+    /// A restarted or emptied server gives no votes for this time, because leases that it forgot
     /// may last that long. All clients of the servers need the same value.
     #[must_use]
     pub fn longest_ttl(mut self, longest: Duration) -> Self {

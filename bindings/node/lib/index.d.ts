@@ -93,7 +93,7 @@ export interface AcquireOptions extends WaitOptions {
  * Connects to a backend: `redis://…`, `redis+unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
  * `redis-quorum://…`, the same with TLS as `rediss…`, `mongodb://…`, `mongodb+srv://…`,
  * `zookeeper://…`, `file:///dir` for the processes of one machine, `memory:` or `memory:NAME` for
- * this process and its workers.
+ * this process and its workers. The quorum is experimental.
  *
  * Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
  * fast. These options override those in the URL (`fl.prefix=…` and so on).

@@ -89,7 +89,7 @@ def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client
     """Connects to a backend: ``redis://…``, ``redis+unix://…``, ``redis-cluster://…``,
     ``redis-sentinel://…``, ``redis-quorum://…``, the same with TLS as ``rediss…``, ``mongodb://…``,
     ``mongodb+srv://…``, ``zookeeper://…``, ``file:///dir`` for the processes of one machine,
-    ``memory:`` or ``memory:NAME`` for this process.
+    ``memory:`` or ``memory:NAME`` for this process. The quorum is experimental.
 
     Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
     fast. ``options``: see ``ClientOptions``.

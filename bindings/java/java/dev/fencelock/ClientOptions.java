@@ -98,8 +98,8 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the longest ttl that a lock may have (a quorum of Redis servers). A server that has lost
-     * its data gives no votes for this time. All clients of the servers need the same value.
+     * Sets the longest ttl that a lock may have (experimental Redis quorum). A restarted or emptied
+     * server gives no votes for this time. All clients of the servers need the same value.
      *
      * @param longest 3 s to 24 h; 30 s by default
      * @return these options with this limit
