@@ -68,5 +68,5 @@ MUTANTS = [
     ("quorum: a lease gives a vote back", QUORUM + "place.rs",
      "if lease.is_some() {", "if false {"),
     ("quorum: the renewal of an old vote counts for the next", QUORUM + "place.rs",
-     " || seat.answered > Some(sent)", ""),
+     "(may_be_old || seat.vote.is_none())", "seat.vote.is_none()"),
 ]
