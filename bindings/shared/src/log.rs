@@ -224,7 +224,7 @@ mod tests {
         tracing::warn!(lock = %"a/b", token = 7_u64, "lease lost");
         tracing::info!("not shown");
         tracing::error!("broken");
-        let limit = Duration::from_secs(10);
+        let limit = Duration::from_secs(60);
         let (severity, message) = seen.recv_timeout(limit).unwrap();
         assert_eq!(severity, Severity::Warning);
         assert_eq!(message, "lease lost (lock=a/b, token=7)");

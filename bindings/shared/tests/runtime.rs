@@ -8,7 +8,7 @@ use fencelock_shared::operation::wait;
 use fencelock_shared::{Cancel, OpenClient, Runtime, runtime};
 
 #[test]
-fn g7_exit_releases_leases_ends_waits_and_refuses_new_work() {
+fn g7_exit_releases_leases_ends_waits_and_refuses_new_work_slow() {
     let connect =
         || wait(OpenClient::connect(Some("memory:exit".to_owned()), ClientOptions::new()));
     let client = connect().unwrap();

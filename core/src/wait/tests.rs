@@ -162,7 +162,7 @@ fn g4_the_first_in_line_also_looks_when_the_holders_time_is_over() {
 }
 
 #[test]
-fn g4_the_first_behind_a_foreign_holder_polls_ever_more_slowly() {
+fn g4_the_first_behind_a_foreign_holder_polls_less_and_less_often() {
     let foreign = Queued { remaining: None, floor: 1, first: true, foreign: true };
     let (mut wait, mut now) = (waiting(), 0);
     for pause in [10, 20, 40, 80, 160, 200, 200] {
@@ -192,7 +192,7 @@ fn g4_errors_are_tried_again_with_growing_pauses() {
 }
 
 #[test]
-fn g4_a_slow_server_gets_more_time_with_each_request_up_to_the_ttl() {
+fn g4_a_busy_server_gets_more_time_with_each_request_up_to_the_ttl() {
     let mut wait = asked(Limits { ttl: ms(300), ..limits(None) }, Mode::Intro, ms(0));
     for (now, until) in [(100, 300), (300, 600), (600, 900)] {
         assert_waits(wait.on(Event::Time, at(now)), Some(Mode::Intro), until);

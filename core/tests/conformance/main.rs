@@ -62,7 +62,7 @@ fn with_quorum(mut cases: Vec<Case>) -> (Vec<Case>, Vec<redis_server::RedisServe
     };
     let common: Vec<_> = cases.iter().filter(is_common).cloned().collect();
     cases.extend(common.into_iter().map(|case| Case {
-        name: on(&case, "[quorum]"),
+        name: on(&case, "[quorum_slow]"),
         backend: url.clone(),
         skip: case.skip,
         steps: case.steps.into_iter().map(patient).collect(),

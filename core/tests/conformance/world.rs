@@ -257,7 +257,11 @@ impl World {
         command.arg(texts_of(step, "arguments")?);
         let sent = async {
             let client = redis::Client::open(url.as_str())?;
-            let mut connection = client.get_multiplexed_async_connection().await?;
+            let patient = redis::AsyncConnectionConfig::new()
+                .set_connection_timeout(None)
+                .set_response_timeout(None);
+            let mut connection =
+                client.get_multiplexed_async_connection_with_config(&patient).await?;
             command.query_async::<redis::Value>(&mut connection).await
         };
         sent.await.map(drop).map_err(|e| Fault::Case(e.to_string()))

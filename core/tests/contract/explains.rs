@@ -7,10 +7,10 @@ use fencelock::{Client, Error, ErrorKind, Lease, LockOptions, Stats};
 use crate::site::{PATIENCE, Site, lock, ms, on_each_backend, queue_up, soon, until};
 
 on_each_backend!(
-    a_timeout_names_the_holder_and_the_place_in_the_queue,
+    a_timeout_names_the_holder_and_the_place_in_the_queue_slow,
     a_single_attempt_names_the_holder,
-    the_numbers_tell_of_waits_and_leases,
-    units_of_work_that_wait_for_each_other_are_named,
+    the_numbers_tell_of_waits_and_leases_slow,
+    units_of_work_that_wait_for_each_other_are_named_slow,
 );
 
 /// Returns a timeout error that names the holder.
@@ -31,7 +31,7 @@ async fn complete_error(client: &Client, limit: Duration) -> Error {
     soon("a complete error", waiting).await.unwrap()
 }
 
-async fn a_timeout_names_the_holder_and_the_place_in_the_queue(site: Site) {
+async fn a_timeout_names_the_holder_and_the_place_in_the_queue_slow(site: Site) {
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let others = [
@@ -69,7 +69,7 @@ fn waits(stats: &Stats, outcome: &str) -> u64 {
     stats.wait_time[outcome].count()
 }
 
-async fn the_numbers_tell_of_waits_and_leases(site: Site) {
+async fn the_numbers_tell_of_waits_and_leases_slow(site: Site) {
     let client = site.client().await;
     let orders = lock(&client, "orders/42", ms(30_000));
     let first = orders.acquire().await.unwrap();
@@ -111,7 +111,7 @@ async fn embrace(client: Client, first: &str, second: &str, limit: Duration) -> 
     waited.err().map(|error| error.to_string())
 }
 
-async fn units_of_work_that_wait_for_each_other_are_named(site: Site) {
+async fn units_of_work_that_wait_for_each_other_are_named_slow(site: Site) {
     let (one, other) = (site.client().await, site.client().await);
     let client = if site.url == "memory:" { one.clone() } else { site.client().await };
     let short = tokio::spawn(embrace(one, "a", "b", ms(8_000)));

@@ -123,7 +123,7 @@ async fn g5_a_queue_longer_than_a_page_is_served_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_thousand_names_need_no_descriptor_each() {
+async fn five_thousand_names_need_no_descriptor_each_slow() {
     let site = Site::file();
     let client = site.client().await;
     let mut leases = Vec::new();
@@ -138,7 +138,7 @@ async fn five_thousand_names_need_no_descriptor_each() {
 }
 
 #[test]
-fn idle_contenders_do_not_spin() {
+fn idle_contenders_do_not_spin_slow() {
     // Everything runs on one thread, so the thread's processor time covers all of it.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -184,7 +184,7 @@ async fn a_file_that_is_not_ours_is_a_conflict_and_stays() {
 /// Cleanup programs remove files that weren't touched for some days. Here, all files look much
 /// older.
 #[tokio::test]
-async fn g1_what_a_held_lock_needs_never_looks_old() {
+async fn g1_what_a_held_lock_needs_never_looks_old_slow() {
     let site = Site::file();
     let (one, two) = (site.client().await, site.client().await);
     let lease = lock(&one, "a", ms(1_000)).acquire().await.unwrap();

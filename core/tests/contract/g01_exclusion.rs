@@ -8,10 +8,10 @@ use crate::site::{Site, between_processes, ms, on_each_backend, soon, until};
 
 on_each_backend!(
     g1_an_unguarded_counter_loses_nothing,
-    g1_two_tasks_on_one_lock_object_exclude_each_other,
+    g1_two_tasks_on_one_lock_object_exclude_each_other_slow,
     g1_names_that_differ_in_a_byte_do_not_exclude_each_other,
 );
-between_processes!(g1_a_contender_that_slept_through_its_grant_never_holds_beside_another);
+between_processes!(g1_a_contender_that_slept_through_its_grant_never_holds_beside_another_slow);
 
 async fn g1_an_unguarded_counter_loses_nothing(site: Site) {
     const CLIENTS: u64 = 4;
@@ -46,7 +46,7 @@ async fn g1_an_unguarded_counter_loses_nothing(site: Site) {
 
 /// The process of a contender is stopped. The contender is granted the lock and passed over. When
 /// it wakes up, it finds an outdated push.
-async fn g1_a_contender_that_slept_through_its_grant_never_holds_beside_another(site: Site) {
+async fn g1_a_contender_that_slept_through_its_grant_never_holds_beside_another_slow(site: Site) {
     let ttl = ms(1_000);
     let lock = site.lock("a", ms(30_000)).await;
     let first = lock.acquire().await.unwrap();
@@ -68,7 +68,7 @@ async fn g1_a_contender_that_slept_through_its_grant_never_holds_beside_another(
     .await;
 }
 
-async fn g1_two_tasks_on_one_lock_object_exclude_each_other(site: Site) {
+async fn g1_two_tasks_on_one_lock_object_exclude_each_other_slow(site: Site) {
     let client = site.client().await;
     let shared = client.lock("a").unwrap();
     let lease = shared.acquire().await.unwrap();

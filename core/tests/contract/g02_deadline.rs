@@ -5,18 +5,42 @@ use std::time::{Duration, Instant};
 use fencelock::LockOptions;
 
 use crate::other_process::OtherProcess;
-use crate::site::{Site, ms, on_each_backend, soon};
+use crate::site::{Site, lock, ms, on_each_backend, soon, until};
 
 on_each_backend!(
-    g2_a_lease_is_renewed_for_as_long_as_it_is_held,
-    g2_a_fixed_lease_ends_at_its_ttl_and_renew_sets_it_to_a_full_one,
-    g2_max_hold_ends_a_lease_and_frees_the_lock,
-    g2_remaining_never_exceeds_the_ttl_less_its_margin,
-    g2_lost_never_comes_for_a_released_lease,
-    g2_a_stopped_process_is_told_lost_first_thing_after,
+    g2_the_watchdog_renews_a_lease_and_reports_its_loss,
+    g2_a_lease_is_renewed_for_as_long_as_it_is_held_slow,
+    g2_a_fixed_lease_ends_at_its_ttl_and_renew_sets_it_to_a_full_one_slow,
+    g2_max_hold_ends_a_lease_and_frees_the_lock_slow,
+    g2_remaining_never_exceeds_the_ttl_less_its_margin_slow,
+    g2_lost_never_comes_for_a_released_lease_slow,
+    g2_a_stopped_process_is_told_lost_first_thing_after_slow,
 );
 
-async fn g2_a_lease_is_renewed_for_as_long_as_it_is_held(site: Site) {
+async fn g2_the_watchdog_renews_a_lease_and_reports_its_loss(site: Site) {
+    let ttl = ms(20_000);
+    let (holder, admin) = (site.client().await, site.client().await);
+    let lease = lock(&holder, "a", ttl).acquire().await.unwrap();
+    let beyond_the_grant = Instant::now() + ttl + ms(1_000);
+    until("a later deadline", || async {
+        let deadline = Instant::now() + lease.remaining();
+        lease.check().unwrap();
+        deadline > beyond_the_grant
+    })
+    .await;
+    if !site.keeps_sessions() {
+        until("a later expiry on the server", || async {
+            Instant::now() + admin.inspect("a").await.unwrap().ttl_left.unwrap() > beyond_the_grant
+        })
+        .await;
+    }
+    assert!(admin.force_release("a").await.unwrap());
+    soon("the loss", lease.lost()).await;
+    // A lease that only ran out would count as expired.
+    until("a revoked lease", || async { holder.stats()[0].revoked == 1 }).await;
+}
+
+async fn g2_a_lease_is_renewed_for_as_long_as_it_is_held_slow(site: Site) {
     let ttl = ms(3_000);
     let lease = site.lock("a", ttl).await.acquire().await.unwrap();
     let other = site.lock("a", ms(30_000)).await;
@@ -30,7 +54,7 @@ async fn g2_a_lease_is_renewed_for_as_long_as_it_is_held(site: Site) {
     lease.release().await.unwrap();
 }
 
-async fn g2_a_fixed_lease_ends_at_its_ttl_and_renew_sets_it_to_a_full_one(site: Site) {
+async fn g2_a_fixed_lease_ends_at_its_ttl_and_renew_sets_it_to_a_full_one_slow(site: Site) {
     let ttl = ms(1_000);
     let client = site.client().await;
     let fixed = client.lock_with("a", LockOptions::new().ttl(ttl).renew(false)).unwrap();
@@ -48,7 +72,7 @@ async fn g2_a_fixed_lease_ends_at_its_ttl_and_renew_sets_it_to_a_full_one(site: 
     assert!(soon("the next lease", fixed.acquire()).await.unwrap().token() > lease.token());
 }
 
-async fn g2_max_hold_ends_a_lease_and_frees_the_lock(site: Site) {
+async fn g2_max_hold_ends_a_lease_and_frees_the_lock_slow(site: Site) {
     let client = site.client().await;
     let options = LockOptions::new().ttl(ms(20_000)).max_hold(ms(20_300));
     // The ttl is long, so only the cleanup after the loss can free the lock this soon.
@@ -62,7 +86,7 @@ async fn g2_max_hold_ends_a_lease_and_frees_the_lock(site: Site) {
     next.release().await.unwrap();
 }
 
-async fn g2_remaining_never_exceeds_the_ttl_less_its_margin(site: Site) {
+async fn g2_remaining_never_exceeds_the_ttl_less_its_margin_slow(site: Site) {
     for (ttl, most) in [(ms(1_000), ms(988)), (ms(30_000), ms(29_698))] {
         let lease = site.lock("a", ttl).await.acquire().await.unwrap();
         let remaining = lease.remaining();
@@ -72,7 +96,7 @@ async fn g2_remaining_never_exceeds_the_ttl_less_its_margin(site: Site) {
     }
 }
 
-async fn g2_lost_never_comes_for_a_released_lease(site: Site) {
+async fn g2_lost_never_comes_for_a_released_lease_slow(site: Site) {
     let lease = site.lock("a", ms(200)).await.acquire().await.unwrap();
     lease.release().await.unwrap();
     let lost = tokio::time::timeout(ms(600), lease.lost()).await;
@@ -81,7 +105,7 @@ async fn g2_lost_never_comes_for_a_released_lease(site: Site) {
     lease.release().await.unwrap();
 }
 
-async fn g2_a_stopped_process_is_told_lost_first_thing_after(site: Site) {
+async fn g2_a_stopped_process_is_told_lost_first_thing_after_slow(site: Site) {
     let ttl = ms(400);
     let mut holder = OtherProcess::start(&site.url);
     holder.acquire("a", ttl);

@@ -5,11 +5,11 @@ use fencelock::LockOptions;
 use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon};
 
 on_each_backend!(
-    g3_tokens_rise_over_release_expiry_hand_off_and_reconnect,
+    g3_tokens_rise_over_release_expiry_hand_off_and_reconnect_slow,
     g3_tokens_rise_over_a_forced_release,
 );
 
-async fn g3_tokens_rise_over_release_expiry_hand_off_and_reconnect(site: Site) {
+async fn g3_tokens_rise_over_release_expiry_hand_off_and_reconnect_slow(site: Site) {
     let mut tokens = Vec::new();
     for round in 0..3 {
         // Each round uses new clients, as after a restart of the service.

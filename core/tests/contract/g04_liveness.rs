@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use crate::other_process::OtherProcess;
 use crate::site::{Site, between_processes, lock, ms, on_each_backend, queue_up, soon};
 
-on_each_backend!(g4_a_release_wakes_the_next_without_waiting_for_its_look);
+on_each_backend!(g4_a_release_wakes_the_next_without_waiting_for_its_look_slow);
 between_processes!(
-    g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most,
-    g4_dead_contenders_are_passed_over,
+    g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow,
+    g4_dead_contenders_are_passed_over_slow,
 );
 
-async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most(site: Site) {
+async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow(site: Site) {
     let ttl = ms(1_000);
     let lock = site.lock("a", ms(30_000)).await;
     let mut holder = OtherProcess::start(&site.url);
@@ -26,7 +26,7 @@ async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most(site: Site)
     assert!(blocked > ttl * 9 / 10 || site.url.starts_with("file:"), "{blocked:?}");
 }
 
-async fn g4_dead_contenders_are_passed_over(site: Site) {
+async fn g4_dead_contenders_are_passed_over_slow(site: Site) {
     let ttl = ms(600);
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
@@ -43,7 +43,7 @@ async fn g4_dead_contenders_are_passed_over(site: Site) {
     assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
 }
 
-async fn g4_a_release_wakes_the_next_without_waiting_for_its_look(site: Site) {
+async fn g4_a_release_wakes_the_next_without_waiting_for_its_look_slow(site: Site) {
     let client = site.client().await;
     let mut delays = Vec::new();
     for _ in 0..10 {

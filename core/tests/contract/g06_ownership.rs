@@ -5,13 +5,13 @@ use fencelock::{LockOptions, LockState};
 use crate::site::{Site, lock, ms, on_each_backend, soon, until};
 
 on_each_backend!(
-    g6_a_late_owner_does_not_disturb_the_next_one,
-    g6_a_forced_release_is_loud,
+    g6_a_late_owner_does_not_disturb_the_next_one_slow,
+    g6_a_forced_release_is_loud_slow,
     g6_inspect_shows_holder_and_queue,
     g6_list_shows_what_is_held,
 );
 
-async fn g6_a_late_owner_does_not_disturb_the_next_one(site: Site) {
+async fn g6_a_late_owner_does_not_disturb_the_next_one_slow(site: Site) {
     let client = site.client().await;
     let fixed = LockOptions::new().ttl(ms(150)).renew(false);
     let late = client.lock_with("a", fixed).unwrap().acquire().await.unwrap();
@@ -25,7 +25,7 @@ async fn g6_a_late_owner_does_not_disturb_the_next_one(site: Site) {
     next.release().await.unwrap();
 }
 
-async fn g6_a_forced_release_is_loud(site: Site) {
+async fn g6_a_forced_release_is_loud_slow(site: Site) {
     let (holder, admin) = (site.client().await, site.client().await);
     let lease = lock(&holder, "a", ms(900)).acquire().await.unwrap();
     // The holder finds out at once or at its next renewal.

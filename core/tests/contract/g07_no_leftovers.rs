@@ -8,15 +8,15 @@ use fencelock::LockState;
 use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon, until};
 
 on_each_backend!(
-    g7_300_acquires_cancelled_at_random_moments_leave_nothing,
+    g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow,
     g7_a_cancelled_contender_is_withdrawn_at_once,
     g7_an_interrupted_contender_has_withdrawn_when_the_call_returns,
-    g7_a_timed_out_contender_is_withdrawn_when_the_error_comes,
+    g7_a_timed_out_contender_is_withdrawn_when_the_error_comes_slow,
     g7_a_dropped_lease_is_released,
     g7_a_cancelled_release_goes_on_and_a_second_one_succeeds,
-    g7_closing_a_client_releases_its_leases_and_ends_its_waits,
-    g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it,
-    g7_a_blocking_lease_that_is_dropped_last_is_released,
+    g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow,
+    g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it_slow,
+    g7_a_blocking_lease_that_is_dropped_last_is_released_slow,
 );
 
 fn random_micros(bound: u64) -> Duration {
@@ -34,7 +34,7 @@ async fn free_and_unqueued(client: &fencelock::Client, name: &str) -> bool {
     info.state == LockState::Free && info.queue.is_empty()
 }
 
-async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing(site: Site) {
+async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(site: Site) {
     let client = site.client().await;
     let contended = lock(&client, "contended", ms(30_000));
     let free = lock(&client, "free", ms(30_000));
@@ -89,7 +89,7 @@ async fn g7_an_interrupted_contender_has_withdrawn_when_the_call_returns(site: S
     holder.release().await.unwrap();
 }
 
-async fn g7_a_timed_out_contender_is_withdrawn_when_the_error_comes(site: Site) {
+async fn g7_a_timed_out_contender_is_withdrawn_when_the_error_comes_slow(site: Site) {
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let start = Instant::now();
@@ -122,7 +122,7 @@ async fn g7_a_cancelled_release_goes_on_and_a_second_one_succeeds(site: Site) {
     lease.release().await.unwrap();
 }
 
-async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits(site: Site) {
+async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(site: Site) {
     let (client, other) = (site.client().await, site.client().await);
     let held = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let elsewhere = lock(&other, "b", ms(30_000)).acquire().await.unwrap();
@@ -150,7 +150,7 @@ async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits(site: Site) 
     client.close().await;
 }
 
-async fn g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it(site: Site) {
+async fn g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it_slow(site: Site) {
     let (client, other) = (site.client().await, site.client().await);
     let held = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     {
@@ -163,7 +163,7 @@ async fn g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it(site: Site) 
     assert!(!held.is_held());
 }
 
-async fn g7_a_blocking_lease_that_is_dropped_last_is_released(site: Site) {
+async fn g7_a_blocking_lease_that_is_dropped_last_is_released_slow(site: Site) {
     let url = site.url.clone();
     let blocking = std::thread::spawn(move || {
         for round in 0..5 {

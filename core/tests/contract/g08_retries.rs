@@ -11,7 +11,7 @@ use crate::site::{Site, lock, ms, on_each_backend, soon};
 on_each_backend!(
     g8_a_release_may_be_repeated,
     g8_releases_that_meet_are_all_told_the_truth,
-    g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss,
+    g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow,
 );
 
 async fn g8_a_release_may_be_repeated(site: Site) {
@@ -48,7 +48,7 @@ async fn g8_releases_that_meet_are_all_told_the_truth(site: Site) {
 /// Sends the renewal and the release at about the same moment, again and again.
 ///
 /// With a fast server, that happens 10,000 times in these seconds. A slow machine gets more time.
-async fn g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss(site: Site) {
+async fn g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow(site: Site) {
     // All backends share the engine's one thread. Together they overload it, and leases really end.
     static ONE_BACKEND: Mutex<()> = Mutex::const_new(());
     let _turn = ONE_BACKEND.lock().await;

@@ -13,13 +13,13 @@ const TTL: Duration = ms(3_000);
 const LONG: Duration = ms(30_000);
 
 on_each_backend!(
-    g2_a_task_that_blocks_its_thread_costs_no_lease,
-    g2_a_client_outlives_the_runtime_it_was_connected_on,
-    g4_a_runtime_that_stands_still_delays_no_handover,
-    g4_a_runtime_without_a_clock_changes_no_timeout,
-    g7_a_lease_dropped_before_a_long_computation_is_free_at_once,
+    g2_a_task_that_blocks_its_thread_costs_no_lease_slow,
+    g2_a_client_outlives_the_runtime_it_was_connected_on_slow,
+    g4_a_runtime_that_stands_still_delays_no_handover_slow,
+    g4_a_runtime_without_a_clock_changes_no_timeout_slow,
+    g7_a_lease_dropped_before_a_long_computation_is_free_at_once_slow,
 );
-between_processes!(g7_a_lease_dropped_as_the_process_exits_is_free_at_once);
+between_processes!(g7_a_lease_dropped_as_the_process_exits_is_free_at_once_slow);
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
@@ -48,7 +48,7 @@ async fn time_until_free(site: &Site, name: &str) -> Duration {
     start.elapsed()
 }
 
-async fn g2_a_task_that_blocks_its_thread_costs_no_lease(site: Site) {
+async fn g2_a_task_that_blocks_its_thread_costs_no_lease_slow(site: Site) {
     let client = site.client().await;
     let of_another_task = lock(&client, "other", TTL).acquire().await.unwrap();
     let lock = lock(&client, "a", TTL);
@@ -61,7 +61,7 @@ async fn g2_a_task_that_blocks_its_thread_costs_no_lease(site: Site) {
     assert!(of_another_task.is_held());
 }
 
-async fn g2_a_client_outlives_the_runtime_it_was_connected_on(site: Site) {
+async fn g2_a_client_outlives_the_runtime_it_was_connected_on_slow(site: Site) {
     let url = site.url.clone();
     let held = outside(move || {
         let client = runtime().block_on(Client::connect(&url)).unwrap();
@@ -76,7 +76,7 @@ async fn g2_a_client_outlives_the_runtime_it_was_connected_on(site: Site) {
 }
 
 /// The wake-ups of a client must not depend on the runtime of the first caller that had to wait.
-async fn g4_a_runtime_that_stands_still_delays_no_handover(site: Site) {
+async fn g4_a_runtime_that_stands_still_delays_no_handover_slow(site: Site) {
     let client = site.client().await;
     let elsewhere = lock(&site.client().await, "x", LONG).acquire().await.unwrap();
     let first = lock(&client, "x", LONG);
@@ -103,7 +103,7 @@ async fn g4_a_runtime_that_stands_still_delays_no_handover(site: Site) {
 }
 
 /// The caller's runtime has neither timers nor sockets, so it can only wait.
-async fn g4_a_runtime_without_a_clock_changes_no_timeout(site: Site) {
+async fn g4_a_runtime_without_a_clock_changes_no_timeout_slow(site: Site) {
     let url = site.url.clone();
     outside(move || {
         Builder::new_current_thread().build().unwrap().block_on(async {
@@ -120,7 +120,7 @@ async fn g4_a_runtime_without_a_clock_changes_no_timeout(site: Site) {
     .await;
 }
 
-async fn g7_a_lease_dropped_before_a_long_computation_is_free_at_once(site: Site) {
+async fn g7_a_lease_dropped_before_a_long_computation_is_free_at_once_slow(site: Site) {
     let held = lock(&site.client().await, "a", LONG);
     let (dropped, is_dropped) = mpsc::channel();
     let (end, ended) = mpsc::channel::<()>();
@@ -139,7 +139,7 @@ async fn g7_a_lease_dropped_before_a_long_computation_is_free_at_once(site: Site
     computing.join().unwrap();
 }
 
-async fn g7_a_lease_dropped_as_the_process_exits_is_free_at_once(site: Site) {
+async fn g7_a_lease_dropped_as_the_process_exits_is_free_at_once_slow(site: Site) {
     let mut holder = OtherProcess::start(&site.url);
     holder.acquire("a", LONG);
     holder.drop_and_exit("a");

@@ -11,12 +11,12 @@ use crate::site::{Site, ms, on_each_backend, queue_up, soon, until};
 
 on_each_backend!(
     g1_readers_writers_and_semaphores_keep_to_the_limit_of_each,
-    g1_a_name_rests_until_its_min_hold_is_over,
-    g1_the_times_of_several_names_count_from_the_last_one,
-    g1_several_names_are_held_together_or_not_at_all,
-    g2_a_lease_over_several_names_is_lost_with_the_first_of_them,
+    g1_a_name_rests_until_its_min_hold_is_over_slow,
+    g1_the_times_of_several_names_count_from_the_last_one_slow,
+    g1_several_names_are_held_together_or_not_at_all_slow,
+    g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow,
     g4_a_writer_gets_in_under_a_stream_of_readers,
-    g4_100_readers_behind_a_writer_come_in_together,
+    g4_100_readers_behind_a_writer_come_in_together_slow,
     g5_locks_over_the_same_names_never_wait_for_each_other,
 );
 
@@ -113,7 +113,7 @@ async fn g4_a_writer_gets_in_under_a_stream_of_readers(site: Site) {
     }
 }
 
-async fn g4_100_readers_behind_a_writer_come_in_together(site: Site) {
+async fn g4_100_readers_behind_a_writer_come_in_together_slow(site: Site) {
     if !site.has_limits().await {
         return;
     }
@@ -138,7 +138,7 @@ async fn g4_100_readers_behind_a_writer_come_in_together(site: Site) {
     }
 }
 
-async fn g1_a_name_rests_until_its_min_hold_is_over(site: Site) {
+async fn g1_a_name_rests_until_its_min_hold_is_over_slow(site: Site) {
     let client = site.client().await;
     let hold = ms(1_500);
     let job = client.lock_with("a", LockOptions::new().ttl(TTL).min_hold(hold));
@@ -171,7 +171,7 @@ async fn g1_a_name_rests_until_its_min_hold_is_over(site: Site) {
     assert_eq!(client.inspect("b").await.unwrap().state, LockState::Free);
 }
 
-async fn g1_the_times_of_several_names_count_from_the_last_one(site: Site) {
+async fn g1_the_times_of_several_names_count_from_the_last_one_slow(site: Site) {
     let (client, ttl) = (site.client().await, ms(1_500));
     let taken = client.lock("b").unwrap().acquire().await.unwrap();
     let options = LockOptions::new().ttl(ttl).renew(false);
@@ -194,7 +194,7 @@ async fn g1_the_times_of_several_names_count_from_the_last_one(site: Site) {
     assert_eq!(soon("the end of a fixed lease", lease.ended()).await, Ended::Lost);
 }
 
-async fn g1_several_names_are_held_together_or_not_at_all(site: Site) {
+async fn g1_several_names_are_held_together_or_not_at_all_slow(site: Site) {
     let client = site.client().await;
     let all = client.lock_all(["c", "a", "b", "a"]).unwrap();
     let lease = all.acquire().await.unwrap();
@@ -217,7 +217,7 @@ async fn g1_several_names_are_held_together_or_not_at_all(site: Site) {
     assert_eq!(client.lock_all([""; 0]).unwrap_err().kind().code(), "INVALID_ARGUMENT");
 }
 
-async fn g2_a_lease_over_several_names_is_lost_with_the_first_of_them(site: Site) {
+async fn g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow(site: Site) {
     let client = site.client().await;
     let options = LockOptions::new().ttl(ms(2_000));
     let lease = client.lock_all_with(["a", "b"], options).unwrap().acquire().await.unwrap();

@@ -8,7 +8,7 @@ use redis::Value;
 
 use crate::other_process::OtherProcess;
 use crate::redis_server::RedisServer;
-use crate::site::{lock, ms, queue_up, soon, until};
+use crate::site::{lock, ms, patient, queue_up, soon, until};
 
 /// Returns the reply that a user gets in redis-cli.
 pub(crate) fn cli<T: redis::FromRedisValue>(server: &RedisServer, command: &str) -> T {
@@ -43,7 +43,7 @@ async fn client(server: &RedisServer) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_frozen_server_cannot_keep_a_lease_held() {
+async fn g2_a_frozen_server_cannot_keep_a_lease_held_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let ttl = ms(600);
@@ -70,7 +70,7 @@ async fn g2_a_frozen_server_cannot_keep_a_lease_held() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn g2_a_process_without_a_free_descriptor_acquires_and_renews() {
+fn g2_a_process_without_a_free_descriptor_acquires_and_renews_slow() {
     let server = RedisServer::start();
     let mut holder = OtherProcess::start(&server.url());
     // The answer shows that the process is connected.
@@ -83,7 +83,7 @@ fn g2_a_process_without_a_free_descriptor_acquires_and_renews() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_broken_connections_do_not_end_the_renewals() {
+async fn g2_broken_connections_do_not_end_the_renewals_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let ttl = ms(1_000);
@@ -99,7 +99,7 @@ async fn g2_broken_connections_do_not_end_the_renewals() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_release_that_got_no_answer_goes_on_and_nothing_is_renewed() {
+async fn g7_a_release_that_got_no_answer_goes_on_and_nothing_is_renewed_slow() {
     let server = RedisServer::start();
     let options = ClientOptions::new().request_timeout(ms(300));
     let client = Client::connect_with(&server.url(), options).await.unwrap();
@@ -119,7 +119,7 @@ async fn g7_a_release_that_got_no_answer_goes_on_and_nothing_is_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_dropped_push_connection_delays_by_one_look_at_most() {
+async fn g4_a_dropped_push_connection_delays_by_one_look_at_most_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     for _ in 0..3 {
@@ -134,7 +134,7 @@ async fn g4_a_dropped_push_connection_delays_by_one_look_at_most() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_contender_and_no_token() {
+async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_contender_and_no_token_slow() {
     let mut server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(900)).acquire().await.unwrap();
@@ -165,7 +165,7 @@ async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_contender_and_no_to
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g3_tokens_rise_although_the_server_was_emptied() {
     let server = RedisServer::start();
-    let client = client(&server).await;
+    let client = Client::connect_with(&server.url(), patient()).await.unwrap();
     let mut last = None;
     for _ in 0..5 {
         let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
@@ -177,7 +177,7 @@ async fn g3_tokens_rise_although_the_server_was_emptied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_contenders_start_again_when_the_server_was_emptied() {
+async fn g4_contenders_start_again_when_the_server_was_emptied_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(600)).acquire().await.unwrap();
@@ -188,7 +188,7 @@ async fn g4_contenders_start_again_when_the_server_was_emptied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_waits_end_in_time_whatever_the_server_does() {
+async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
     let server = RedisServer::start();
     let options = ClientOptions::new().request_timeout(ms(300)).connect_timeout(ms(1_000));
     let client = Client::connect_with(&server.url(), options).await.unwrap();
@@ -221,7 +221,7 @@ async fn g7_waits_end_in_time_whatever_the_server_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_queued_contender_outlives_an_outage() {
+async fn g4_a_queued_contender_outlives_an_outage_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
@@ -235,7 +235,7 @@ async fn g4_a_queued_contender_outlives_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g6_a_stalled_holder_does_not_renew_what_others_had_meanwhile() {
+async fn g6_a_stalled_holder_does_not_renew_what_others_had_meanwhile_slow() {
     let server = RedisServer::start();
     let other = client(&server).await;
     let mut stalled = OtherProcess::start(&server.url());
@@ -253,7 +253,7 @@ async fn g6_a_stalled_holder_does_not_renew_what_others_had_meanwhile() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_stale_push_gives_nothing() {
     let server = RedisServer::start();
-    let client = client(&server).await;
+    let client = Client::connect_with(&server.url(), patient()).await.unwrap();
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let waiting = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
     let queue = keys(&server).into_iter().find(|k| k.contains("~fl1:q:")).unwrap();
@@ -284,7 +284,7 @@ async fn g1_a_stale_push_gives_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_foreign_lock_excludes_ours_and_is_left_untouched() {
+async fn g1_a_foreign_lock_excludes_ours_and_is_left_untouched_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let lock = lock(&client, "a", ms(30_000));
@@ -318,7 +318,7 @@ async fn g1_a_foreign_lock_excludes_ours_and_is_left_untouched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conflicts_and_missing_scripts_are_met_at_acquire() {
+async fn conflicts_and_missing_scripts_are_met_at_acquire_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let _: Value = cli(&server, "HSET fencelock:a field value");
@@ -344,7 +344,7 @@ async fn conflicts_and_missing_scripts_are_met_at_acquire() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_uncontended_cycle_is_two_commands_and_a_contended_one_two_as_well() {
+async fn an_uncontended_cycle_is_two_commands_and_a_contended_one_two_as_well_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let free = lock(&client, "a", ms(30_000));
@@ -374,7 +374,7 @@ async fn an_uncontended_cycle_is_two_commands_and_a_contended_one_two_as_well() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_contenders_send_at_most_half_a_command_a_second() {
+async fn idle_contenders_send_at_most_half_a_command_a_second_slow() {
     const CONTENDERS: u64 = 50;
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -403,7 +403,7 @@ async fn idle_contenders_send_at_most_half_a_command_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquires() {
+async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquires_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let contended = lock(&client, "a", ms(30_000));
@@ -427,7 +427,7 @@ async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquire
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connecting_fails_fast_and_says_why() {
+async fn connecting_fails_fast_and_says_why_slow() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap();
     let http = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -464,7 +464,8 @@ async fn connecting_fails_fast_and_says_why() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_unix_socket_and_a_prefix_of_ones_own() {
     let server = RedisServer::start();
-    let client = Client::connect(&format!("{}?fl.prefix=", server.unix_url())).await.unwrap();
+    let url = format!("{}?fl.prefix=", server.unix_url());
+    let client = Client::connect_with(&url, patient()).await.unwrap();
     let lease = client.lock("plain").unwrap().acquire().await.unwrap();
     let value: String = cli(&server, "GET plain");
     assert!(value.starts_with("fl1:"), "{value}");
@@ -473,7 +474,7 @@ async fn a_unix_socket_and_a_prefix_of_ones_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_fixed_lease_that_was_handed_off_gets_its_full_ttl() {
+async fn g2_a_fixed_lease_that_was_handed_off_gets_its_full_ttl_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();

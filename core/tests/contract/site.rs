@@ -111,14 +111,18 @@ impl Site {
 
     /// Returns a client that tolerates a backend that is silent for a while, as on a busy machine.
     pub(crate) async fn client(&self) -> Client {
-        let options = ClientOptions::new().connect_timeout(PATIENCE);
-        Client::connect_with(&self.url, options).await.expect("the backend is up")
+        Client::connect_with(&self.url, patient()).await.expect("the backend is up")
     }
 
     /// Returns a lock of a new client.
     pub(crate) async fn lock(&self, name: &str, ttl: Duration) -> Lock {
         lock(&self.client().await, name, ttl)
     }
+}
+
+/// Returns options with timeouts that only a hang exceeds.
+pub(crate) fn patient() -> ClientOptions {
+    ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE)
 }
 
 pub(crate) fn lock(client: &Client, name: &str, ttl: Duration) -> Lock {
@@ -169,9 +173,9 @@ macro_rules! on_each_backend {
         #[cfg(feature = "redis")]
         crate::site::on_backend!(redis, $($test),*);
         #[cfg(feature = "redis")]
-        crate::site::on_backend!(cluster, $($test),*);
+        crate::site::on_backend!(cluster as cluster_slow, $($test),*);
         #[cfg(feature = "redis")]
-        crate::site::on_backend!(quorum, $($test),*);
+        crate::site::on_backend!(quorum as quorum_slow, $($test),*);
         #[cfg(feature = "mongodb")]
         crate::site::on_backend!(mongodb, $($test),*);
         #[cfg(feature = "zookeeper")]
@@ -191,9 +195,9 @@ macro_rules! between_processes {
             #[cfg(feature = "redis")]
             crate::site::on_backend!(redis, $($test),*);
             #[cfg(feature = "redis")]
-            crate::site::on_backend!(cluster, $($test),*);
+            crate::site::on_backend!(cluster as cluster_slow, $($test),*);
             #[cfg(feature = "redis")]
-            crate::site::on_backend!(quorum, $($test),*);
+            crate::site::on_backend!(quorum as quorum_slow, $($test),*);
             #[cfg(feature = "mongodb")]
             crate::site::on_backend!(mongodb, $($test),*);
             #[cfg(feature = "zookeeper")]
@@ -203,9 +207,15 @@ macro_rules! between_processes {
 }
 pub(crate) use between_processes;
 
+/// Makes a module that runs the tests on one backend.
+///
+/// A cluster and a quorum are in the slow tier, because their clients have short, fixed timeouts.
 macro_rules! on_backend {
     ($backend:ident, $($test:ident),*) => {
-        mod $backend {
+        crate::site::on_backend!($backend as $backend, $($test),*);
+    };
+    ($backend:ident as $module:ident, $($test:ident),*) => {
+        mod $module {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $test() { super::$test(crate::site::Site::$backend()).await })*
         }

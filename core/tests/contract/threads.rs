@@ -11,7 +11,7 @@ use fencelock::blocking::{Client, Lease};
 use crate::other_process::OtherProcess;
 use crate::redis_faults::cli;
 use crate::redis_server::RedisServer;
-use crate::site::{PATIENCE, ms};
+use crate::site::{PATIENCE, ms, patient};
 
 const TTL: Duration = ms(3_000);
 
@@ -22,7 +22,7 @@ fn acquire(client: &Client, name: &str, ttl: Duration) -> Lease {
 #[test]
 fn g1_many_threads_take_turns_and_every_one_gets_its_turn() {
     let server = RedisServer::start();
-    let client = Client::connect(&server.url()).unwrap();
+    let client = Client::connect_with(&server.url(), patient()).unwrap();
     let (inside, turns) = (AtomicBool::new(false), AtomicU32::new(0));
     thread::scope(|scope| {
         for number in 0..64 {
@@ -43,7 +43,7 @@ fn g1_many_threads_take_turns_and_every_one_gets_its_turn() {
 }
 
 #[test]
-fn g2_a_lease_survives_constant_calls_silence_and_rare_calls() {
+fn g2_a_lease_survives_constant_calls_silence_and_rare_calls_slow() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
     let lease = acquire(&client, "a", TTL);
@@ -58,7 +58,7 @@ fn g2_a_lease_survives_constant_calls_silence_and_rare_calls() {
 }
 
 #[test]
-fn g2_blocked_threads_survive_broken_connections() {
+fn g2_blocked_threads_survive_broken_connections_slow() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
     let is_over = Arc::new(AtomicBool::new(false));
@@ -80,7 +80,7 @@ fn g2_blocked_threads_survive_broken_connections() {
 }
 
 #[test]
-fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client() {
+fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client_slow() {
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
     let holder = acquire(&client, "a", ms(30_000));
@@ -112,7 +112,7 @@ fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client(
 /// wait as often.
 #[cfg(target_os = "linux")]
 #[test]
-fn an_uncontended_cycle_of_a_blocked_thread_wakes_no_other_thread() {
+fn an_uncontended_cycle_of_a_blocked_thread_wakes_no_other_thread_slow() {
     let server = RedisServer::start();
     let mut process = OtherProcess::start(&server.url());
     let switches = process.switches_in_1000_cycles("a");

@@ -9,9 +9,9 @@ use crate::site::{Site, lock, ms, on_each_backend, soon};
 
 on_each_backend!(
     g1_work_under_with_excludes_others_and_frees_the_lock,
-    g2_work_under_with_ends_when_the_lease_is_lost,
-    g2_a_lease_renewed_for_a_longer_time_keeps_it,
-    g4_a_lazy_client_connects_at_its_first_request,
+    g2_work_under_with_ends_when_the_lease_is_lost_slow,
+    g2_a_lease_renewed_for_a_longer_time_keeps_it_slow,
+    g4_a_lazy_client_connects_at_its_first_request_slow,
 );
 
 /// An error of a caller.
@@ -44,7 +44,7 @@ async fn g1_work_under_with_excludes_others_and_frees_the_lock(site: Site) {
     assert!(ours.try_acquire().await.unwrap().unwrap().token() > token);
 }
 
-async fn g2_work_under_with_ends_when_the_lease_is_lost(site: Site) {
+async fn g2_work_under_with_ends_when_the_lease_is_lost_slow(site: Site) {
     let options = LockOptions::new().ttl(ms(1_000)).renew(false);
     let lock = site.client().await.lock_with("a", options).unwrap();
     let endless = lock.with(async |_| pending::<Result<(), Failed>>().await);
@@ -58,7 +58,7 @@ async fn g2_work_under_with_ends_when_the_lease_is_lost(site: Site) {
     assert_eq!(late.await.unwrap_err().kind(), ErrorKind::Lost);
 }
 
-async fn g2_a_lease_renewed_for_a_longer_time_keeps_it(site: Site) {
+async fn g2_a_lease_renewed_for_a_longer_time_keeps_it_slow(site: Site) {
     for renew in [false, true] {
         let options = LockOptions::new().ttl(ms(2_000)).renew(renew);
         let lock = site.client().await.lock_with("a", options).unwrap();
@@ -74,7 +74,7 @@ async fn g2_a_lease_renewed_for_a_longer_time_keeps_it(site: Site) {
     }
 }
 
-async fn g4_a_lazy_client_connects_at_its_first_request(site: Site) {
+async fn g4_a_lazy_client_connects_at_its_first_request_slow(site: Site) {
     let client = Client::connect_with(&site.url, ClientOptions::new().lazy(true)).await.unwrap();
     assert!(client.list().await.unwrap().is_empty());
     let lease = lock(&client, "a", ms(3_000)).acquire().await.unwrap();
@@ -90,7 +90,7 @@ async fn g4_a_lazy_client_connects_at_its_first_request(site: Site) {
 
 #[cfg(feature = "redis")]
 #[tokio::test]
-async fn g4_a_lazy_client_waits_for_a_server_that_starts_later() {
+async fn g4_a_lazy_client_waits_for_a_server_that_starts_later_slow() {
     let mut server = crate::redis_server::RedisServer::start();
     server.kill();
     let options = ClientOptions::new().lazy(true);

@@ -94,7 +94,7 @@ on_each_backend! {
         drop(holder);
     }
 
-    fn wait_is_over_when_those_before_are_done(site) {
+    fn wait_is_over_when_those_before_are_done_slow(site) {
         let name = site.name();
         site.ended(&["wait", &name]).assert_silent(0);
         let holder = site.hold(&name, &[]);

@@ -9,21 +9,14 @@ use crate::site::{Running, Site, on_each_backend, until};
 static ALONE: Mutex<()> = Mutex::new(());
 
 on_each_backend! {
-    fn g1_a_hundred_runs_at_once_raise_an_unguarded_counter_one_by_one(site) {
+    fn g1_a_hundred_runs_at_once_raise_an_unguarded_counter_one_by_one_slow(site) {
         let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, counter, tokens) = (site.name(), site.path("counter"), site.path("tokens"));
         fs::write(&counter, "0").unwrap();
         let script = format!(
             "n=$(cat {counter}); echo $FENCELOCK_TOKEN >>{tokens}; echo $((n + 1)) >{counter}"
         );
-        // A hundred clients that start together need more time to connect.
-        let separator = if site.url.contains('?') { '&' } else { '?' };
-        let url = format!("{}{separator}fl.connect_timeout_ms=60000", site.url);
-        let run = |_| {
-            let mut run = site.fencelock(&["run", &name, "--", "sh", "-c", &script]);
-            run.env("FENCELOCK_URL", &url);
-            Running::start(run)
-        };
+        let run = |_| site.start(&["run", &name, "--", "sh", "-c", &script]);
         let runs: Vec<Running> = (0..100).map(run).collect();
         for run in runs {
             run.end().assert_silent(0);
@@ -92,17 +85,17 @@ fn a_command_that_never_ran_leaves_no_rest() {
 }
 
 #[test]
-fn g1_a_short_job_of_a_whole_fleet_runs_once_for_each_min_hold_in_files() {
+fn g1_a_short_job_of_a_whole_fleet_runs_once_for_each_min_hold_in_files_slow() {
     check_ticks(&Site::file());
 }
 
 #[test]
-fn g1_a_short_job_of_a_whole_fleet_runs_once_for_each_min_hold_on_redis() {
+fn g1_a_short_job_of_a_whole_fleet_runs_once_for_each_min_hold_on_redis_slow() {
     check_ticks(&Site::server("REDIS"));
 }
 
 #[test]
-fn g1_a_short_job_of_a_whole_fleet_runs_once_for_each_min_hold_on_mongodb() {
+fn g1_a_short_job_of_a_whole_fleet_runs_once_for_each_min_hold_on_mongodb_slow() {
     check_ticks(&Site::server("MONGODB"));
 }
 

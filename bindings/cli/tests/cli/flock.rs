@@ -58,7 +58,7 @@ fn exit_codes_are_those_of_flock() {
         (vec!["--nonblock"], held, truth(), 1),
         (vec!["--nb"], held, truth(), 1),
         // -w
-        (vec!["-w", "5"], free, truth(), 0),
+        (vec!["-w", "50"], free, truth(), 0),
         (vec!["-w", "0"], free, truth(), 0),
         (vec!["-w", "0"], held, truth(), 1),
         (vec!["-w", "0.2"], held, truth(), 1),

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::site::{LIMIT, Site, is_alive, on_each_backend, signal, until};
 
 on_each_backend! {
-    fn g7_who_is_ended_while_waiting_leaves_the_queue(site) {
+    fn g7_who_is_ended_while_waiting_leaves_the_queue_slow(site) {
         let name = site.name();
         let holder = site.hold(&name, &[]);
         for which in [Signal::TERM, Signal::INT, Signal::HUP] {
@@ -23,7 +23,7 @@ on_each_backend! {
         site.ended(&["run", "-n", &name, "true"]).assert_silent(0);
     }
 
-    fn g7_a_wait_that_is_over_leaves_the_queue(site) {
+    fn g7_a_wait_that_is_over_leaves_the_queue_slow(site) {
         let name = site.name();
         let holder = site.hold(&name, &[]);
         site.ended(&["run", "-w", "0.3", &name, "true"]).assert_silent(1);
@@ -31,7 +31,7 @@ on_each_backend! {
         assert_eq!(holder.end().code(), 0);
     }
 
-    fn g4_a_holder_that_is_killed_blocks_others_for_its_ttl_only(site) {
+    fn g4_a_holder_that_is_killed_blocks_others_for_its_ttl_only_slow(site) {
         let name = site.name();
         let holder = site.hold(&name, &["--ttl", "2s"]);
         let next = site.start(&["run", &name, "true"]);
@@ -47,7 +47,7 @@ on_each_backend! {
     fn g4_what_the_command_leaves_in_the_background_does_not_keep_the_lock(site) {
         let name = site.name();
         let script = "sleep 600 >/dev/null 2>&1 </dev/null & echo $!";
-        let ended = site.ended(&["run", "--ttl", "2s", &name, "--", "sh", "-c", script]);
+        let ended = site.ended(&["run", &name, "--", "sh", "-c", script]);
         assert_eq!(ended.code(), 0, "{ended:?}");
         let background = ended.output.trim().parse().unwrap();
         site.ended(&["run", "-n", &name, "true"]).assert_silent(0);
@@ -55,7 +55,7 @@ on_each_backend! {
         signal(background, Signal::KILL);
     }
 
-    fn g4_a_long_command_keeps_the_lock_far_beyond_the_ttl(site) {
+    fn g4_a_long_command_keeps_the_lock_far_beyond_the_ttl_slow(site) {
         let name = site.name();
         let holder = site.hold(&name, &["--ttl", "1s"]);
         // A real pause, because the test is about the passing of time.

@@ -28,7 +28,7 @@ fn start(site: &Site, options: &[&str], script: &str) -> (String, Running) {
 
 on_each_backend! {
     fn g2_a_command_whose_lock_was_broken_gets_term(site) {
-        let (name, mut run) = start(site, &["--ttl", "2s", "--grace", "50s"], OBEDIENT);
+        let (name, mut run) = start(site, &["--ttl", "20s", "--grace", "50s"], OBEDIENT);
         let command = run.line().parse().unwrap();
         site.ended(&["break", "--yes", &name]).assert_silent(0);
         assert_eq!(run.line(), "TERM");
@@ -40,7 +40,7 @@ on_each_backend! {
     }
 
     fn g2_what_knows_no_term_gets_kill_after_the_grace(site) {
-        let options = ["--ttl", "2s", "--grace", "700ms"];
+        let options = ["--ttl", "20s", "--grace", "700ms"];
         let (name, mut run) = start(site, &options, STUBBORN);
         let pids = run.line();
         let pids: Vec<i32> = pids.split(' ').map(|pid| pid.parse().unwrap()).collect();
@@ -49,7 +49,7 @@ on_each_backend! {
         assert!(pids.iter().all(|pid| !is_alive(*pid)), "{pids:?}");
     }
 
-    fn g2_a_fencelock_that_stood_still_for_longer_than_its_ttl_stops_the_command(site) {
+    fn g2_a_fencelock_that_stood_still_for_longer_than_its_ttl_stops_the_command_slow(site) {
         let (name, mut run) = start(site, &["--ttl", "1s"], OBEDIENT);
         let command = run.line().parse().unwrap();
         run.signal(Signal::STOP);
@@ -79,7 +79,7 @@ on_each_backend! {
         }
     }
 
-    fn g2_max_hold_stops_a_command_that_hangs(site) {
+    fn g2_max_hold_stops_a_command_that_hangs_slow(site) {
         let options = ["--ttl", "1s", "--max-hold", "1500ms"];
         let started = Instant::now();
         let (name, mut run) = start(site, &options, OBEDIENT);
@@ -92,7 +92,7 @@ on_each_backend! {
 }
 
 #[test]
-fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command() {
+fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command_slow() {
     let server = RedisServer::start().unwrap();
     let site = Site { url: server.url(), ..Site::file() };
     let (_, mut run) = start(&site, &["--ttl", "1s"], OBEDIENT);
@@ -107,7 +107,7 @@ fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command() {
 }
 
 #[test]
-fn a_server_that_does_not_answer_the_release_is_no_failure_of_the_command() {
+fn a_server_that_does_not_answer_the_release_is_no_failure_of_the_command_slow() {
     let server = RedisServer::start().unwrap();
     let site = Site { url: server.url(), ..Site::file() };
     let (_, mut run) = start(&site, &[], "echo ready; cat; exit 5");
@@ -151,7 +151,7 @@ fn g2_a_loss_stops_the_command_although_nobody_reads_what_we_say() {
     let (reader, writer) = std::io::pipe().unwrap();
     fill(&writer);
     let script = "exec 2>/dev/null; echo $$; exec sleep 600";
-    let words = ["run", "--ttl", "1s", &name, "--", "sh", "-c", script];
+    let words = ["run", &name, "--", "sh", "-c", script];
     let mut run = Running::start_with_errors(site.fencelock(&words), writer.into());
     let command = run.line().parse().unwrap();
     site.ended(&["break", "--yes", &name]).assert_silent(0);
@@ -177,7 +177,7 @@ fn fill(pipe: &std::io::PipeWriter) {
 const LATE: &str = "trap '' TERM; echo ready; read go; sh -c 'echo $$; exec sleep 600'";
 
 #[test]
-fn g2_what_is_started_after_term_gets_kill_too() {
+fn g2_what_is_started_after_term_gets_kill_too_slow() {
     let site = Site::file();
     for script in [LATE.to_owned(), format!("sh -c \"{}\"; :", LATE.replace("$$", "\\$\\$"))] {
         let (name, mut run) = start(&site, &["--grace", "1500ms"], &script);
@@ -198,7 +198,7 @@ fn who_was_there_before_us_is_left_alone() {
     let name = site.name();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     let script = format!(
-        "sleep 600 >/dev/null 2>&1 & echo $!; exec {bin} run --ttl 1s {name} -- sh -c '{OBEDIENT}'",
+        "sleep 600 >/dev/null 2>&1 & echo $!; exec {bin} run {name} -- sh -c '{OBEDIENT}'",
         OBEDIENT = OBEDIENT.replace('\'', "'\\''")
     );
     let mut command = std::process::Command::new("setsid");

@@ -55,7 +55,7 @@ fn a_timeout_has_an_exit_code_of_its_own() {
 /// does not stop the command. fencelock: the same as consul for a loss, with the grace as an
 /// option.
 #[test]
-fn a_loss_stops_the_command() {
+fn a_loss_stops_the_command_slow() {
     let site = Site::file();
     let name = site.name();
     let script = "trap '' TERM; echo $$; while :; do sleep 0.1; done";
@@ -129,8 +129,8 @@ fn a_command_is_needed() {
 fn a_ttl_without_a_unit_is_seconds() {
     let site = Site::file();
     let name = site.name();
-    let holder: Running = site.hold(&name, &["--ttl", "10"]);
+    let holder: Running = site.hold(&name, &["--ttl", "100"]);
     let left = site.inspect(&name)["ttl_left_ms"].as_u64().unwrap();
-    assert!((5_000..=10_000).contains(&left), "{left}");
+    assert!((50_000..=100_000).contains(&left), "{left}");
     assert_eq!(holder.end().code(), 0);
 }

@@ -16,7 +16,8 @@ fn run_usage() -> Ended {
     let blocks = text.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap());
     let script = blocks.collect::<String>();
     assert!(script.contains("redis://127.0.0.1/") && script.contains("nightly"), "{script}");
-    let script = script.replace("redis://127.0.0.1/", &site.url).replace("nightly", &site.name());
+    let url = format!("'{}'", site.url);
+    let script = script.replace("redis://127.0.0.1/", &url).replace("nightly", &site.name());
 
     let built = Path::new(env!("CARGO_BIN_EXE_fencelock")).parent().unwrap().display().to_string();
     let mut shell = Command::new("bash");

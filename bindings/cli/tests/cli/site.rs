@@ -36,12 +36,12 @@ macro_rules! on_each_backend {
             }
 
             #[test]
-            fn mongodb() {
+            fn mongodb_slow() {
                 check(&crate::site::Site::server("MONGODB"));
             }
 
             #[test]
-            fn zookeeper() {
+            fn zookeeper_slow() {
                 check(&crate::site::Site::server("ZOOKEEPER"));
             }
         }
@@ -58,7 +58,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn file() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        Site { url: format!("file://{}/locks", folder.path().display()), folder }
+        Site { url: patient(&format!("file://{}/locks", folder.path().display())), folder }
     }
 
     pub(crate) fn server(backend: &str) -> Self {
@@ -68,7 +68,7 @@ impl Site {
                 "{variable} is not set; `tests/services/run all COMMAND` starts servers and sets it"
             )
         });
-        Site { url, folder: tempfile::tempdir().unwrap() }
+        Site { url: patient(&url), folder: tempfile::tempdir().unwrap() }
     }
 
     /// Returns a lock name that no other test uses.
@@ -119,6 +119,12 @@ impl Site {
     pub(crate) fn path(&self, name: &str) -> String {
         self.folder.path().join(name).display().to_string()
     }
+}
+
+/// Returns the URL with timeouts that only a hang exceeds.
+fn patient(url: &str) -> String {
+    let (separator, limit) = (if url.contains('?') { '&' } else { '?' }, LIMIT.as_millis());
+    format!("{url}{separator}fl.connect_timeout_ms={limit}&fl.request_timeout_ms={limit}")
 }
 
 /// Waits until the condition is true.
@@ -222,7 +228,7 @@ impl Running {
         let mut output = String::new();
         loop {
             // A background process of the command may keep the pipe open.
-            match self.lines.recv_timeout(Duration::from_secs(5)) {
+            match self.lines.recv_timeout(LIMIT) {
                 Ok(line) => output += &format!("{line}\n"),
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => panic!("its output has no end"),

@@ -100,7 +100,7 @@ fn no_password_is_shown() {
 }
 
 #[test]
-fn the_command_gets_no_descriptor_of_ours() {
+fn the_command_gets_no_descriptor_of_ours_slow() {
     for site in
         [Site::file(), Site::server("REDIS"), Site::server("MONGODB"), Site::server("ZOOKEEPER")]
     {

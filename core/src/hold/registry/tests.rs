@@ -133,7 +133,7 @@ fn g2_without_an_answer_renewals_continue_until_the_deadline_and_then_the_lease_
 }
 
 #[test]
-fn g2_a_slow_answer_counts_although_a_later_renewal_is_under_way() {
+fn g2_a_late_answer_counts_although_a_later_renewal_is_under_way() {
     let held = renewed();
     let mut entries = entries(&held, Renewals::Always);
     let first = one_renewal(&mut entries, at(10_000));

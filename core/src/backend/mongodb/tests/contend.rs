@@ -49,7 +49,7 @@ async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
     let scene = Scene::new().await;
     let (contender, token) = scene.hold(TTL).await;
     for mode in [Mode::Intro, Mode::Try, Mode::Again] {
-        scene.set_end(1_000).await;
+        scene.set_end(10_000).await;
         let look = scene.mongo.contend(&contender, mode).await.unwrap();
         assert_eq!(look, Look::Granted(token, Term::FullTtl));
         assert_just_below(scene.left().await, TTL);

@@ -87,7 +87,7 @@ async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
 }
 
 #[tokio::test]
-async fn g4_dead_contenders_are_passed_over_and_forgotten() {
+async fn g4_dead_contenders_are_passed_over_and_forgotten_slow() {
     for by_release in [true, false] {
         let scene = Scene::new().await;
         let other = scene.client().await;

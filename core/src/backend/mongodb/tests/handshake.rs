@@ -14,7 +14,7 @@ async fn g10_nothing_is_asked_before_the_settings_are_checked() {
 }
 
 #[tokio::test]
-async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout() {
+async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout_slow() {
     let start = Instant::now();
     let error = try_connect("mongodb://127.0.0.1:1/", &quick(ms(600))).await.err().unwrap();
     assert_eq!(error.kind().code(), "UNAVAILABLE");
@@ -24,7 +24,7 @@ async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout() 
 }
 
 #[tokio::test]
-async fn g4_a_secondary_alone_is_refused() {
+async fn g4_a_secondary_alone_is_refused_slow() {
     let scene = Scene::new().await;
     let hello = scene.mongo.shared.store.database.run_command(doc! { "hello": 1 }).await.unwrap();
     let primary = hello.get_str("primary").unwrap().to_owned();
@@ -40,7 +40,7 @@ async fn g4_a_secondary_alone_is_refused() {
 }
 
 #[tokio::test]
-async fn g7_a_closed_client_says_so_and_closing_takes_no_time() {
+async fn g7_a_closed_client_says_so_and_closing_takes_no_time_slow() {
     let scene = Scene::new().await;
     let start = Instant::now();
     scene.mongo.close().await.unwrap();

@@ -80,7 +80,7 @@ async fn listening(scene: &Scene) -> i64 {
 }
 
 #[tokio::test]
-async fn g5_a_release_wakes_the_one_that_it_hands_the_lock_to_and_nobody_else() {
+async fn g5_a_release_wakes_the_one_that_it_hands_the_lock_to_and_nobody_else_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     scene.attempt(&contender("n", TTL)).await;
@@ -113,7 +113,7 @@ async fn g5_events_reach_contenders_of_other_clients() {
 
 /// The server would keep the stream for minutes, with megabytes of memory.
 #[tokio::test]
-async fn g7_a_client_that_ends_leaves_no_stream_on_the_server() {
+async fn g7_a_client_that_ends_leaves_no_stream_on_the_server_slow() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
     for closes in [true, false] {
@@ -130,7 +130,7 @@ async fn g7_a_client_that_ends_leaves_no_stream_on_the_server() {
 }
 
 #[tokio::test]
-async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again() {
+async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     let waiting = contender("n", TTL);
@@ -165,7 +165,7 @@ async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
 
 /// Simulates a connection that died silently.
 #[tokio::test]
-async fn g4_a_stream_that_falls_silent_is_replaced() {
+async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
     let scene = Scene::at(&format!("{}&appName=silent", url("FENCELOCK_TEST_MONGODB_URL"))).await;
     scene.hold(LONG).await;
     let silence = doc! {
@@ -190,7 +190,7 @@ async fn g4_a_stream_that_falls_silent_is_replaced() {
 }
 
 #[tokio::test]
-async fn g4_a_listener_cancelled_before_its_first_step_starts_again() {
+async fn g4_a_listener_cancelled_before_its_first_step_starts_again_slow() {
     let scene = Scene::new().await;
     let other = tokio::runtime::Builder::new_current_thread().build().unwrap();
     {
@@ -206,7 +206,7 @@ async fn g4_a_listener_cancelled_before_its_first_step_starts_again() {
 }
 
 #[tokio::test]
-async fn g4_one_connection_in_the_url_is_not_all_that_locks_get() {
+async fn g4_one_connection_in_the_url_is_not_all_that_locks_get_slow() {
     let scene = Scene::at(&format!("{}&maxPoolSize=1", url("FENCELOCK_TEST_MONGODB_URL"))).await;
     scene.hold(TTL).await;
     let waiting = contender("n", TTL);
@@ -224,7 +224,7 @@ async fn g4_one_connection_in_the_url_is_not_all_that_locks_get() {
 }
 
 #[tokio::test]
-async fn g4_a_dropped_collection_wakes_everybody() {
+async fn g4_a_dropped_collection_wakes_everybody_slow() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
     let waiting = contender("n", TTL);
@@ -237,7 +237,7 @@ async fn g4_a_dropped_collection_wakes_everybody() {
 }
 
 #[tokio::test]
-async fn g4_the_first_in_line_looks_when_the_holders_time_is_over() {
+async fn g4_the_first_in_line_looks_when_the_holders_time_is_over_slow() {
     let scene = Scene::new().await;
     let waiting = contender("n", TTL);
     let inbox = scene.registry.add_contender(waiting.owner);
@@ -249,7 +249,7 @@ async fn g4_the_first_in_line_looks_when_the_holders_time_is_over() {
 
 /// The new holder dies right after the handover, long before any contender's next look.
 #[tokio::test]
-async fn g4_who_becomes_first_in_line_looks_when_the_next_holders_time_is_over() {
+async fn g4_who_becomes_first_in_line_looks_when_the_next_holders_time_is_over_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(LONG).await;
     let dead = contender("n", TTL);
@@ -265,7 +265,7 @@ async fn g4_who_becomes_first_in_line_looks_when_the_next_holders_time_is_over()
 }
 
 #[tokio::test]
-async fn g4_one_behind_a_dead_first_looks_a_second_later() {
+async fn g4_one_behind_a_dead_first_looks_a_second_later_slow() {
     let scene = Scene::new().await;
     scene.hold(ms(6_000)).await;
     let other = scene.client().await;
@@ -294,7 +294,7 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_there() {
 }
 
 #[tokio::test]
-async fn g1_malformed_events_are_ignored() {
+async fn g1_malformed_events_are_ignored_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     let waiting = contender("n", TTL);

@@ -37,7 +37,7 @@ fn clients(nodes: &[RedisServer], prefix: &str) -> Vec<Redis> {
 }
 
 #[tokio::test]
-async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name() {
+async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow() {
     let nodes = start_cluster();
     for node in &nodes {
         let mut raw = raw(node.port());

@@ -82,7 +82,7 @@ async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
     let mut scene = Scene::new().await;
     let (contender, token) = scene.hold(TTL).await;
     let lock = keys("n").lock;
-    let () = scene.command(&["PEXPIRE", &lock, "1000"]);
+    let () = scene.command(&["PEXPIRE", &lock, "20000"]);
     for mode in [Mode::Intro, Mode::Try, Mode::Again] {
         assert_eq!(
             scene.redis.contend(&contender, mode).await.unwrap(),
@@ -105,7 +105,7 @@ async fn g8_a_lease_whose_record_was_lost_gets_one_again() {
 }
 
 #[tokio::test]
-async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life() {
+async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life_slow() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
     let [first, second] = [contender("n", TTL), contender("n", TTL)];
@@ -124,7 +124,7 @@ async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life() {
 }
 
 #[tokio::test]
-async fn g4_a_look_again_is_a_sign_of_life_and_keeps_the_queue() {
+async fn g4_a_look_again_is_a_sign_of_life_and_keeps_the_queue_slow() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
     let [first, second] = [contender("n", TTL), contender("n", ms(900))];

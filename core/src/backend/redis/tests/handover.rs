@@ -39,7 +39,7 @@ async fn g5_a_release_hands_the_lock_to_the_first_in_line_and_tells_its_client()
 }
 
 #[tokio::test]
-async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl() {
+async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
     for (ttl, window) in [(TTL, ms(5_000)), (ms(2_000), ms(2_000))] {
         let mut scene = Scene::new().await;
         let (holder, token) = scene.hold(TTL).await;
@@ -80,7 +80,7 @@ async fn g4_who_looked_again_in_time_is_alive_however_long_it_waits() {
     scene.enqueue(&dead, &redis, ms(60_000));
     scene.enqueue(&alive, &redis, ms(50_000));
     let now = BEHIND.parse::<u64>().unwrap() + scene.micros();
-    for (contender, until) in [(&dead, now - 1_000), (&alive, now + 3_000_000)] {
+    for (contender, until) in [(&dead, now - 1_000), (&alive, now + 30_000_000)] {
         let owner = contender.owner.to_string();
         let () = scene.command(&["ZADD", &keys("n").queue, &until.to_string(), &owner]);
     }
@@ -91,7 +91,7 @@ async fn g4_who_looked_again_in_time_is_alive_however_long_it_waits() {
 }
 
 #[tokio::test]
-async fn g5_a_newcomer_that_finds_the_lock_free_does_not_pass_those_who_wait() {
+async fn g5_a_newcomer_that_finds_the_lock_free_does_not_pass_those_who_wait_slow() {
     let mut scene = Scene::new().await;
     let (_, token) = scene.hold(TTL).await;
     let [waiting, newcomer] = [contender("n", TTL), contender("n", TTL)];

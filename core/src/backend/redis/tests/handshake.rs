@@ -204,7 +204,7 @@ async fn g10_urls_are_checked_before_any_io() {
 }
 
 #[tokio::test]
-async fn g10_a_server_that_is_not_there_is_unavailable_at_once() {
+async fn g10_a_server_that_is_not_there_is_unavailable_at_once_slow() {
     let server = RedisServer::start();
     let (url, unix_url) = (server.url(), server.unix_url());
     let error = connect_error(&format!("{url}99")).await;
@@ -270,7 +270,7 @@ async fn g10_what_is_not_redis_is_named_as_such() {
 }
 
 #[tokio::test]
-async fn g10_a_server_that_does_not_answer_is_given_up_after_the_connect_timeout() {
+async fn g10_a_server_that_does_not_answer_is_given_up_after_the_connect_timeout_slow() {
     let options = ClientOptions::new()
         .connect_timeout(ms(200))
         .settled(crate::settings::Family::Redis)

@@ -57,11 +57,11 @@ async fn check_late_intro(wait: Duration, expected: Option<crate::ErrorKind>) {
 }
 
 #[tokio::test]
-async fn g7_a_request_that_arrives_after_its_wait_timed_out_finds_it_ended() {
+async fn g7_a_request_that_arrives_after_its_wait_timed_out_finds_it_ended_slow() {
     check_late_intro(ms(100), Some(crate::ErrorKind::Timeout)).await;
 }
 
 #[tokio::test]
-async fn g7_a_request_that_arrives_after_its_second_try_was_released_finds_it_ended() {
+async fn g7_a_request_that_arrives_after_its_second_try_was_released_finds_it_ended_slow() {
     check_late_intro(ms(10_000), None).await;
 }

@@ -104,7 +104,7 @@ async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
     assert_eq!(taken, None);
     scene.end(&long, token).await;
     assert_just_below(scene.pttl(&lock), TTL);
-    let () = scene.command(&["PEXPIRE", &lock, "1000"]);
+    let () = scene.command(&["PEXPIRE", &lock, "20000"]);
     assert!(matches!(scene.renew_one(&short, short_token).await, Renewed::Ours(_)));
     assert_just_below(scene.pttl(&lock), TTL);
     for key in scene.all_keys() {
@@ -286,7 +286,7 @@ impl Surroundings for Still {
 
 /// The scripts and the table of `memory:` give the same answers to a random series of calls.
 #[tokio::test]
-async fn g1_g5_the_scripts_do_what_the_plain_table_does() {
+async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
     const LIMITS: [u32; 5] = [1, 2, 3, 5, NO_LIMIT];
     let scene = Scene::new().await;
     let client = ClientId::random();

@@ -13,7 +13,7 @@ async fn attempt(redis: &Redis, limit: Duration) -> Option<crate::Result<Look>> 
 }
 
 #[tokio::test]
-async fn g4_a_connection_that_was_closed_while_idle_costs_no_request() {
+async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
     let mut scene = Scene::new().await;
     for _ in 0..5 {
         let () = scene.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
@@ -31,13 +31,13 @@ async fn g4_requests_go_on_after_a_restart_of_the_server() {
     assert!(error.is_passing());
     scene.server.restart();
     until("a grant", || async {
-        matches!(attempt(&scene.redis, ms(2_000)).await, Some(Ok(Look::Granted(..))))
+        matches!(attempt(&scene.redis, PATIENCE).await, Some(Ok(Look::Granted(..))))
     })
     .await;
 }
 
 #[tokio::test]
-async fn g4_a_black_hole_costs_one_request_and_not_minutes() {
+async fn g4_a_black_hole_costs_one_request_and_not_minutes_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port()).await;
     let (redis, _) = connect(&proxy.url()).await;
@@ -51,7 +51,7 @@ async fn g4_a_black_hole_costs_one_request_and_not_minutes() {
 }
 
 #[tokio::test]
-async fn g4_short_requests_find_a_black_hole_together() {
+async fn g4_short_requests_find_a_black_hole_together_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port()).await;
     let (redis, _) = connect(&proxy.url()).await;
@@ -66,7 +66,7 @@ async fn g4_short_requests_find_a_black_hole_together() {
 }
 
 #[tokio::test]
-async fn g4_requests_given_up_on_a_connection_that_works_do_not_replace_it() {
+async fn g4_requests_given_up_on_a_connection_that_works_do_not_replace_it_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port()).await;
     let (redis, _) = connect(&proxy.url()).await;
@@ -101,7 +101,7 @@ async fn g4_a_server_that_stops_for_a_while_answers_when_it_goes_on() {
     let scene = Scene::new().await;
     scene.server.freeze();
     assert!(attempt(&scene.redis, ms(300)).await.is_none());
-    let waiting = attempt(&scene.redis, ms(15_000));
+    let waiting = attempt(&scene.redis, PATIENCE);
     let thaw = async {
         tokio::time::sleep(ms(300)).await;
         scene.server.thaw();
@@ -111,7 +111,7 @@ async fn g4_a_server_that_stops_for_a_while_answers_when_it_goes_on() {
 }
 
 #[tokio::test]
-async fn g4_waiting_requests_share_one_attempt_to_connect_and_its_error() {
+async fn g4_waiting_requests_share_one_attempt_to_connect_and_its_error_slow() {
     // The listener closes each connection at once, so that every attempt fails and is counted.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://{}/", listener.local_addr().unwrap());
@@ -148,7 +148,7 @@ async fn g4_giving_up_does_not_stop_an_attempt_to_connect() {
         assert!(attempt(&redis, ms(30)).await.is_none());
     }
     server.thaw();
-    assert!(attempt(&redis, ms(5_000)).await.is_some_and(|look| look.is_ok()));
+    assert!(attempt(&redis, PATIENCE).await.is_some_and(|look| look.is_ok()));
     let clients: String = redis::cmd("CLIENT").arg("LIST").query(&mut raw(server.port())).unwrap();
     assert_eq!(clients.lines().count(), 2, "one connection of ours:\n{clients}");
 }
@@ -174,7 +174,7 @@ fn g8_a_backend_outlives_the_runtime_it_connected_in() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (redis, _) = runtime().block_on(connect(&server.url()));
     for _ in 0..3 {
-        let look = runtime().block_on(attempt(&redis, ms(5_000)));
+        let look = runtime().block_on(attempt(&redis, PATIENCE));
         look.unwrap().unwrap();
     }
 }

@@ -163,7 +163,7 @@ impl Scene {
 }
 
 fn settings(prefix: &str) -> Settings {
-    ClientOptions::new().prefix(prefix).settled(Family::Redis).unwrap()
+    ClientOptions::new().connect_timeout(PATIENCE).prefix(prefix).settled(Family::Redis).unwrap()
 }
 
 fn target(url: &str) -> Target {

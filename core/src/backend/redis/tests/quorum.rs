@@ -199,7 +199,7 @@ fn g4_who_came_later_hears_of_an_earlier_contender() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_request_that_arrives_after_the_end_of_its_place_gets_no_vote() {
+async fn g7_a_request_that_arrives_after_the_end_of_its_place_gets_no_vote_slow() {
     let servers = [0; 3].map(|_| RedisServer::start());
     let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port())).join(",");
     let settings = ClientOptions::new().settled(Family::Quorum).unwrap();

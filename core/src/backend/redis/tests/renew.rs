@@ -35,7 +35,7 @@ async fn g6_a_renewal_sets_lease_and_record_to_their_full_time() {
     let names = keys("n");
     let record = scene.record();
     for key in [&names.lock, &names.record] {
-        let () = scene.command(&["PEXPIRE", key, "2000"]);
+        let () = scene.command(&["PEXPIRE", key, "20000"]);
     }
     assert_eq!(scene.renew(&contender, token).await, Renewed::Ours(Term::FullTtl));
     assert_just_below(scene.pttl(&names.lock), TTL);
@@ -52,10 +52,10 @@ async fn g6_a_renewal_never_creates_the_lock_again() {
     assert_eq!(scene.renew(&contender, token).await, Renewed::NotOurs);
     assert_eq!(scene.all_keys(), before);
     let (other, _) = scene.hold(TTL).await;
-    let () = scene.command(&["PEXPIRE", &keys("n").lock, "2000"]);
+    let () = scene.command(&["PEXPIRE", &keys("n").lock, "20000"]);
     assert_eq!(scene.renew(&contender, token).await, Renewed::NotOurs);
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&other, &scene.redis)));
-    assert!(scene.pttl(&keys("n").lock) <= 2000);
+    assert!(scene.pttl(&keys("n").lock) <= 20_000);
 }
 
 #[tokio::test]

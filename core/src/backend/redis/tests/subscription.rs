@@ -66,7 +66,7 @@ async fn g4_a_broken_subscription_is_made_again_and_then_everybody_looks() {
 }
 
 #[tokio::test]
-async fn g4_a_subscription_that_died_without_a_word_is_found_by_the_first_lost_message() {
+async fn g4_a_subscription_that_died_without_a_word_is_found_by_the_first_lost_message_slow() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port()).await;
     let (redis, registry) = connect(&proxy.url()).await;

@@ -72,7 +72,7 @@ async fn g7_a_client_that_is_dropped_ends_its_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g10_connecting_says_what_is_wrong() {
+async fn g10_connecting_says_what_is_wrong_slow() {
     let started = Instant::now();
     for (url, code, says) in [
         ("zookeeper://127.0.0.1:1/".to_owned(), "UNAVAILABLE", "127.0.0.1:1"),

@@ -118,7 +118,8 @@ async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_live
     let count = std::env::var("FENCELOCK_TEST_CANCELS").map_or(60, |count| count.parse().unwrap());
     let scene = Scene::new().await;
     let url = scene.proxy.url(&format!("?fl.root={}", scene.root));
-    let client = soon("a client", crate::Client::connect(&url)).await.unwrap();
+    let patient = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
+    let client = soon("a client", crate::Client::connect_with(&url, patient)).await.unwrap();
     // With this delay, some acquires are cancelled while a request or its answer is on its way.
     scene.proxy.delay(ms(5));
     for _ in 0..count / 20 {

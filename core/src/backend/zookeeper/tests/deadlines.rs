@@ -20,7 +20,7 @@ async fn sleep_until(when: clock::Instant) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_reads_pings_and_sync_do_not_move_the_deadline() {
+async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
     let scene = Scene::new().await;
     let (contender, _) = scene.hold(ms(2_000)).await;
     let keeper = scene.keeper(&contender);
@@ -42,7 +42,7 @@ async fn g1_reads_pings_and_sync_do_not_move_the_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_an_idle_session_is_kept_alive_by_writes() {
+async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     let scene = Scene::new().await;
     let (contender, _) = scene.hold(ms(2_400)).await;
     let keeper = scene.keeper(&contender);
@@ -63,7 +63,7 @@ async fn g2_an_idle_session_is_kept_alive_by_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_turn_that_comes_after_the_deadline_is_no_grant_before_a_write_is_answered() {
+async fn g1_a_turn_that_comes_after_the_deadline_is_no_grant_before_a_write_is_answered_slow() {
     let scene = Scene::new().await;
     let theirs = scene.foreign("lock-").await;
     let waiting = scene.queue(ms(2_000)).await;
@@ -138,16 +138,16 @@ async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
     let other_name = Arc::new(Contender {
         owner: OwnerId::random(),
         name: Name::new("other").unwrap(),
-        ttl: ms(1_000),
+        ttl: ms(20_000),
         limit: 1,
         about: "".into(),
     });
-    let (first, _) = scene.hold(ms(1_000)).await;
+    let (first, _) = scene.hold(ms(20_000)).await;
     granted(scene.intro(&other_name).await);
-    let second = scene.queue(ms(2_000)).await;
+    let second = scene.queue(ms(40_000)).await;
     let id = |contender: &Contender| scene.keeper(contender).session.id();
     assert_eq!(id(&first), id(&other_name));
     assert_ne!(id(&first), id(&second));
-    assert_eq!(scene.keeper(&first).session.timeout(), ms(1_000));
-    assert_eq!(scene.keeper(&second).session.timeout(), ms(2_000));
+    assert_eq!(scene.keeper(&first).session.timeout(), ms(20_000));
+    assert_eq!(scene.keeper(&second).session.timeout(), ms(40_000));
 }

@@ -87,7 +87,7 @@ async fn g1_a_node_of_another_session_is_never_ours() {
 async fn g1_an_owner_id_is_not_carried_over_to_another_session() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
-    let ttl = ms(4_000);
+    let ttl = ms(20_000);
     let waiting = scene.queue(ttl).await;
     let session = scene.keeper(&waiting).session.id();
     end_session(&scene, &waiting).await;

@@ -61,11 +61,8 @@ impl Scene {
         let registry = Arc::<Registry>::default();
         let connecting = ZooKeeper::connect(&target, &settings, registry.clone());
         let zookeeper = soon("a session", connecting).await.unwrap();
-        let raw = zk::Client::connector()
-            .with_session_timeout(ms(10_000))
-            .connect(&server())
-            .await
-            .unwrap();
+        let raw =
+            zk::Client::connector().with_session_timeout(TTL).connect(&server()).await.unwrap();
         Scene { proxy, zookeeper, registry, raw, root }
     }
 
@@ -174,7 +171,8 @@ fn server() -> String {
 
 fn parsed(url: &str) -> (Target, Settings) {
     let (target, options) = Target::parse(url).unwrap();
-    (target, ClientOptions::new().or(options).settled(Family::ZooKeeper).unwrap())
+    let patient = ClientOptions::new().connect_timeout(PATIENCE);
+    (target, options.or(patient).settled(Family::ZooKeeper).unwrap())
 }
 
 async fn try_connect(url: &str) -> crate::Result<ZooKeeper> {

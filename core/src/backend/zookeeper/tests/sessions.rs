@@ -56,8 +56,8 @@ fn grant(scene: &Scene, millis: i32) {
 }
 
 #[tokio::test]
-async fn g2_a_session_that_the_ensemble_keeps_for_another_time_is_warned_of_and_counts_the_shorter()
-{
+async fn g2_a_session_that_the_ensemble_keeps_for_another_time_is_warned_of_and_counts_the_shorter_slow()
+ {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let scene = Scene::new().await;
@@ -107,7 +107,7 @@ async fn g1_another_session_after_a_reconnect_is_none_of_ours() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not() {
+async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not_slow() {
     let scene = Scene::new().await;
     let (used, _) = scene.hold(ms(6_000)).await;
     let unused = Arc::new(Contender {
