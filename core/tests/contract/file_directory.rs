@@ -104,7 +104,7 @@ async fn g3_tokens_rise_over_restarts_of_everything() {
 
 /// The file of a name outgrows one page, so it is written in another way.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_a_queue_longer_than_a_page_is_served_in_order() {
+async fn g5_a_queue_longer_than_a_page_is_served_in_order_slow() {
     let site = Site::file();
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();

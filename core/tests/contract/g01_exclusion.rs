@@ -8,21 +8,27 @@ use crate::site::{Site, between_processes, ms, on_each_backend, soon, until};
 
 on_each_backend!(
     g1_an_unguarded_counter_loses_nothing,
+    g1_an_unguarded_counter_loses_nothing_in_a_crowd_slow,
     g1_two_tasks_on_one_lock_object_exclude_each_other_slow,
     g1_names_that_differ_in_a_byte_do_not_exclude_each_other,
 );
 between_processes!(g1_a_contender_that_slept_through_its_grant_never_holds_beside_another_slow);
 
+async fn g1_an_unguarded_counter_loses_nothing_in_a_crowd_slow(site: Site) {
+    count_in_turns(&site, 4, 4, (site.holders_at_once / 4).max(8)).await;
+}
+
 async fn g1_an_unguarded_counter_loses_nothing(site: Site) {
-    const CLIENTS: u64 = 4;
-    const TASKS: u64 = 4;
-    let rounds = (site.holders_at_once / 4).max(8);
+    count_in_turns(&site, 2, 2, 4).await;
+}
+
+async fn count_in_turns(site: &Site, clients: u64, tasks_each: u64, rounds: u64) {
     let counter = Arc::new(AtomicU64::new(0));
     let inside = Arc::new(AtomicBool::new(false));
     let mut tasks = Vec::new();
-    for _ in 0..CLIENTS {
+    for _ in 0..clients {
         let client = site.client().await;
-        for _ in 0..TASKS {
+        for _ in 0..tasks_each {
             let (lock, counter, inside) =
                 (client.lock("counter").unwrap(), counter.clone(), inside.clone());
             tasks.push(tokio::spawn(async move {
@@ -41,7 +47,7 @@ async fn g1_an_unguarded_counter_loses_nothing(site: Site) {
     for task in tasks {
         soon("a worker's end", task).await.unwrap();
     }
-    assert_eq!(counter.load(Ordering::SeqCst), CLIENTS * TASKS * rounds);
+    assert_eq!(counter.load(Ordering::SeqCst), clients * tasks_each * rounds);
 }
 
 /// The process of a contender is stopped. The contender is granted the lock and passed over. When

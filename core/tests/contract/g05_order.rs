@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon};
 
 on_each_backend!(
-    g5_contenders_are_served_in_order_across_clients,
+    g5_contenders_are_served_in_order_across_clients_slow,
     g5_try_and_timeout_zero_never_overtake_a_live_contender,
     g5_timeout_zero_takes_a_free_lock,
 );
 
-async fn g5_contenders_are_served_in_order_across_clients(site: Site) {
+async fn g5_contenders_are_served_in_order_across_clients_slow(site: Site) {
     let clients = [site.client().await, site.client().await, site.client().await];
     let holder = lock(&clients[0], "a", ms(30_000)).acquire().await.unwrap();
     let served = Arc::new(Mutex::new(Vec::new()));

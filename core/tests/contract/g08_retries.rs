@@ -10,7 +10,7 @@ use crate::site::{Site, lock, ms, on_each_backend, soon};
 
 on_each_backend!(
     g8_a_release_may_be_repeated,
-    g8_releases_that_meet_are_all_told_the_truth,
+    g8_releases_that_meet_are_all_told_the_truth_slow,
     g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow,
 );
 
@@ -27,7 +27,7 @@ async fn g8_a_release_may_be_repeated(site: Site) {
 
 /// Makes three releases at the same time. One of them was cancelled and continues in the
 /// background.
-async fn g8_releases_that_meet_are_all_told_the_truth(site: Site) {
+async fn g8_releases_that_meet_are_all_told_the_truth_slow(site: Site) {
     let client = site.client().await;
     for _ in 0..100 {
         let lease = Arc::new(lock(&client, "a", ms(30_000)).acquire().await.unwrap());

@@ -10,14 +10,14 @@ use tokio::sync::Barrier;
 use crate::site::{Site, ms, on_each_backend, queue_up, soon, until};
 
 on_each_backend!(
-    g1_readers_writers_and_semaphores_keep_to_the_limit_of_each,
+    g1_readers_writers_and_semaphores_keep_to_the_limit_of_each_slow,
     g1_a_name_rests_until_its_min_hold_is_over_slow,
     g1_the_times_of_several_names_count_from_the_last_one_slow,
     g1_several_names_are_held_together_or_not_at_all_slow,
     g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow,
     g4_a_writer_gets_in_under_a_stream_of_readers,
     g4_100_readers_behind_a_writer_come_in_together_slow,
-    g5_locks_over_the_same_names_never_wait_for_each_other,
+    g5_locks_over_the_same_names_never_wait_for_each_other_slow,
 );
 
 const TTL: Duration = ms(30_000);
@@ -42,7 +42,7 @@ fn semaphore(client: &Client, limit: u32) -> Lock {
     client.lock_with("a", LockOptions::new().ttl(TTL).limit(limit)).unwrap()
 }
 
-async fn g1_readers_writers_and_semaphores_keep_to_the_limit_of_each(site: Site) {
+async fn g1_readers_writers_and_semaphores_keep_to_the_limit_of_each_slow(site: Site) {
     if !site.has_limits().await {
         return;
     }
@@ -230,7 +230,7 @@ async fn g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow(site:
     assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
 }
 
-async fn g5_locks_over_the_same_names_never_wait_for_each_other(site: Site) {
+async fn g5_locks_over_the_same_names_never_wait_for_each_other_slow(site: Site) {
     let mut tasks = Vec::new();
     for names in [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]] {
         let lock = site.client().await.lock_all(names).unwrap();

@@ -20,7 +20,7 @@ fn acquire(client: &Client, name: &str, ttl: Duration) -> Lease {
 }
 
 #[test]
-fn g1_many_threads_take_turns_and_every_one_gets_its_turn() {
+fn g1_many_threads_take_turns_and_every_one_gets_its_turn_slow() {
     let server = RedisServer::start();
     let client = Client::connect_with(&server.url(), patient()).unwrap();
     let (inside, turns) = (AtomicBool::new(false), AtomicU32::new(0));

@@ -66,7 +66,7 @@ async fn g6_a_forced_release_ends_no_other_lease_than_the_one_that_was_seen() {
 }
 
 #[tokio::test]
-async fn g6_list_shows_what_is_held_or_waited_for_and_nothing_else() {
+async fn g6_list_shows_what_is_held_or_waited_for_and_nothing_else_slow() {
     let scene = Scene::new().await;
     let (released, token) = scene.hold(TTL).await;
     scene.release(&released, token).await;

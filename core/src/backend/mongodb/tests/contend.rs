@@ -191,7 +191,7 @@ async fn g3_tokens_grow_by_count_when_the_clock_does_not_and_by_the_clock_withou
 }
 
 #[tokio::test]
-async fn g5_a_full_queue_takes_nobody_and_grows_no_further() {
+async fn g5_a_full_queue_takes_nobody_and_grows_no_further_slow() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
     let entries: Vec<_> = (0..super::super::steps::LONGEST_QUEUE)

@@ -65,7 +65,7 @@ async fn g6_a_renewal_never_revives_or_re_creates() {
 }
 
 #[tokio::test]
-async fn g2_of_many_leases_each_is_judged_alone() {
+async fn g2_of_many_leases_each_is_judged_alone_slow() {
     let scene = Scene::new().await;
     let mut leases = Vec::new();
     for n in 0..620 {

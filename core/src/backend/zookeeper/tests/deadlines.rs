@@ -102,7 +102,7 @@ async fn g2_renew_is_one_write_now_and_tells_of_a_node_that_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost() {
+async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
     let scene = Scene::new().await;
     let places: Vec<_> = (0..450)
         .map(|number| {
