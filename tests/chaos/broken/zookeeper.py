@@ -157,4 +157,6 @@ MUTANTS = [
      ZOOKEEPER + "sequence.rs", "take_while(holds)", "filter(holds)"),
     ("zookeeper: limits: a name without a mark has none", ZOOKEEPER + "layout.rs",
      "        None => 1,\n", "        None => NO_LIMIT,\n"),
+    ("zookeeper: long timeouts don't wait for a stalled server",
+     "core/src/backend/zookeeper/session.rs", "most.max(self.patience)", "most"),
 ]

@@ -91,7 +91,7 @@ impl ZooKeeper {
         let address = Address::parse(target)?;
         let root = Root::new(&settings.root, &address.chroot)?;
         let ensemble = Ensemble::new(&address.hosts);
-        let approach = Approach::new(address, &settings.tls)?;
+        let approach = Approach::new(address, settings)?;
         let sessions =
             Sessions::new(approach, root.clone(), events.clone(), settings.connect_timeout);
         let shared = Shared {

@@ -18,7 +18,7 @@ use super::address::Address;
 use super::fault::Fault;
 use super::tls;
 use crate::clock::Instant;
-use crate::settings::TlsFiles;
+use crate::settings::Settings;
 
 /// The process that has the crate's reactor thread; 0 if there is none yet.
 static PROCESS: AtomicU32 = AtomicU32::new(0);
@@ -36,6 +36,8 @@ const CONNECTION_TIMEOUTS: (Duration, Duration) =
 pub(super) struct Approach {
     address: Address,
     tls: Option<zk::TlsOptions>,
+    /// How long the client's timeouts allow a server to be silent.
+    patience: Duration,
 }
 
 /// A session that the ensemble has created.
@@ -115,9 +117,12 @@ impl Watch {
 
 impl Approach {
     /// Reads the certificate files. Does no network I/O.
-    pub(super) fn new(address: Address, files: &TlsFiles) -> crate::Result<Self> {
+    pub(super) fn new(address: Address, settings: &Settings) -> crate::Result<Self> {
+        let files = &settings.tls;
         let tls = if files.is_empty() { None } else { Some(tls::options(files)?) };
-        Ok(Approach { address, tls })
+        // The connect timeout must leave time for another server.
+        let patience = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
+        Ok(Approach { address, tls, patience })
     }
 
     /// Opens a session that ends about `ttl` after the client's last sign of life. Tries each host
@@ -133,7 +138,7 @@ impl Approach {
         let mut connector = zk::Client::connector()
             .with_fail_eagerly()
             .with_session_timeout(timeout)
-            .with_connection_timeout((timeout * 2 / 5).clamp(least, most));
+            .with_connection_timeout((timeout * 2 / 5).clamp(least, most.max(self.patience)));
         if let Some(digest) = &self.address.digest {
             connector = connector.with_auth("digest", digest.as_bytes());
         }

@@ -1,5 +1,6 @@
 //! Tests for inspecting and managing locks, for closing, and for errors when connecting.
 
+use super::proxy::{Fate, Frame, Op};
 use super::*;
 use crate::info::LockState;
 
@@ -85,4 +86,17 @@ async fn g10_connecting_says_what_is_wrong_slow() {
     assert!(started.elapsed() < ms(5_000), "{:?}", started.elapsed());
     // One host of several is enough.
     connect(&format!("zookeeper://127.0.0.1:1,{}/", server())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_a_client_with_long_timeouts_waits_for_a_stalled_server() {
+    let proxy = Proxy::start(server()).await;
+    proxy.once(Frame::Answer(Op::Connect), Fate::Hold);
+    let url = proxy.url("?fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000");
+    let (connected, ()) = tokio::join!(try_connect(&url), async {
+        proxy.holds().await;
+        tokio::time::sleep(ms(3_000)).await;
+        proxy.open();
+    });
+    connected.unwrap();
 }

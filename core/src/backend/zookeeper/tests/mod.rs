@@ -171,7 +171,7 @@ fn server() -> String {
 
 fn parsed(url: &str) -> (Target, Settings) {
     let (target, options) = Target::parse(url).unwrap();
-    let patient = ClientOptions::new().connect_timeout(PATIENCE);
+    let patient = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
     (target, options.or(patient).settled(Family::ZooKeeper).unwrap())
 }
 
