@@ -57,9 +57,10 @@ PYTEST := $(VENV)/python -m pytest $(PYTEST_K)
 # unless you add TIER=quick. $(call tier,A,B) is A in the quick tier, and B otherwise.
 TIER := all
 export FENCELOCK_TEST_TIER = $(TIER)
+comma := ,
 tier = $(if $(filter quick,$(TIER)),$(1),$(2))
-BINDING_SERVERS := redis,postgresql
-WITH_SERVERS := tests/services/run $(call tier,$(BINDING_SERVERS),all)
+WITH_SERVERS := tests/services/run $(call tier,redis$(comma)postgresql,all)
+RUST_SLOW := $(call tier,$(addprefix --skip ,_slow g9_ signals:: terminal::))
 
 # The crates that `make test-core` tests. Each binding has its own step, with the tools of its
 # language.
@@ -99,7 +100,7 @@ test-all: ## all tests, also failovers, bounds on real time, sanitizers and pack
 # Each step is a target that also works alone, and then builds the bindings it needs. Here, the
 # builds come first, so that they don't slow the tests down. WITHOUT lists the skipped languages.
 available = $(filter-out $(addprefix %-,$(WITHOUT)),$(1))
-BUILDS := dev-java dev-python dev-node dev-c dev-cli $(call tier,,dev-uniffi)
+BUILDS := dev-java dev-python dev-node $(call tier,,dev-c dev-cli dev-uniffi)
 STEPS := test-core test-java test-python test-c test-node test-cli test-sales test-docs \
 	$(call tier,,test-deployments test-languages test-examples test-uniffi test-packages)
 steps:
@@ -124,37 +125,36 @@ rust-tests: tools-rust
 
 # The tests mostly wait, so more of them run at once than there are cores.
 NO_ZOOKEEPER := $(if $(filter java,$(WITHOUT)),--skip zookeeper)
-CORE_SERVERS := tests/services/run redis,mongodb $(if $(NO_ZOOKEEPER),,tests/services/run zookeeper)
+CORE_SERVERS := tests/services/run redis,mongodb$(if $(NO_ZOOKEEPER),,$(comma)zookeeper)
 test-core: export RUST_TEST_THREADS := 6
 test-core: $(if $(BUILT),,rust-tests) ## the Rust tests and doc tests, with real servers
-	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --no-fail-fast -- $(CARGO_K) $(NO_ZOOKEEPER) \
-		$(call tier,$(CORE_SLOW:%=--skip %))
+	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --no-fail-fast -- $(CARGO_K) $(NO_ZOOKEEPER) $(RUST_SLOW)
 	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory,file --test conformance -- $(CARGO_K))
 
 test-deployments: $(if $(BUILT),,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-fail-fast -- $(CARGO_K)
 
-test-python: $(call dev,python) fleets ## the Python tests, with real servers
+test-python: $(call dev,python) $(call tier,,fleets) ## the Python tests, with real servers
 	@mkdir -p $(LOGS)
 	cd bindings/python && ../../$(WITH_SERVERS) $(PYTEST) \
 		--numprocesses=$(AT_ONCE) --dist=worksteal --junitxml=$(LOGS)/test-python.xml
 
 # Prints a report for people, and writes the same report to a file for tests/summary.
-NODE_TEST = node --test --test-concurrency=$(AT_ONCE) $(NODE_K) \
+NODE_FLAGS = --test-concurrency=$(AT_ONCE) $(NODE_K) \
 	--test-reporter=spec --test-reporter-destination=stdout \
 	--test-reporter=junit --test-reporter-destination=$(LOGS)/$(1).xml
 
 test-node: $(call dev,node) ## the Node tests, with real servers
 	@mkdir -p $(LOGS)
-	$(WITH_SERVERS) $(call NODE_TEST,test-node) bindings/node/tests/*.test.mjs
+	$(WITH_SERVERS) bindings/node/tests/run $(call NODE_FLAGS,test-node)
 
-# All tests run on Maven's JDK. If this machine has a newer JDK, all but the conformance cases run
-# on that one too.
+# All tests run on Maven's JDK. In the slow tier, most run again on this machine's newest JDK.
+JARS := -pl :fencelock,:fencelock-spring-boot-starter
 test-java: $(call dev,java) ## the Java tests and examples, with real servers, on each JDK
 	@mkdir -p $(LOGS)
 	@rm -rf $(JAVA_MODULES:%=%/target/surefire-reports)
-	code=0; $(WITH_SERVERS) $(SHELL) -c '$(MVN) -f bindings/java/reactor.xml verify -fae $(MVN_K) \
-		$(if $(K),,&& bindings/java/tests/newest-jdk $(MVN) -f bindings/java/pom.xml surefire:test)' || code=$$?; \
+	code=0; $(WITH_SERVERS) $(SHELL) -c '$(MVN) -f bindings/java/reactor.xml $(call tier,$(JARS) test,verify) -fae $(MVN_K) \
+		$(if $(K)$(call tier,quick),,&& bindings/java/tests/newest-jdk $(MVN) -f bindings/java/pom.xml surefire:test)' || code=$$?; \
 		bindings/java/tests/keep-reports $(LOGS)/test-java $(JAVA_MODULES); exit $$code
 
 # The library with test hooks is a separate build from the installed one. AddressSanitizer watches
@@ -167,11 +167,11 @@ C_TESTS := bindings/c/tests/run $(DEV_OUT) $(DEV_PREFIX)
 C_HOOKS := $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
 C_WATCHED := --without package. --without examples. --without memory_is_flat \
 	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
-test-c: tools-c $(call dev,c) ## the C tests, with real servers; again with AddressSanitizer
+test-c: tools-rust tools-c $(call tier,,tools-packages $(call dev,c)) ## the C tests, with real servers; again with AddressSanitizer
 	@mkdir -p $(LOGS)
 	cargo rustc $(C_HOOKS)
 	$(WITH_SERVERS) $(C_TESTS) plain --jobs 6 --junit $(LOGS)/test-c.xml $(C_K)
-ifndef K
+ifeq ($(K)$(TIER),all)
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan cargo rustc $(C_HOOKS)
 	tests/services/run redis $(C_TESTS) asan \
 		--junit $(LOGS)/test-c-asan.xml $(C_WATCHED) --without processes.g9
@@ -179,7 +179,7 @@ endif
 
 test-cli: tools-rust ## the tests of the command, with real servers
 	cargo test $(LOCKED) -p fencelock-cli --no-run
-	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast -- $(CARGO_K)
+	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast -- $(CARGO_K) $(RUST_SLOW)
 
 # Runs Swift's own tests too, if Swift is installed.
 test-uniffi: $(call dev,uniffi) ## the Kotlin tests, with a real Redis
@@ -196,9 +196,11 @@ test-languages: $(call dev,python node java c) fleets ## one process of each lan
 	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_SERVERS) $(PYTEST) \
 		tests/languages tests/fleets --junitxml=$(LOGS)/test-languages.xml
 
+IN_LANGUAGES := $(foreach language,$(filter node java,$(WITHOUT)),and not $(language))
 test-sales: $(call dev,python node java) $(if $(BUILT),,fleets) ## buyers of each language sell under the fence
 	@mkdir -p $(LOGS)
-	$(WITH_SERVERS) $(PYTEST) tests/transactions --junitxml=$(LOGS)/test-sales.xml
+	$(WITH_SERVERS) $(PYTEST) tests/transactions --junitxml=$(LOGS)/test-sales.xml \
+		$(call tier,-k '(fenced_sale or is_lost_oversells) and postgresql $(IN_LANGUAGES)')
 
 # Packs and installs the builds of the other steps. `make dist` makes the packages to publish.
 # `test-c` leaves other builds of the C library in the target folder, so this step builds the
@@ -218,11 +220,13 @@ test-examples: $(call dev,python node) ## the examples over each backend, and th
 examples-with-servers:
 	examples/on-each-backend "$(DEV_OUT)/flash_sale --stock 50" $(DEV_OUT)/order_code
 	$(PYTEST) examples --junitxml=$(LOGS)/test-examples-python.xml
-	$(call NODE_TEST,test-examples-node) examples/*_node/*.test.mjs
+	node --test $(call NODE_FLAGS,test-examples-node) examples/*_node/*.test.mjs
 
-test-docs: tools-docs $(call dev,python node java c cli) ## the code blocks and links of the pages, with real servers
+# The quick tier only runs the code of the first page.
+test-docs: $(call dev,python java) $(call tier,,tools-docs $(call dev,node c cli)) ## the code blocks and links of the pages, with real servers
 	@mkdir -p $(LOGS)
-	$(WITH_SERVERS) $(PYTEST) tests/docs --junitxml=$(LOGS)/test-docs.xml
+	$(WITH_SERVERS) $(PYTEST) tests/docs --junitxml=$(LOGS)/test-docs.xml \
+		$(call tier,-k 'not (test_runs or test_fencing or test_operating) or test_runs[README.md $(IN_LANGUAGES)')
 
 # This file is newer than the pinned versions exactly when the environment has them.
 .venv/.ready: tests/requirements.txt | tools-python
@@ -267,7 +271,7 @@ java: tools-rust tools-java ## build the jars, native library included, and inst
 	$(BUILD) $(CARGO_FLAGS) -p fencelock-java
 	@mkdir -p $(JAVA_NATIVE)
 	cp $(BUILD_OUT)/$(JAVA_LIBRARY) $(JAVA_NATIVE)/
-	$(MVN) -f bindings/java/reactor.xml -pl :fencelock,:fencelock-spring-boot-starter $(MVN_GOAL) -DskipTests
+	$(MVN) -f bindings/java/reactor.xml $(JARS) $(MVN_GOAL) -DskipTests
 
 c: tools-rust ## build the C library and install it in PREFIX, which is target/install
 	cargo build $(CARGO_FLAGS) -p fencelock-c
@@ -345,7 +349,7 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 	cp -r target/doc target/docs/rust
 	$(VENV)/python -W error -m pdoc --docformat google fencelock -o target/docs/python
 	cd bindings/node && node_modules/.bin/typedoc
-	$(MVN) -f bindings/java/reactor.xml -pl :fencelock,:fencelock-spring-boot-starter compile javadoc:javadoc
+	$(MVN) -f bindings/java/reactor.xml $(JARS) compile javadoc:javadoc
 	cp -r bindings/java/target/reports/apidocs target/docs/java
 	cp -r bindings/java/spring/target/reports/apidocs target/docs/spring
 
@@ -360,6 +364,7 @@ site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with sea
 
 bench: tools-bench ## measure against targets and peers, as ratios in one run; see target/bench/report.md
 	tests/bench/run
+	tests/services/run redis,postgresql $(VENV)/python tests/transactions/cost.py
 
 # Valgrind watches the whole library, with its dependencies. It runs one thread at a time, so the
 # requests of many threads would reach a server too late. Tests with many threads therefore only run
