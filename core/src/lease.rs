@@ -212,7 +212,8 @@ impl Lease {
         let ttl = ttl.map_err(|e| e.of_lock(&self.parts.first().contender.name))?;
         self.shared.check_usable()?;
         self.check()?;
-        let limit = self.parts.first().request_limit;
+        // Unlike the watchdog, this call doesn't retry, so it waits as long as a reply can count.
+        let limit = self.shared.settings.request_timeout.min(self.remaining());
         let sent = Instant::now();
         let renewals = self.parts.iter().map(|held| held.renewal(ttl, sent)).collect();
         let renewal = async { self.shared.backend.renew(renewals).await };

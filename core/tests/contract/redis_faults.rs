@@ -68,6 +68,15 @@ async fn g2_a_frozen_server_cannot_keep_a_lease_held_slow() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renew_waits_for_the_whole_request_timeout() {
+    let server = RedisServer::start();
+    let client = Client::connect_with(&server.url(), patient()).await.unwrap();
+    let lease = lock(&client, "a", ms(600_000)).acquire().await.unwrap();
+    cli::<()>(&server, "CLIENT PAUSE 3000");
+    lease.renew().await.unwrap();
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn g2_a_process_without_a_free_descriptor_acquires_and_renews_slow() {
