@@ -10,7 +10,6 @@
   <packaging>jar</packaging>
   <name>fencelock</name>
   <description>A distributed lock, for Java.</description>
-  <url>https://github.com/fencelock/fencelock</url>
   <licenses>
     <license>
       <name>Apache-2.0</name>

@@ -7,8 +7,6 @@ import pages
 import pytest
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)|^\[[^\]]+\]: (\S+)$", re.MULTILINE)
-# Package registries show some pages too. These link to other pages by this address.
-REPOSITORY = "https://github.com/fencelock/fencelock/blob/main/"
 TEST = re.compile(r"\bg\d+_(?:g\d+_)*[a-z]\w+")
 
 
@@ -18,9 +16,7 @@ def test_links_lead_somewhere(page: str) -> None:
     for targets in LINK.findall(pages.prose(page)):
         target = "".join(targets)
         folder = (pages.ROOT / page).parent
-        if target.startswith(REPOSITORY):
-            folder, target = pages.ROOT, target.removeprefix(REPOSITORY)
-        elif re.match(r"[a-z]+:", target):
+        if re.match(r"[a-z]+:", target):
             continue
         file, _, anchor = target.partition("#")
         path = folder / file if file else pages.ROOT / page

@@ -10,7 +10,6 @@
   <packaging>jar</packaging>
   <name>fencelock-spring-boot-starter</name>
   <description>A distributed lock around your transactions, for Spring Boot.</description>
-  <url>https://github.com/fencelock/fencelock</url>
   <licenses>
     <license>
       <name>Apache-2.0</name>

@@ -10,7 +10,6 @@
   <packaging>jar</packaging>
   <name>fencelock-kotlin</name>
   <description>A distributed lock, for Kotlin's coroutines.</description>
-  <url>https://github.com/fencelock/fencelock</url>
   <licenses>
     <license>
       <name>Apache-2.0</name>
