@@ -74,8 +74,6 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
         left = leftovers(&mut connection).await?;
     }
     outcome.figure("cancelled, granted in time", format!("{cancelled}, {granted}"));
-    outcome.grants = granted as usize;
-    outcome.publish("Redis: waits are cancelled", cancelled, 0);
     outcome.figure("clean after the last cancel", format!("{:.0?}", cancels_ended.elapsed()));
     outcome.promise(left.is_empty(), || format!("left after 15 s: {left:?}"));
 

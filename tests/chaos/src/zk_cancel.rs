@@ -74,8 +74,6 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let _ = holding.await;
     holder.close().await;
     outcome.figure("cancelled, granted in time", format!("{cancelled}, {granted}"));
-    outcome.grants = granted as usize;
-    outcome.publish("ZooKeeper: waits are cancelled", cancelled, 0);
     none_left(&eye, "after random cancels", &mut outcome).await?;
 
     // The client knows every name by now, so the create is its first request. The test's own child
