@@ -5,6 +5,7 @@ mod sale;
 mod shop;
 mod worker;
 
+use std::cmp::Ordering;
 use std::env;
 use std::error::Error;
 use std::process::ExitCode;
@@ -50,7 +51,7 @@ fn run(mut arguments: Arguments) -> Result<bool, Failure> {
     }
     let url: Option<String> = arguments.opt_value_from_str("--url")?;
     let url = url.or_else(|| env::var("FENCELOCK_URL").ok()).filter(|url| !url.is_empty());
-    let stock = arguments.opt_value_from_str("--stock")?.unwrap_or(200);
+    let stock: u64 = arguments.opt_value_from_str("--stock")?.unwrap_or(200);
     if let Some(unknown) = arguments.finish().first() {
         return Err(format!("unknown argument {unknown:?}; --help lists the options").into());
     }
@@ -58,14 +59,17 @@ fn run(mut arguments: Arguments) -> Result<bool, Failure> {
     println!(
         "{stock} units, 8 workers. Some pause for longer than their lock lasts, some get killed.\n"
     );
-    let mut sold = 0;
+    let mut is_exact = false;
     for way in Way::ALL {
-        sold = Sale::new(way, stock, url.as_deref())?.run()?;
-        let verdict = match sold == stock {
-            true => "every unit once".to_owned(),
-            false => format!("{} too many", sold.saturating_sub(stock)),
+        let (sold, left) = Sale::new(way, stock, url.as_deref())?.run()?;
+        is_exact = sold == stock && left == 0;
+        let verdict = match (sold + left).cmp(&stock) {
+            Ordering::Greater => format!("{} too many", sold + left - stock),
+            Ordering::Less => format!("{} missing", stock - sold - left),
+            Ordering::Equal if is_exact => "every unit once".to_owned(),
+            Ordering::Equal => "not sold out".to_owned(),
         };
-        println!("{:<20} {sold:>5} sold: {verdict}", way.title());
+        println!("{:<20} {sold:>5} sold: {verdict}, {left} left in stock", way.title());
     }
-    Ok(sold == stock)
+    Ok(is_exact)
 }

@@ -31,13 +31,13 @@ impl Sale {
         Ok(Sale { way, url: url.map_or_else(files, str::to_owned), folder })
     }
 
-    /// Returns how many units were sold.
-    pub(crate) fn run(&self) -> Result<u64, Failure> {
+    /// Returns how many units were sold, and how many are left.
+    pub(crate) fn run(&self) -> Result<(u64, u64), Failure> {
         thread::scope(|scope| {
             let workers: Vec<_> = (0..WORKERS).map(|_| scope.spawn(|| self.employ())).collect();
             workers.into_iter().try_for_each(|worker| worker.join().expect("no panic"))
         })?;
-        Shop::open(self.folder.path())?.orders()
+        Shop::open(self.folder.path())?.audit()
     }
 
     /// Keeps a worker running until the product is sold out, and replaces killed workers.
@@ -85,6 +85,8 @@ fn pause(worker: &Child, input: &mut ChildStdin) -> Result<(), Failure> {
 }
 
 fn signal(worker: &Child, name: &str) -> Result<(), Failure> {
-    Command::new("kill").args([name, &worker.id().to_string()]).status()?;
+    // The shell's own `kill`, because small systems have no program of that name.
+    let command = format!("kill {name} {}", worker.id());
+    Command::new("sh").arg("-c").arg(command).status()?;
     Ok(())
 }

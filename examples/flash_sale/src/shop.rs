@@ -35,9 +35,10 @@ impl Shop {
         Ok(self.0.transaction_with_behavior(TransactionBehavior::Immediate)?)
     }
 
-    pub(crate) fn orders(&self) -> Result<u64, Failure> {
+    /// Returns the number of orders, and the stock that is left.
+    pub(crate) fn audit(&self) -> Result<(u64, u64), Failure> {
         let count: i64 = self.0.query_one("SELECT count(*) FROM orders", [], |row| row.get(0))?;
-        Ok(count as u64)
+        Ok((count as u64, u64::try_from(stock(&self.0)?)?))
     }
 }
 

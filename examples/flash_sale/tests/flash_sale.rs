@@ -17,6 +17,7 @@ fn only_the_transaction_sells_every_unit_once() {
     let [no_lock, plain_lock, transaction] = sold[..] else { panic!("{printed}") };
     assert!(no_lock > 200 && plain_lock > 200, "{printed}");
     assert_eq!(transaction, 200);
+    assert!(printed.ends_with("every unit once, 0 left in stock\n"), "{printed}");
 }
 
 #[test]
