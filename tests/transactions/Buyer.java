@@ -7,12 +7,12 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.lang.reflect.Proxy;
+import java.net.URI;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.concurrent.TimeUnit;
 import javax.sql.DataSource;
 import org.mariadb.jdbc.MariaDbDataSource;
 import org.postgresql.ds.PGSimpleDataSource;
@@ -21,88 +21,100 @@ import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 
-/** A buyer in Java. See test_buyers.py. */
+/** A buyer in Java. shop.py describes its input and output. */
 class Buyer {
     private static final BufferedReader LINES = new BufferedReader(new InputStreamReader(System.in));
 
     private final DataSource shop;
-    private final String way;
-    private final long ttlMillis;
-    private final int times;
-    private final RedissonClient redisson;
+    private final String locks;
+    private final int attempts;
+    private RedissonClient redisson;
 
-    private Buyer(String locks, String database, String way, long ttlMillis, int times)
-            throws SQLException {
+    private Buyer(String locks, String database, int attempts) throws SQLException {
         this.shop = lending(shop(database));
-        this.way = way;
-        this.ttlMillis = ttlMillis;
-        this.times = times;
-        this.redisson = way.equals("redisson") ? redisson(locks) : null;
+        this.locks = locks;
+        this.attempts = attempts;
     }
 
     public static void main(String[] arguments) throws Exception {
-        int times = arguments.length > 4 ? Integer.parseInt(arguments[4]) : 0;
-        long ttlMillis = Math.round(Double.parseDouble(arguments[3]) * 1000);
-        Buyer buyer = new Buyer(arguments[0], arguments[1], arguments[2], ttlMillis, times);
+        Buyer buyer = new Buyer(arguments[0], arguments[1], Integer.parseInt(arguments[2]));
+        shop(arguments[1]).getConnection().close(); // loads the driver before any lock is held
         try (Fencelock client = Fencelock.connect(arguments[0])) {
-            for (String product = LINES.readLine(); product != null; product = LINES.readLine()) {
-                for (int time = 0; time < Math.max(1, times); time++) {
-                    buyer.buy(client, product);
-                }
-                System.out.println("done");
+            for (String line = LINES.readLine(); line != null; line = LINES.readLine()) {
+                String[] order = line.split(",");
+                Duration ttl = Duration.ofMillis(Math.round(Double.parseDouble(order[2]) * 1000));
+                buyer.serve(client, order[0], order[1], ttl);
             }
         }
         System.exit(0);
     }
 
-    private void buy(Fencelock client, String product) throws Exception {
-        LockOptions options = LockOptions.defaults().ttl(Duration.ofMillis(ttlMillis));
-        NamedLock lock = client.lock(product, options);
-        try {
-            switch (way) {
-                case "transaction" -> lock.inTransaction(shop, connection -> inOne(connection, product));
-                case "two transactions" -> inTwo(lock, product);
-                case "redisson" -> besideRedisson(redisson.getLock(product), product);
-                default -> throw new IllegalArgumentException(way);
-            }
-        } catch (LockLostException lost) {
-            at("lost");
-        } catch (Exception failure) {
-            if (times == 0) {
-                throw failure;
+    private void serve(Fencelock client, String product, String way, Duration ttl) throws Exception {
+        NamedLock lock = client.lock(product, LockOptions.defaults().ttl(ttl));
+        if (way.equals("redisson") && redisson == null) {
+            redisson = redisson(URI.create(locks), ttl);
+        }
+        waitAt("ready");
+        for (int attempt = 0; attempt < Math.max(1, attempts); attempt++) {
+            try {
+                if (buy(lock, product, way) == 0) {
+                    break;
+                }
+            } catch (Exception error) {
+                if (attempts > 0) {
+                    System.err.println(way + ": " + error);
+                    String kind = error.getClass().getSimpleName().replace("Exception", "");
+                    System.out.println("error " + kind);
+                } else if (error instanceof LockLostException) {
+                    at("lost");
+                } else {
+                    throw error;
+                }
             }
         }
+        System.out.println("done");
     }
 
-    private void inTwo(NamedLock lock, String product) throws Exception {
+    /** Buys a unit if there is one. Returns the stock that the buyer has read. */
+    private int buy(NamedLock lock, String product, String way) throws Exception {
+        return switch (way) {
+            case "transaction" -> lock.inTransaction(shop, connection -> inOne(connection, product));
+            case "two transactions" -> inTwo(lock, product);
+            case "redisson" -> underRedisson(redisson.getLock(product), product);
+            default -> throw new AssertionError("no such way: " + way);
+        };
+    }
+
+    private int inTwo(NamedLock lock, String product) throws Exception {
         try (RustLock held = lock.acquire()) {
             int stock = held.inTransaction(shop, connection -> read(connection, product));
             at("read");
-            held.inTransaction(
+            return held.inTransaction(
                     shop,
                     connection -> {
                         sell(connection, product, stock);
-                        return null;
+                        return stock;
                     });
         }
     }
 
-    private void besideRedisson(RLock lock, String product) throws Exception {
-        lock.lock(ttlMillis, TimeUnit.MILLISECONDS);
+    private int underRedisson(RLock lock, String product) throws Exception {
+        lock.lock(); // a lease time would turn the watchdog off
         try (Connection connection = shop.getConnection()) {
             connection.setAutoCommit(false);
-            inOne(connection, product);
+            int stock = inOne(connection, product);
             connection.commit();
+            return stock;
         } finally {
             lock.unlock();
         }
     }
 
-    private Void inOne(Connection connection, String product) throws SQLException, IOException {
+    private int inOne(Connection connection, String product) throws SQLException, IOException {
         int stock = read(connection, product);
         at("read");
         sell(connection, product, stock);
-        return null;
+        return stock;
     }
 
     private static int read(Connection connection, String product) throws SQLException {
@@ -131,11 +143,15 @@ class Buyer {
         }
     }
 
-    /** Prints the point it has reached, and waits for a line. Buyers in a crowd do neither. */
+    private static void waitAt(String point) throws IOException {
+        System.out.println(point);
+        LINES.readLine();
+    }
+
+    /** Waits at a point of the purchase, unless the buyer is in a crowd. */
     private void at(String point) throws IOException {
-        if (times == 0) {
-            System.out.println(point);
-            LINES.readLine();
+        if (attempts == 0) {
+            waitAt(point);
         }
     }
 
@@ -162,9 +178,13 @@ class Buyer {
         return new MariaDbDataSource("jdbc:mariadb://" + place);
     }
 
-    private static RedissonClient redisson(String locks) {
+    private static RedissonClient redisson(URI locks, Duration ttl) {
         Config config = new Config();
-        config.useSingleServer().setAddress(locks);
+        config.setLockWatchdogTimeout(ttl.toMillis());
+        String database = locks.getPath().replace("/", "");
+        config.useSingleServer()
+                .setAddress("redis://" + locks.getAuthority())
+                .setDatabase(database.isEmpty() ? 0 : Integer.parseInt(database));
         return Redisson.create(config);
     }
 }

@@ -1,4 +1,4 @@
-// A buyer in Node. See test_buyers.py.
+// A buyer in Node. shop.py describes its input and output.
 
 import { createRequire } from 'node:module'
 import { createInterface } from 'node:readline'
@@ -6,14 +6,18 @@ import { connect, LockLost } from '../../bindings/node/index.mjs'
 
 const require = createRequire(new URL('../../bindings/node/package.json', import.meta.url))
 
-const [locks, database, way, ttl, times = 0] = process.argv.slice(2)
+const [locks, database] = process.argv.slice(2)
+const attempts = Number(process.argv[4])
 const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]()
 
-/** Prints the point it has reached, and waits for a line. Buyers in a crowd do neither. */
-async function at(point) {
-  if (times) return
+async function waitAt(point) {
   console.log(point)
   await lines.next()
+}
+
+/** Waits at a point of the purchase, unless the buyer is in a crowd. */
+async function at(point) {
+  if (!attempts) await waitAt(point)
 }
 
 const isPostgresql = database.startsWith('postgresql:')
@@ -43,6 +47,7 @@ async function sell(connection, product, stock) {
   await query(connection, `INSERT INTO orders (product) VALUES ('${product}')`)
 }
 
+// Each way returns the stock that the buyer has read.
 const WAYS = {
   transaction: (lock) =>
     lock.transaction(
@@ -51,25 +56,32 @@ const WAYS = {
         const stock = await read(connection, lock.name)
         await at('read')
         await sell(connection, lock.name, stock)
+        return stock
       },
-      { timeout: 20_000 },
+      { timeout: 60_000 },
     ),
   'two transactions': (lock) =>
     lock.using(async (lease) => {
       const stock = await lease.transaction(pool, (connection) => read(connection, lock.name))
       await at('read')
       await lease.transaction(pool, (connection) => sell(connection, lock.name, stock))
+      return stock
     }),
 }
 
 const client = await connect(locks)
 for (let line = await lines.next(); !line.done; line = await lines.next()) {
-  for (let time = 0; time < (times || 1); time++) {
+  const [product, way, ttl] = line.value.split(',')
+  await waitAt('ready')
+  for (let attempt = 0; attempt < (attempts || 1); attempt++) {
     try {
-      await WAYS[way](client.lock(line.value, { ttl: ttl * 1000 }))
+      if ((await WAYS[way](client.lock(product, { ttl: ttl * 1000 }))) === 0) break
     } catch (error) {
-      if (error instanceof LockLost) await at('lost')
-      else if (!times) throw error
+      if (attempts) {
+        console.error(`${way}: ${error}`)
+        console.log('error', error.constructor.name)
+      } else if (error instanceof LockLost) await at('lost')
+      else throw error
     }
   }
   console.log('done')

@@ -1,80 +1,122 @@
-"""A buyer in Python. See test_buyers.py."""
+"""A buyer in Python. shop.py describes its input and output."""
 
 import random
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import fencelock
 import redis
 import sqlalchemy
 from shop import read, sell
-from sqlalchemy import Connection, event
+from sqlalchemy import Connection, Engine, event, text
 
-locks, database, way, ttl, *crowd = sys.argv[1:]
-times = int(crowd[0]) if crowd else 0
+LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+locks, database = sys.argv[1:3]
+attempts = int(sys.argv[3])
+
+
+def wait_at(point: str) -> None:
+    print(point, flush=True)
+    sys.stdin.readline()
 
 
 def at(point: str) -> None:
-    """Prints the point it has reached, and waits for a line. Buyers in a crowd do neither."""
-    if not times:
-        print(point, flush=True)
-        sys.stdin.readline()
+    """Waits at a point of the purchase, unless the buyer is in a crowd."""
+    if not attempts:
+        wait_at(point)
 
 
-def in_one(connection: Connection, product: str) -> None:
-    stock = read(connection, product)
+def in_one(connection: Connection, product: str, clause: str = "") -> int:
+    stock = read(connection, product, clause)
     at("read")
     sell(connection, product, stock)
+    return stock
 
 
-def buy(client: fencelock.Client, engine: sqlalchemy.Engine, product: str) -> None:
-    lock = client.lock(product, ttl=float(ttl), timeout=20)
-    if way == "transaction":
-        with lock.transaction(engine) as connection:
-            in_one(connection, product)
-    elif way == "two transactions":
-        with lock as lease:
-            with lease.transaction(engine) as connection:
-                stock = read(connection, product)
-            at("read")
-            with lease.transaction(engine) as connection:
-                sell(connection, product, stock)
-    elif way == "fence apart":
-        with lock as lease:
-            with lease.transaction(engine):
-                pass
+@contextmanager
+def advisory_lock(engine: Engine, product: str) -> Iterator[Connection]:
+    """Begins a transaction under the database's own named lock."""
+    name = {"name": product}
+    if engine.dialect.name == "postgresql":
+        with engine.begin() as connection:
+            connection.execute(text("SELECT pg_advisory_xact_lock(hashtext(:name))"), name)
+            yield connection
+        return
+    with engine.connect() as connection:
+        try:
+            with connection.begin():
+                assert connection.scalar(text("SELECT GET_LOCK(:name, 60)"), name) == 1
+                yield connection
+        finally:
+            connection.execute(text("SELECT RELEASE_LOCK(:name)"), name)
+
+
+def buy(engine: Engine, product: str, way: str, ttl: float) -> int:
+    """Buys a unit if there is one. Returns the stock that the buyer has read."""
+    way, any_level, _ = way.partition(" at any level")
+    if any_level:
+        engine = engine.execution_options(isolation_level=random.choice(LEVELS))
+    lock = client.lock(product, ttl=ttl, timeout=60)
+    match way:
+        case "transaction":
+            with lock.transaction(engine) as connection:
+                stock = in_one(connection, product)
+        case "two transactions":
+            with lock as lease:
+                with lease.transaction(engine) as connection:
+                    stock = read(connection, product)
+                at("read")
+                with lease.transaction(engine) as connection:
+                    sell(connection, product, stock)
+        case "for update":
             with engine.begin() as connection:
-                in_one(connection, product)
-    elif way == "plain lock":
-        with lock, engine.begin() as connection:
-            in_one(connection, product)
-    elif way == "plain lock inside":
-        with engine.begin() as connection, lock:
-            in_one(connection, product)
-    elif way == "redis-py":
-        with server.lock(product, timeout=float(ttl), sleep=0.002), engine.begin() as connection:
-            in_one(connection, product)
-    elif way == "redis-py inside":
-        with engine.begin() as connection, server.lock(product, timeout=float(ttl), sleep=0.002):
-            in_one(connection, product)
-    else:
-        raise SystemExit(f"no such way: {way}")
+                stock = in_one(connection, product, "FOR UPDATE")
+        case "advisory lock":
+            with advisory_lock(engine, product) as connection:
+                stock = in_one(connection, product)
+        case "fence apart":
+            with lock as lease:
+                with lease.transaction(engine):
+                    pass
+                with engine.begin() as connection:
+                    stock = in_one(connection, product)
+        case "plain lock":
+            with lock, engine.begin() as connection:
+                stock = in_one(connection, product)
+        case "plain lock inside":
+            with engine.begin() as connection, lock:
+                stock = in_one(connection, product)
+        case "redis-py":
+            with server.lock(product, timeout=ttl, sleep=0.002), engine.begin() as connection:
+                stock = in_one(connection, product)
+        case "redis-py inside":
+            with engine.begin() as connection, server.lock(product, timeout=ttl, sleep=0.002):
+                stock = in_one(connection, product)
+        case _:
+            raise SystemExit(f"no such way: {way}")
+    return stock
 
 
 server = redis.Redis.from_url(locks)
-levels = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 engine = sqlalchemy.create_engine(database)
 with engine.connect():
     pass  # the first connection also asks for the version
 event.listen(engine, "checkout", lambda *_: at("locked"))
 with fencelock.connect(locks) as client:
-    while product := sys.stdin.readline().strip():
-        for _ in range(times or 1):
-            level = random.choice(levels) if times else levels[0]
+    while line := sys.stdin.readline():
+        product, way, ttl = line.split(",")
+        wait_at("ready")
+        for _ in range(attempts or 1):
             try:
-                buy(client, engine.execution_options(isolation_level=level), product)
-            except fencelock.LockLost:
-                at("lost")
-            except Exception:
-                if not times:
+                if buy(engine, product, way, float(ttl)) == 0:
+                    break
+            except Exception as error:
+                if attempts:
+                    print(f"{way}: {error!r}", file=sys.stderr)
+                    print("error", type(error).__name__, flush=True)
+                elif isinstance(error, fencelock.LockLost):
+                    at("lost")
+                else:
                     raise
         print("done", flush=True)

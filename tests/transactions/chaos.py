@@ -1,157 +1,132 @@
-"""Sells out products while buyers are stopped and killed, and while the lock server loses its data.
+"""Sells out products while buyers are paused and killed, and while Redis loses its data.
 
-usage: tests/transactions/chaos.py [ROUNDS]      (needs the servers of tests/services/run)
+usage: tests/services/run redis,postgresql,mariadb python tests/transactions/chaos.py [MINUTES]
 
-Prints for each way and database the number of rounds that sold more units than there were. Fails if
-a transaction under a lock did so.
+Fails unless every round sells out, and each safe way sells every unit exactly once. A run that
+passes rewrites the published tables. The buyers' error messages are in target/chaos/buyers.log.
 """
 
 import os
-import random
-import signal
-import subprocess
 import sys
 import time
-import uuid
-from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, field
-from pathlib import Path
+from collections import Counter, defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import IO
+from urllib.parse import urlsplit
 
-import redis
-from shop import new_shop, offer, orders, program
-from sqlalchemy import Engine
-
-UNITS = 25
-BUYERS = 8
-PURCHASES = 8  # for each buyer, so 64 purchases compete for 25 units
-TTL = 0.1
-LOCKS = os.environ["FENCELOCK_TEST_REDIS_URL"]
+from crowd import UNITS, Crowd, Round
+from shop import LANGUAGES, ROOT, java_buyer, new_shop, publish, table, version
 
 
-@dataclass
-class Crowd:
-    """A group of buyers that use the same language and way."""
+@dataclass(frozen=True)
+class Row:
+    """A row of the published table."""
 
-    language: str
-    way: str
-    shop: Engine
-    has_faults: bool
-    buyers: list["subprocess.Popen[str]"] = field(default_factory=list)
-    stops: int = 0
-    kills: int = 0
+    title: str
+    ways: tuple[str, ...]
+    languages: tuple[str, ...] = ("python",)
+    is_safe: bool = False
+    has_faults: bool = True
 
-    def start(self) -> "subprocess.Popen[str]":
-        command = program(self.language, self.shop.url, LOCKS)
-        return subprocess.Popen(
-            [*command, self.way, str(TTL), str(PURCHASES)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            text=True,
-            bufsize=1,
+
+CONTROL = Row("a plain fencelock lock around the transaction", ("plain lock",))
+FRONT_PAGE = [
+    Row("`lock.transaction` in Python, Node and Java", ("transaction",), LANGUAGES, is_safe=True),
+    Row("`SELECT … FOR UPDATE`", ("for update",), is_safe=True),
+    Row("the database's advisory lock", ("advisory lock",), is_safe=True),
+    CONTROL,
+    Row("Redisson's `RLock` with its watchdog, around the transaction", ("redisson",), ("java",)),
+    Row("redis-py's `Lock` around the transaction", ("redis-py",)),
+]
+ROWS = [
+    *FRONT_PAGE,
+    Row(
+        "`lease.transaction`, twice under one lease", ("two transactions",), LANGUAGES, is_safe=True
+    ),
+    Row(
+        "`lock.transaction` and `lease.transaction` at random isolation levels",
+        ("transaction at any level", "two transactions at any level"),
+        is_safe=True,
+    ),
+    Row(
+        "a plain fencelock lock inside the transaction, no faults",
+        ("plain lock inside",),
+        has_faults=False,
+    ),
+    Row(
+        "redis-py's `Lock` inside the transaction, no faults",
+        ("redis-py inside",),
+        has_faults=False,
+    ),
+]
+DATABASES = ["postgresql", "mariadb"]
+Sales = dict[Row, list[Round]]
+
+
+def play(kind: str, end: float, log: IO[str]) -> tuple[str, Sales]:
+    """Runs all ways in turn on one database, so that they meet the same load."""
+    # Each shop has its own Redis database, or its faults would hit the other shop too.
+    server = urlsplit(os.environ["FENCELOCK_TEST_REDIS_URL"])
+    locks = server._replace(path=f"/{1 + DATABASES.index(kind)}").geturl()
+    turn = [(row, way, language) for row in ROWS for way in row.ways for language in row.languages]
+    sales: Sales = defaultdict(list)
+    with new_shop(kind) as shop, ExitStack() as stack:
+        crowds = {
+            one: stack.enter_context(closing(Crowd(one, shop, locks, log))) for one in LANGUAGES
+        }
+        while not sales or time.monotonic() < end:
+            for row, way, language in turn:
+                outcome = crowds[language].sell_out(way, row.has_faults)
+                sales[row].append(outcome)
+                if complaint := outcome.complaint(row.is_safe):
+                    print(f"BROKEN: {kind}, {language}, {way}: {complaint}", flush=True)
+            print(f"{kind}: {sum(map(len, sales.values()))} rounds", flush=True)
+        return version(shop), sales
+
+
+def figures(sales: Sales, rows: list[Row], names_errors: bool) -> str:
+    lines = []
+    for row in rows:
+        rounds = sales[row]
+        errors = sum((one.errors for one in rounds), Counter[str]())
+        kinds = ", ".join(f"{count} `{kind}`" for kind, count in errors.most_common())
+        oversold = f"{sum(one.is_oversold for one in rounds)} of {len(rounds)}"
+        sold = f"{sum(one.orders for one in rounds):,} of {UNITS * len(rounds):,}"
+        lines.append(
+            [row.title, oversold, sold, kinds if names_errors and kinds else str(errors.total())]
         )
-
-    def round(self) -> int:
-        """Returns the number of units sold."""
-        self.buyers = [b if b.poll() is None else self.start() for b in self.buyers]
-        self.buyers += [self.start() for _ in range(BUYERS - len(self.buyers))]
-        product = f"product/{uuid.uuid4()}"
-        offer(self.shop, product, UNITS)
-        with ThreadPoolExecutor(BUYERS) as threads:
-            done = [threads.submit(send, buyer, product) for buyer in self.buyers]
-            while self.has_faults and not all(future.done() for future in done):
-                self.disturb(done)
-        return orders(self.shop, product)
-
-    def disturb(self, done: list["Future[None]"]) -> None:
-        time.sleep(random.uniform(0, 0.05))
-        victim = random.choice(self.buyers)
-        chance = random.random()
-        if chance < 0.05 and not done[self.buyers.index(victim)].done():
-            victim.kill()
-            self.kills += 1
-        elif chance < 0.4:
-            victim.send_signal(signal.SIGSTOP)
-            time.sleep(random.uniform(0, 3 * TTL))
-            victim.send_signal(signal.SIGCONT)
-            self.stops += 1
-        elif chance < 0.6:
-            redis.Redis.from_url(LOCKS).flushall()
-
-    def end(self) -> None:
-        for buyer in self.buyers:
-            buyer.kill()
-            buyer.communicate()
+    return table(["The workers used", "Rounds that oversold", "Units sold", "Errors"], lines)
 
 
-def send(buyer: "subprocess.Popen[str]", product: str) -> None:
-    """Returns when the buyer is done, or dead."""
-    assert buyer.stdin is not None and buyer.stdout is not None
-    buyer.stdin.write(product + "\n")
-    buyer.stdout.readline()
-
-
-FENCED = ("transaction", "two transactions")
-INSIDE = ("plain lock inside", "redis-py inside")
-# The third value is true if faults occur.
-WAYS = [(language, way, True) for way in FENCED for language in ("python", "node", "java")]
-WAYS += [("python", "plain lock", True), ("python", "redis-py", True), ("java", "redisson", True)]
-WAYS += [("python", way, faults) for way in INSIDE for faults in (True, False)]
-
-
-# The rows of the published table.
-ROWS = {
-    ("transaction", True): "`lock.transaction` in Python, Node and Java",
-    ("two transactions", True): "`lease.transaction`, twice under one lease",
-    ("plain lock", True): "a plain fencelock lock around the transaction",
-    ("redis-py", True): "redis-py's `Lock` around the transaction",
-    ("redisson", True): "Redisson's lock around the transaction",
-    (
-        "plain lock inside",
-        False,
-    ): "a plain fencelock lock inside the transaction, without any fault",
-    ("redis-py inside", False): "redis-py's `Lock` inside the transaction, without any fault",
-}
-DATABASES = {"postgresql": "PostgreSQL 15", "mariadb": "MariaDB 10.11"}
-# The oversold rounds and all rounds, by way and faults.
-Sales = dict[tuple[str, bool], tuple[int, int]]
-
-
-def play(kind: str, rounds: int) -> Sales:
-    """Runs all ways on one database."""
-    sales: Sales = {}
-    with new_shop(kind) as shop:
-        for language, way, has_faults in WAYS:
-            played = rounds if way == "transaction" else max(1, rounds // 2)
-            crowd = Crowd(language, way, shop, has_faults)
-            oversold = sum(crowd.round() > UNITS for _ in range(played))
-            crowd.end()
-            row = (language, way, kind, f"{oversold} of {played}", crowd.stops, crowd.kills)
-            print("|", " | ".join(map(str, row)), "|", flush=True)
-            before = sales.get((way, has_faults), (0, 0))
-            sales[way, has_faults] = (before[0] + oversold, before[1] + played)
-    return sales
-
-
-def publish(all_sales: list[Sales]) -> None:
-    """Writes the table into the page with the results."""
-    table = f"| The workers used | {' | '.join(DATABASES.values())} |\n|---|---|---|\n"
-    for way, words in ROWS.items():
-        cells = [f"{oversold} of {played}" for oversold, played in (one[way] for one in all_sales)]
-        table += f"| {words} | {' | '.join(cells)} |\n"
-    script = Path(__file__).parents[2] / "core" / "docs" / "publish"
-    subprocess.run([script, "sales"], input=table, text=True, check=True)
-
-
-def main(rounds: int) -> int:
-    print(
-        "| language | way | database | oversold rounds | stops | kills |\n|---|---|---|---|---|---|"
+def details(database: str, sales: Sales) -> str:
+    faults = sum((one.faults for rounds in sales.values() for one in rounds), Counter[str]())
+    return (
+        f"**{database}.** The test paused {faults['pause']:,} workers, killed {faults['kill']:,}, "
+        f"and emptied Redis {faults['flush']:,} times.\n\n{figures(sales, ROWS, names_errors=True)}"
     )
-    with ThreadPoolExecutor(2) as threads:
-        all_sales = list(threads.map(lambda kind: play(kind, rounds), DATABASES))
-    publish(all_sales)
-    return int(any(sales[way, True][0] for sales in all_sales for way in FENCED))
+
+
+def main(minutes: float) -> None:
+    java_buyer()  # compiles before two threads need the class
+    folder = ROOT / "target" / "chaos"
+    folder.mkdir(parents=True, exist_ok=True)
+    end = time.monotonic() + 60 * minutes
+    with (folder / "buyers.log").open("w") as log, ThreadPoolExecutor() as threads:
+        shops = dict(threads.map(lambda kind: play(kind, end, log), DATABASES))
+    report = "\n\n".join(details(database, sales) for database, sales in shops.items())
+    print(report)
+    total = {row: [one for sales in shops.values() for one in sales[row]] for row in ROWS}
+    if broken := [
+        row.title for row in ROWS if any(one.complaint(row.is_safe) for one in total[row])
+    ]:
+        sys.exit(f"these ways failed the audit: {'; '.join(broken)}")
+    if not any(one.is_oversold for one in total[CONTROL]):
+        sys.exit("even the plain lock never oversold, so the faults prove nothing; run for longer")
+    publish("sales", report)
+    publish("sales in short", figures(total, FRONT_PAGE, names_errors=False))
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]) if len(sys.argv) > 1 else 200))
+    main(float(sys.argv[1]) if len(sys.argv) > 1 else 10)

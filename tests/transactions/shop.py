@@ -1,4 +1,12 @@
-"""A shop on a real database, and the programs that buy there."""
+"""A shop on a real database, and the programs that buy there.
+
+A buyer is called with LOCKS DATABASE ATTEMPTS. For each input line PRODUCT,WAY,TTL it prints
+"ready", waits for a line, buys, and prints "done".
+
+- With 0 attempts it buys once, step by step. It also waits after "locked", "read" and "lost".
+- Otherwise it's in a crowd, and buys until the stock is empty. It prints "error KIND" for each
+  attempt that raises.
+"""
 
 import functools
 import os
@@ -14,18 +22,19 @@ from sqlalchemy import URL, Connection, Engine, create_engine, make_url, text
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
+LANGUAGES = ("python", "node", "java")
 DRIVERS = {"postgresql": "postgresql+psycopg", "mariadb": "mysql+pymysql"}
 
 
-def program(language: str, database: URL, locks: str) -> list[str]:
-    """Returns the command of a buyer, without its last arguments: the way to buy and the ttl."""
+def program(language: str, database: URL, locks: str, attempts: int = 0) -> list[str]:
+    """Returns the command of a buyer."""
     if language == "python":
-        return [sys.executable, str(HERE / "buyer.py"), locks, database.render_as_string()]
+        return [sys.executable, str(HERE / "buyer.py"), locks, str(database), str(attempts)]
     command = ["node", str(HERE / "buyer.mjs")]
     if language == "java":
         command = ["java", "-XX:TieredStopAtLevel=1", "-cp", java_buyer(), "Buyer"]
     plain = database.set(drivername=database.drivername.partition("+")[0])
-    return [*command, locks, plain.render_as_string()]
+    return [*command, locks, str(plain), str(attempts)]
 
 
 @functools.cache
@@ -64,8 +73,8 @@ def offer(shop: Engine, product: str, units: int) -> None:
         connection.execute(insert, {"name": product, "units": units})
 
 
-def read(connection: Connection, product: str) -> int:
-    select = text("SELECT stock FROM product WHERE name = :name")
+def read(connection: Connection, product: str, clause: str = "") -> int:
+    select = text(f"SELECT stock FROM product WHERE name = :name {clause}")
     return int(connection.execute(select, {"name": product}).scalar_one())
 
 
@@ -76,7 +85,25 @@ def sell(connection: Connection, product: str, stock: int) -> None:
         connection.execute(text("INSERT INTO orders (product) VALUES (:name)"), {"name": product})
 
 
-def orders(shop: Engine, product: str) -> int:
+def orders_and_stock(shop: Engine, product: str) -> tuple[int, int]:
+    count = "SELECT count(*) FROM orders WHERE product = :name"
+    select = text(f"SELECT ({count}), stock FROM product WHERE name = :name")
     with shop.connect() as connection:
-        select = text("SELECT count(*) FROM orders WHERE product = :name")
-        return int(connection.execute(select, {"name": product}).scalar_one())
+        row = connection.execute(select, {"name": product}).one()
+    return int(row[0]), int(row[1])
+
+
+def version(shop: Engine) -> str:
+    name = "PostgreSQL" if shop.dialect.name == "postgresql" else "MariaDB"
+    numbers = shop.dialect.server_version_info or ()
+    return f"{name} {'.'.join(map(str, numbers[:2]))}"
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    lines = [f"| {' | '.join(cells)} |" for cells in (head, *rows)]
+    lines.insert(1, "|---|" + "--:|" * (len(head) - 1))
+    return "\n".join(lines)
+
+
+def publish(section: str, report: str) -> None:
+    subprocess.run([ROOT / "core/docs/publish", section], input=report, text=True, check=True)

@@ -1,20 +1,20 @@
 """The last unit of a product is sold once, even if the lock fails.
 
-A buyer is called with LOCKS DATABASE WAY TTL, and reads a product from its input. It prints a
-word at each point and waits for a line before it continues: "locked", "read", "lost", "done". The
-ways "fence apart" and "plain lock" make mistakes and must sell a unit twice, so these tests can
-fail.
+The last tests leave out a part of the protocol and must sell a unit twice, so these tests can fail.
 """
 
 import os
 import signal
 import subprocess
+import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 
+import fencelock
 import pytest
-from shop import new_shop, offer, orders, program
+import redis
+from shop import new_shop, offer, orders_and_stock, program
 from sqlalchemy import URL, Engine, text
 
 LIMIT = 60.0
@@ -23,15 +23,18 @@ LIMIT = 60.0
 class Buyer:
     """A process that prints each point it reaches, and continues when told."""
 
-    def __init__(self, language: str, database: URL, product: str, way: str) -> None:
+    def __init__(
+        self, language: str, database: URL, product: str, way: str, ttl: float = 1
+    ) -> None:
         locks = os.environ["FENCELOCK_TEST_REDIS_URL"]
         self.process = subprocess.Popen(
-            [*program(language, database, locks), way, "1"],
+            program(language, database, locks),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
         )
-        self.say(product)
+        self.say(f"{product},{way},{ttl}")
+        self.reach("locked")
 
     def say(self, line: str) -> None:
         assert self.process.stdin is not None and self.process.stdout is not None
@@ -75,10 +78,46 @@ def sold(shop: Engine, language: str, way: str, *points: str, is_alone: bool = T
         first.process.send_signal(signal.SIGCONT)
         first.end()
         ending.result(LIMIT)
-    return orders(shop, product)
+    orders, stock = orders_and_stock(shop, product)
+    assert stock == 0
+    return orders
 
 
 LANGUAGES = pytest.mark.parametrize("language", ["python", "node", "java"])
+WAITING_AT_THE_FENCE = {
+    "postgresql": "SELECT count(*) FROM pg_stat_activity "
+    "WHERE datname = current_database() AND wait_event_type = 'Lock'",
+    "mysql": "SELECT count(*) FROM information_schema.processlist "
+    "WHERE db = database() AND id <> connection_id() AND instr(info, 'fencelock_fence')",
+}
+
+
+def sold_after_force_release(shop: Engine, language: str, way: str) -> tuple[int, int]:
+    """Breaks the lock of a buyer that has read the last unit, and lets a second one in.
+
+    Returns the orders and the stock. No step depends on the speed of the machine.
+    """
+    product = f"{language}/{uuid.uuid4()}"
+    offer(shop, product, 1)
+    first = Buyer(language, shop.url, product, way, ttl=LIMIT)
+    first.reach("read")
+    with fencelock.connect(os.environ["FENCELOCK_TEST_REDIS_URL"]) as client:
+        assert client.force_release(product)
+    second = Buyer(language, shop.url, product, way, ttl=LIMIT)
+    with ThreadPoolExecutor() as threads:
+        ending = threads.submit(second.end)
+        while wait([ending], timeout=0.02).not_done:
+            with shop.connect() as connection:
+                if connection.scalar(text(WAITING_AT_THE_FENCE[shop.dialect.name])):
+                    break
+        first.end()
+        ending.result(LIMIT)
+    return orders_and_stock(shop, product)
+
+
+@LANGUAGES
+def test_a_fenced_sale_survives_a_lost_lock(shop: Engine, language: str) -> None:
+    assert sold_after_force_release(shop, language, "transaction") == (1, 0)
 
 
 @LANGUAGES
@@ -96,6 +135,19 @@ def test_a_buyer_that_is_overtaken_between_two_transactions(shop: Engine, langua
     assert sold(shop, language, "two transactions", "read", "locked") == 1
 
 
+def test_redisson_competes_with_its_watchdog_on() -> None:
+    product = f"java/{uuid.uuid4()}"
+    server = redis.Redis.from_url(os.environ["FENCELOCK_TEST_REDIS_URL"])
+    with new_shop("postgresql") as shop, server:
+        offer(shop, product, 1)
+        buyer = Buyer("java", shop.url, product, "redisson", ttl=15)
+        expiry = server.pexpiretime(product)
+        while server.pexpiretime(product) == expiry and server.exists(product):
+            time.sleep(0.05)
+        assert server.exists(product)
+        buyer.end()
+
+
 # These tests leave out a part of the protocol, so the unit is sold twice.
 
 
@@ -105,6 +157,10 @@ def test_without_its_constraint_the_fence_lets_everybody_in(shop: Engine, langua
     with shop.begin() as connection:
         connection.execute(text(drop))
     assert sold(shop, language, "two transactions", "read", "locked") == 2
+
+
+def test_a_plain_lock_that_is_lost_oversells(shop: Engine) -> None:
+    assert sold_after_force_release(shop, "python", "plain lock") == (2, 0)
 
 
 def test_a_fence_that_was_committed_before_keeps_nobody_out(shop: Engine) -> None:
