@@ -61,6 +61,7 @@ CLAIMS = [
         ["java"],
         "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
         "../../../README.md",
+        "Sell the last unit once",
     ),
     Claim(
         "core/docs/recipes/webflux.md",

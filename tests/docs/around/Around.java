@@ -4,6 +4,8 @@ class Around {
         if (token <= 0) throw new AssertionError("no token");
     }
 
+    static void updateProduct() {}
+
     static void update(long token) {
         takeOneUnit(token);
     }

@@ -15,6 +15,9 @@ async def take_one_unit_async(token: int) -> None:
 def sell_one_unit() -> None: ...
 
 
+def update_product() -> None: ...
+
+
 def update(fence: int) -> None:
     assert fence > 0
 
@@ -31,4 +34,5 @@ __all__ = [
     "time",
     "update",
     "update_async",
+    "update_product",
 ]

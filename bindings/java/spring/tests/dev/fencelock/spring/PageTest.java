@@ -50,7 +50,9 @@ class PageTest {
                     %s
                 }
                 """;
-        assertSellsOneUnit(around.formatted(block(Path.of("../../../README.md"))));
+        String page = Files.readString(Path.of("../../../README.md"));
+        String section = page.substring(page.indexOf("## Sell the last unit once"));
+        assertSellsOneUnit(around.formatted(block(section)));
     }
 
     @Test
@@ -89,7 +91,11 @@ class PageTest {
     }
 
     private static String block(Path page) throws IOException {
-        Matcher code = BLOCK.matcher(Files.readString(page));
+        return block(Files.readString(page));
+    }
+
+    private static String block(String text) {
+        Matcher code = BLOCK.matcher(text);
         assertTrue(code.find());
         return code.group(1);
     }
