@@ -98,7 +98,7 @@ def buy(engine: Engine, product: str, way: str, ttl: float) -> int:
     return stock
 
 
-server = redis.Redis.from_url(locks)
+server = redis.Redis.from_url(locks.partition("?")[0])
 engine = sqlalchemy.create_engine(database)
 with engine.connect():
     pass  # the first connection also asks for the version

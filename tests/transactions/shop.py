@@ -23,11 +23,14 @@ from sqlalchemy import URL, Connection, Engine, create_engine, make_url, text
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 LANGUAGES = ("python", "node", "java")
+# The default timeouts are too short while many buyers start on a busy machine.
+LONG_TIMEOUTS = "?fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000"
 DRIVERS = {"postgresql": "postgresql+psycopg", "mariadb": "mysql+pymysql"}
 
 
 def program(language: str, database: URL, locks: str, attempts: int = 0) -> list[str]:
     """Returns the command of a buyer."""
+    locks += LONG_TIMEOUTS
     if language == "python":
         return [sys.executable, str(HERE / "buyer.py"), locks, str(database), str(attempts)]
     command = ["node", str(HERE / "buyer.mjs")]

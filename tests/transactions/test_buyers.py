@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import fencelock
 import pytest
 import redis
-from shop import new_shop, offer, orders_and_stock, program
+from shop import LONG_TIMEOUTS, new_shop, offer, orders_and_stock, program
 from sqlalchemy import URL, Engine, text
 
 LIMIT = 60.0
@@ -101,7 +101,7 @@ def sold_after_force_release(shop: Engine, language: str, way: str) -> tuple[int
     offer(shop, product, 1)
     first = Buyer(language, shop.url, product, way, ttl=LIMIT)
     first.reach("read")
-    with fencelock.connect(os.environ["FENCELOCK_TEST_REDIS_URL"]) as client:
+    with fencelock.connect(os.environ["FENCELOCK_TEST_REDIS_URL"] + LONG_TIMEOUTS) as client:
         assert client.force_release(product)
     second = Buyer(language, shop.url, product, way, ttl=LIMIT)
     with ThreadPoolExecutor() as threads:
