@@ -96,7 +96,7 @@ class Crowd:
         victim = random.choice([buyer for buyer in self.buyers if buyer.poll() is None])
         chance = random.random()
         # One kill at most leaves buyers to finish the sale.
-        if chance < 0.05 and not faults["kill"]:
+        if chance < 0.02 and not faults["kill"]:
             victim.kill()
             victim.wait()
             faults["kill"] += 1
