@@ -4,14 +4,10 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::timeout;
 
-/// CLOCK_BOOTTIME also counts while the machine is suspended. On macOS, CLOCK_MONOTONIC does.
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
+use crate::platform;
+pub(crate) use crate::platform::Alarm;
 
 /// An instant in nanoseconds since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,8 +17,7 @@ impl Instant {
     pub(crate) const NEVER: Instant = Instant(u64::MAX);
 
     pub(crate) fn now() -> Self {
-        let now = clock_gettime(CLOCK);
-        Instant(now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64)
+        Instant(platform::nanos_since_boot())
     }
 
     pub(crate) const fn from_nanos(nanos: u64) -> Self {
@@ -58,74 +53,6 @@ pub(crate) async fn within<F: Future>(limit: Duration, work: F) -> Option<F::Out
         Ok(output) => Some(output),
         Err(_) if end.until(Instant::now()) >= STOPPED => timeout(STOPPED, work).await.ok(),
         Err(_) => None,
-    }
-}
-
-/// Wakes one task at an [`Instant`], even if the machine was suspended meanwhile.
-///
-/// tokio's own timers stand still during that time, so a lost lease would be reported too late.
-pub(crate) struct Alarm {
-    #[cfg(target_os = "linux")]
-    timer: tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>,
-    #[cfg(target_os = "linux")]
-    armed: Instant,
-}
-
-#[cfg(target_os = "linux")]
-impl Alarm {
-    /// Creates an alarm. Call it inside a tokio runtime with I/O enabled.
-    pub(crate) fn new() -> std::io::Result<Self> {
-        use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let fd = timerfd_create(TimerfdClockId::Boottime, flags)?;
-        // The call is deprecated for types whose descriptor can change under the reactor. An
-        // OwnedFd can't change, and the replacement needs unsafe code, which this crate forbids.
-        #[expect(deprecated)]
-        let timer = tokio::io::unix::AsyncFd::new(fd)?;
-        Ok(Alarm { timer, armed: Instant::NEVER })
-    }
-
-    /// Waits until `when`; [`Instant::NEVER`] never comes. Cancel-safe.
-    pub(crate) async fn until(&mut self, when: Instant) -> std::io::Result<()> {
-        use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
-        if self.armed != when {
-            let nanos = if when == Instant::NEVER { 0 } else { when.0.max(1) };
-            let value = Timespec {
-                tv_sec: (nanos / 1_000_000_000) as i64,
-                tv_nsec: (nanos % 1_000_000_000) as i64,
-            };
-            let once = Timespec { tv_sec: 0, tv_nsec: 0 };
-            let spec = Itimerspec { it_interval: once, it_value: value };
-            timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &spec)?;
-            self.armed = when;
-        }
-        while Instant::now() < when {
-            let mut ready = self.timer.readable().await?;
-            let mut expirations = [0; 8];
-            if rustix::io::read(&self.timer, &mut expirations).is_err() {
-                ready.clear_ready();
-            }
-        }
-        Ok(())
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-impl Alarm {
-    pub(crate) fn new() -> std::io::Result<Self> {
-        Ok(Alarm {})
-    }
-
-    /// Waits until `when` in short sleeps. So after a suspension the wake-up is late by one sleep
-    /// at most.
-    pub(crate) async fn until(&mut self, when: Instant) -> std::io::Result<()> {
-        loop {
-            let left = Instant::now().until(when);
-            if left.is_zero() {
-                return Ok(());
-            }
-            tokio::time::sleep(left.min(Duration::from_millis(100))).await;
-        }
     }
 }
 

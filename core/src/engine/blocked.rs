@@ -6,8 +6,6 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::os::fd::BorrowedFd;
-#[cfg(target_os = "linux")]
-use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +14,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use super::PerProcess;
+use crate::platform::Bell;
 
 /// A connection that a blocked thread can read.
 pub(crate) trait Source: Send + Sync {
@@ -63,20 +62,16 @@ struct Blocked {
     thread: Thread,
     state: AtomicU8,
     /// Wakes the thread while it reads a source.
-    #[cfg(target_os = "linux")]
-    bell: Option<OwnedFd>,
+    bell: Option<Bell>,
     source: Mutex<Option<Arc<dyn Source>>>,
 }
 
 impl Default for Blocked {
     fn default() -> Self {
-        #[cfg(target_os = "linux")]
-        use rustix::event::{EventfdFlags, eventfd};
         Blocked {
             thread: thread::current(),
             state: AtomicU8::new(AWAKE),
-            #[cfg(target_os = "linux")]
-            bell: eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC).ok(),
+            bell: Bell::new(),
             source: Mutex::new(None),
         }
     }
@@ -104,7 +99,6 @@ impl Blocked {
         }
     }
 
-    #[cfg(target_os = "linux")]
     fn read(&self, source: Arc<dyn Source>, limit: Option<Duration>) {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
         let Some(bell) = &self.bell else { return };
@@ -112,23 +106,20 @@ impl Blocked {
             return;
         }
         let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
-        let socket = source.socket();
-        let mut ready = [PollFd::new(&socket, PollFlags::IN), PollFd::new(bell, PollFlags::IN)];
+        let (socket, rung) = (source.socket(), bell.as_fd());
+        let mut ready = [PollFd::new(&socket, PollFlags::IN), PollFd::new(&rung, PollFlags::IN)];
         // A signal or an error ends the sleep too. The caller then polls the work again.
         let _ = poll(&mut ready, limit.as_ref());
         // The answer wakes this thread, which is awake already. So it must not ring its own bell.
         self.state.store(AWAKE, Ordering::SeqCst);
         let [is_readable, is_rung] = ready.map(|fd| !fd.revents().is_empty());
         if is_rung {
-            let _ = rustix::io::read(bell, &mut [0; 8]);
+            bell.silence();
         }
         if is_readable {
             source.read();
         }
     }
-
-    #[cfg(not(target_os = "linux"))]
-    fn read(&self, _: Arc<dyn Source>, _: Option<Duration>) {}
 }
 
 impl Wake for Blocked {
@@ -139,10 +130,9 @@ impl Wake for Blocked {
     fn wake_by_ref(self: &Arc<Self>) {
         match self.state.swap(WOKEN, Ordering::SeqCst) {
             PARKED => self.thread.unpark(),
-            #[cfg(target_os = "linux")]
             READING => {
                 if let Some(bell) = &self.bell {
-                    let _ = rustix::io::write(bell, &1_u64.to_ne_bytes());
+                    bell.ring();
                 }
             }
             _ => {}
@@ -181,7 +171,6 @@ impl Reading {
     /// Returns `None` if the thread isn't blocked or already reads another source.
     pub(crate) fn begin(source: impl FnOnce() -> Arc<dyn Source>) -> Option<Self> {
         let thread = WAITING.with_borrow(Option::clone)?;
-        #[cfg(target_os = "linux")]
         if thread.bell.is_some() {
             let mut reads = thread.source();
             if reads.is_none() {

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Engine, Entered, Place, SameProcess, process_id};
+use crate::platform::Poller;
 
 /// The engine continues a call that its event loop hasn't finished after one to two of these
 /// periods. The event loop may be busy, and then the lease would not be renewed.
@@ -27,7 +28,7 @@ const QUIET_PERIODS: u32 = 20;
 /// An event loop of a host, such as Node's. It runs its own calls and reads the answers to them.
 pub struct EventLoop {
     engine: &'static Engine,
-    poller: poller::Poller,
+    poller: Poller,
     sources: Mutex<Sources>,
     calls: Mutex<Calls>,
     /// Tells this event loop from all others, even from those that have ended.
@@ -63,7 +64,7 @@ impl EventLoop {
     /// The system has no free descriptor or no `epoll`. The engine can read for such a host.
     pub fn new(engine: &'static Engine) -> io::Result<Arc<Self>> {
         static LAST: AtomicU64 = AtomicU64::new(0);
-        let poller = poller::Poller::new()?;
+        let poller = Poller::new()?;
         Ok(Arc::new(EventLoop {
             engine,
             poller,
@@ -324,82 +325,5 @@ impl Wake for Call {
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
         self.go_on();
-    }
-}
-
-#[cfg(target_os = "linux")]
-mod poller {
-    use std::mem::MaybeUninit;
-
-    use rustix::event::{Timespec, epoll};
-
-    use super::*;
-
-    /// The maximum number of sources in one turn. The others follow in the next one.
-    const AT_ONCE: usize = 16;
-
-    pub(super) struct Poller(OwnedFd);
-
-    impl Poller {
-        pub(super) fn new() -> io::Result<Self> {
-            Ok(Poller(epoll::create(epoll::CreateFlags::CLOEXEC)?))
-        }
-
-        pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
-            self.0.as_fd()
-        }
-
-        pub(super) fn add(&self, socket: &OwnedFd, number: u64) -> io::Result<()> {
-            let number = epoll::EventData::new_u64(number);
-            Ok(epoll::add(&self.0, socket, number, epoll::EventFlags::IN)?)
-        }
-
-        pub(super) fn remove(&self, socket: &OwnedFd) {
-            let _ = epoll::delete(&self.0, socket);
-        }
-
-        /// Returns the numbers of the readable sources. Doesn't wait.
-        pub(super) fn ready(&self) -> impl Iterator<Item = u64> + use<> {
-            let mut room = [MaybeUninit::<epoll::Event>::uninit(); AT_ONCE];
-            let mut numbers = [0; AT_ONCE];
-            let mut count = 0;
-            if let Ok((events, _)) = epoll::wait(&self.0, &mut room, Some(&Timespec::default())) {
-                for event in events.iter() {
-                    numbers[count] = event.data.u64();
-                    count += 1;
-                }
-            }
-            numbers.into_iter().take(count)
-        }
-    }
-}
-
-/// There is no `epoll`, so the engine reads.
-#[cfg(not(target_os = "linux"))]
-mod poller {
-    use super::*;
-
-    pub(super) enum Poller {}
-
-    impl Poller {
-        pub(super) fn new() -> io::Result<Self> {
-            Err(io::ErrorKind::Unsupported.into())
-        }
-
-        pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
-            match *self {}
-        }
-
-        pub(super) fn add(&self, _: &OwnedFd, _: u64) -> io::Result<()> {
-            match *self {}
-        }
-
-        pub(super) fn remove(&self, _: &OwnedFd) {
-            match *self {}
-        }
-
-        pub(super) fn ready(&self) -> std::iter::Empty<u64> {
-            match *self {}
-        }
     }
 }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use fencelock::LockOptions;
 use fencelock::blocking::{Client, Lease};
 
-use crate::other_process::OtherProcess;
 use crate::redis_faults::cli;
 use crate::redis_server::RedisServer;
 use crate::site::{PATIENCE, ms, patient};
@@ -114,7 +113,7 @@ fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client_
 #[test]
 fn an_uncontended_cycle_of_a_blocked_thread_wakes_no_other_thread_slow() {
     let server = RedisServer::start();
-    let mut process = OtherProcess::start(&server.url());
+    let mut process = crate::other_process::OtherProcess::start(&server.url());
     let switches = process.switches_in_1000_cycles("a");
     assert!(switches < 3_000, "{switches} in 1,000 cycles");
 }

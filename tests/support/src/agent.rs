@@ -91,7 +91,7 @@ impl Parent {
     /// Connects a child to its parent. Call this once.
     pub fn new() -> Self {
         // Without this, a child that is frozen when its parent is killed would stay forever.
-        let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
+        crate::platform::die_with_parent();
         let input =
             std::io::stdin().as_fd().try_clone_to_owned().expect("there is a standard input");
         Parent { input: BufReader::new(File::from_std(std::fs::File::from(input))).lines() }

@@ -2,12 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
-
 /// Returns the nanoseconds since boot. Leases use this clock, and all processes share it.
 pub fn now() -> u64 {
-    let now = clock_gettime(ClockId::Boottime);
-    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+    crate::platform::nanos_since_boot()
 }
 
 /// Returns the microseconds since 1970, as a server on this machine counts them.

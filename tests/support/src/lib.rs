@@ -3,6 +3,7 @@
 pub mod agent;
 pub mod clock;
 pub mod monitor;
+mod platform;
 pub mod process;
 pub mod racer;
 pub mod records;

@@ -14,6 +14,7 @@ use tokio::task::AbortHandle;
 use super::directory::{Files, PRIVATE_FILE};
 use crate::backend::Events;
 use crate::owner::{ClientId, OwnerId};
+use crate::platform::make_pipe;
 use crate::token::Token;
 
 const WAKE: &str = "wake-";
@@ -44,7 +45,7 @@ impl Present {
         let now = Timestamps { last_access: now, last_modification: now };
         match utimensat(files.directory(), &file, &now, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(()) => return Ok(()),
-            Err(Errno::NOENT) => make_pipe(files, &file)?,
+            Err(Errno::NOENT) => make_pipe(files.directory(), &file, PRIVATE_FILE)?,
             Err(error) => return Err(error.into()),
         }
         // This process also opens the pipe for writing. Otherwise the pipe would end when a writer
@@ -93,17 +94,6 @@ pub(super) fn sweep(files: &Files) -> io::Result<()> {
 
 fn wake_file(id: ClientId) -> String {
     format!("{WAKE}{id}")
-}
-
-#[cfg(target_os = "linux")]
-fn make_pipe(files: &Files, file: &str) -> io::Result<()> {
-    let kind = rustix::fs::FileType::Fifo;
-    Ok(rustix::fs::mknodat(files.directory(), file, kind, PRIVATE_FILE, 0)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn make_pipe(files: &Files, file: &str) -> io::Result<()> {
-    Ok(rustix::fs::mkfifoat(files.directory(), file, PRIVATE_FILE)?)
 }
 
 pub(super) fn granted(owner: OwnerId, token: Token) -> String {

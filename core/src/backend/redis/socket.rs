@@ -16,6 +16,7 @@ use tokio_rustls::client::TlsStream;
 use super::fault::Fault;
 use super::tls::{self, Tls};
 use super::wire::{End, Wire};
+use crate::platform;
 
 /// The silence after which the kernel probes a TCP connection. This costs the server no command,
 /// and finds a dead connection within about ten seconds.
@@ -23,7 +24,6 @@ const PROBE_AFTER: Duration = Duration::from_secs(5);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 const PROBES: u32 = 3;
 /// The maximum time that sent bytes may stay unacknowledged.
-#[cfg(target_os = "linux")]
 const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
 /// A socket, with TLS or without.
@@ -89,8 +89,7 @@ async fn open_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let keepalive =
         TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+    platform::set_tcp_user_timeout(&socket, UNACKNOWLEDGED)?;
     Ok(stream)
 }
 
