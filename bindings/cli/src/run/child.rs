@@ -12,7 +12,7 @@ use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, getsid, kill_process, kill_process_group, wait,
 };
 
-use super::tree::{Process, Tree};
+use super::tree::{Process, Tree, die_with_us};
 use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND, SYSTEM};
 use crate::signals::Arrival;
 
@@ -35,7 +35,7 @@ impl Child {
         let Some((program, arguments)) = words.split_first() else {
             return Err(Failure::new(NOT_FOUND, "no command was given"));
         };
-        let tree = Tree::plant().map_err(|e| Failure::system("processes", e))?;
+        let tree = Tree::plant();
         let mut command = Command::new(program);
         command
             .args(arguments)
@@ -80,7 +80,7 @@ impl Child {
 
     /// Signals the command and all processes that it started.
     pub(super) fn tell_all(&self, signal: Signal) {
-        let group = (self.leads_a_group && self.status.is_none()).then_some(self.id);
+        let group = self.group();
         match group {
             Some(group) => drop(kill_process_group(group, signal)),
             None => self.tell(signal),
@@ -93,7 +93,14 @@ impl Child {
 
     /// Returns true if processes live on that an ended command started.
     pub(super) fn has_left_something(&self) -> bool {
-        !self.tree.processes().is_empty()
+        self.group().is_some() || !self.tree.processes().is_empty()
+    }
+
+    /// Returns the command's own process group, while it has members that need a signal. No other
+    /// process can get its number during that time.
+    fn group(&self) -> Option<Pid> {
+        let is_needed = || self.status.is_none() || self.tree.may_miss_members_of(self.id);
+        (self.leads_a_group && is_needed()).then_some(self.id)
     }
 
     /// Returns the exit status of the command, once it has ended.
@@ -151,23 +158,3 @@ fn not_started(program: &OsString, error: &io::Error) -> Failure {
     let program = program.to_string_lossy();
     Failure::new(code, format!("failed to execute {program}: {error}"))
 }
-
-/// Makes the system kill the command when fencelock dies. The lock of a killed fencelock becomes
-/// free, at once or after its ttl, and the command would continue without it. The system does not
-/// do this for a program that gains privileges.
-#[cfg(target_os = "linux")]
-fn die_with_us(command: &mut Command) {
-    let us = getpid();
-    // SAFETY: runs between fork and exec. It makes two system calls, and neither allocates nor
-    // locks.
-    unsafe {
-        command.pre_exec(move || {
-            rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            // If fencelock died before that call, the system would not send the signal.
-            if rustix::process::getppid() == Some(us) { Ok(()) } else { Err(Errno::SRCH.into()) }
-        });
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn die_with_us(_: &mut Command) {}

@@ -1,23 +1,30 @@
 //! The processes below this one: the command, and all processes that it started.
 
 #[cfg(target_os = "linux")]
-pub(super) use linux::{Process, Tree};
+pub(super) use linux::{Process, Tree, die_with_us};
 
 #[cfg(target_os = "linux")]
 mod linux {
+    use std::fs;
     use std::os::fd::OwnedFd;
-    use std::{fs, io};
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
 
     use rustix::io::Errno;
     use rustix::process::{
-        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, getpid, pidfd_open, pidfd_send_signal,
-        set_child_subreaper, waitid,
+        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, getpid, getppid,
+        parent_process_death_signal, pidfd_open, pidfd_send_signal, set_child_subreaper,
+        set_parent_process_death_signal, waitid,
     };
+
+    use crate::output::complain;
 
     /// The command and all processes that it started.
     pub(crate) struct Tree {
         /// Children from before fencelock's own exec, as in `helper & exec fencelock run …`.
         others: Vec<i32>,
+        /// True if [`Tree::processes`] finds every descendant.
+        is_complete: bool,
     }
 
     /// A process that was alive a moment ago.
@@ -45,7 +52,7 @@ mod linux {
 
     impl Tree {
         /// Notes the existing children. Call this function before the command starts.
-        pub(crate) fn plant() -> io::Result<Self> {
+        pub(crate) fn plant() -> Self {
             let children = waitid(
                 WaitId::All,
                 WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT,
@@ -58,10 +65,15 @@ mod linux {
             // An orphaned descendant then becomes a child of this process and stays in sight. If
             // there are other children, fencelock couldn't tell their descendants from the
             // command's.
-            if others.is_empty() {
-                set_child_subreaper(Some(getpid()))?;
-            }
-            Ok(Tree { others })
+            let adopts = others.is_empty() && adopt_orphans();
+            let is_complete = adopts && pidfd_open(getpid(), PidfdFlags::empty()).is_ok();
+            Tree { others, is_complete }
+        }
+
+        /// Returns true if the group has living members that [`Tree::processes`] may not find.
+        pub(crate) fn may_miss_members_of(&self, group: Pid) -> bool {
+            let group = group.as_raw_nonzero().get();
+            !self.is_complete && processes().iter().any(|(_, stat)| stat.group == group)
         }
 
         /// Returns all living processes, parents before their children. When a child ends, its
@@ -86,6 +98,38 @@ mod linux {
         pub(crate) fn forget(&mut self, id: Pid) {
             self.others.retain(|other| *other != id.as_raw_nonzero().get());
         }
+    }
+
+    /// Makes the system kill the command when fencelock dies. The lock of a killed fencelock becomes
+    /// free, at once or after its ttl, and the command would continue without it. The system does not
+    /// do this for a program that gains privileges.
+    pub(crate) fn die_with_us(command: &mut Command) {
+        // Setting the current value changes nothing, but shows whether the system allows the call.
+        if let Err(error) = parent_process_death_signal().and_then(set_parent_process_death_signal)
+        {
+            return complain(&format!(
+                "this system can't stop the command if fencelock is killed: {error}"
+            ));
+        }
+        let us = getpid();
+        // SAFETY: runs between fork and exec. It makes two system calls, and neither allocates nor
+        // locks.
+        unsafe {
+            command.pre_exec(move || {
+                set_parent_process_death_signal(Some(Signal::KILL))?;
+                // If fencelock died before that call, the system would not send the signal.
+                if getppid() == Some(us) { Ok(()) } else { Err(Errno::SRCH.into()) }
+            });
+        }
+    }
+
+    /// Returns false, with a warning, if the system rejects a subreaper. Some emulators do.
+    fn adopt_orphans() -> bool {
+        let Err(error) = set_child_subreaper(Some(getpid())) else { return true };
+        complain(&format!(
+            "this system can't track orphaned processes, so they may outlive a lost lock: {error}"
+        ));
+        false
     }
 
     fn us() -> i32 {
@@ -121,14 +165,17 @@ mod linux {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) use elsewhere::{Process, Tree};
+pub(super) use elsewhere::{Process, Tree, die_with_us};
 
 /// Finds no processes. On these systems, only the command's group gets signals.
 #[cfg(not(target_os = "linux"))]
 mod elsewhere {
-    use std::io;
+    use std::process::Command;
 
-    use rustix::process::{Pid, Signal};
+    use rustix::process::{Pid, Signal, test_kill_process_group};
+
+    /// Does nothing, because these systems have no parent death signal.
+    pub(crate) fn die_with_us(_: &mut Command) {}
 
     pub(crate) struct Tree;
 
@@ -142,8 +189,12 @@ mod elsewhere {
     }
 
     impl Tree {
-        pub(crate) fn plant() -> io::Result<Self> {
-            Ok(Tree)
+        pub(crate) fn plant() -> Self {
+            Tree
+        }
+
+        pub(crate) fn may_miss_members_of(&self, group: Pid) -> bool {
+            test_kill_process_group(group).is_ok()
         }
 
         pub(crate) fn processes(&self) -> Vec<Process> {

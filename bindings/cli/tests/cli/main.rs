@@ -12,6 +12,8 @@ mod leftovers;
 mod loss;
 mod peers;
 mod readme;
+#[cfg(target_os = "linux")]
+mod sandbox;
 mod signals;
 mod surroundings;
 mod terminal;

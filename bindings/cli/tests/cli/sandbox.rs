@@ -1,0 +1,68 @@
+//! Emulators, sandboxes and old kernels reject some system calls. A seccomp filter imitates them.
+
+use std::io;
+use std::mem::offset_of;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long, seccomp_data};
+
+use crate::site::{Running, Site, is_alive, until};
+
+/// Makes a system call fail in the command: always, or only with this first argument.
+fn reject(command: &mut Command, call: c_long, argument: Option<c_int>) {
+    let step = |code: u32, k: u32, jf: u8| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut filter = [
+        step(BPF_LD | BPF_ABS, offset_of!(seccomp_data, nr) as u32, 0),
+        step(BPF_JMP | BPF_JEQ, call as u32, 3),
+        step(BPF_LD | BPF_ABS, offset_of!(seccomp_data, args) as u32, 0),
+        step(BPF_JMP | BPF_JEQ, argument.unwrap_or(0) as u32, argument.is_some().into()),
+        step(BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EINVAL as u32, 0),
+        step(BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+    ];
+    // SAFETY: runs between fork and exec. It makes system calls that neither allocate nor lock.
+    unsafe {
+        command.pre_exec(move || {
+            let program =
+                libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+            let failed = libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_usize, 0_usize, 0_usize, 0_usize)
+                != 0
+                || libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as usize, &program)
+                    != 0;
+            if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+        });
+    }
+}
+
+/// Breaks the lock of a command that obeys TERM, while its child doesn't. Returns the messages.
+fn lose_the_lock_without(call: c_long, argument: Option<c_int>) -> String {
+    let site = Site::file();
+    let name = site.name();
+    let script = r#"sh -c 'trap "" TERM; echo $$; exec sleep 100 >&- 2>&-' & wait"#;
+    let mut command = site.fencelock(&["run", "--grace", "200ms", &name, "--", "sh", "-c", script]);
+    reject(&mut command, call, argument);
+    let mut run = Running::start(command);
+    let orphan = run.line().parse().unwrap();
+    site.ended(&["break", "--yes", &name]).assert_silent(0);
+    let ended = run.wait();
+    assert_eq!(ended.code(), 75, "{ended:?}");
+    until(|| !is_alive(orphan));
+    ended.errors
+}
+
+#[test]
+fn g2_without_a_subreaper_a_loss_stops_the_process_group() {
+    let errors = lose_the_lock_without(libc::SYS_prctl, Some(libc::PR_SET_CHILD_SUBREAPER));
+    assert!(errors.contains("can't track orphaned processes"), "{errors}");
+}
+
+#[test]
+fn g2_without_pidfd_a_loss_stops_the_process_group() {
+    lose_the_lock_without(libc::SYS_pidfd_open, None);
+}
+
+#[test]
+fn g2_without_a_parent_death_signal_the_command_runs_with_a_warning() {
+    let errors = lose_the_lock_without(libc::SYS_prctl, Some(libc::PR_SET_PDEATHSIG));
+    assert!(errors.contains("if fencelock is killed"), "{errors}");
+}
