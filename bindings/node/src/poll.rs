@@ -4,7 +4,7 @@ use std::ffi::{c_int, c_void};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr::{null, null_mut};
 
-use napi::bindgen_prelude::{FunctionRef, Unknown};
+use napi::bindgen_prelude::{FunctionRef, JsObjectValue, Unknown};
 use napi::{Env, JsValue, sys};
 
 /// `UV_POLL` in `uv_handle_type`.
@@ -38,6 +38,10 @@ struct Watched {
 ///
 /// This doesn't keep the event loop alive. Returns false if the event loop can't do it.
 pub(crate) fn watch(env: &Env, descriptor: BorrowedFd<'_>, turn: impl Fn() + 'static) -> bool {
+    // Bun exports the functions of libuv, but they abort the process.
+    if is_bun(env).unwrap_or(true) {
+        return false;
+    }
     // SAFETY: this is the thread of `env` and of its event loop. The handle has the size that libuv
     // asks for. It stays in place until `closed`, because a box doesn't move its content.
     unsafe {
@@ -59,6 +63,10 @@ pub(crate) fn watch(env: &Env, descriptor: BorrowedFd<'_>, turn: impl Fn() + 'st
         env.add_env_cleanup_hook(handle as usize, close).is_ok()
             && uv_poll_start(handle, READABLE, readable) == 0
     }
+}
+
+fn is_bun(env: &Env) -> napi::Result<bool> {
+    env.get_global()?.has_named_property("Bun")
 }
 
 unsafe extern "C" fn readable(handle: *mut c_void, _: c_int, _: c_int) {

@@ -123,10 +123,14 @@ const HOME = fileURLToPath(new URL('..', import.meta.url))
  * `fencelock`.
  */
 export class Program {
+  /** The command that runs the code. */
+  static runtime = [process.execPath, '--input-type=module']
+
   constructor(t, code, ...args) {
+    const [runtime, ...options] = new.target.runtime
     this.process = spawn(
-      process.execPath,
-      ['--input-type=module', '-e', `import * as fencelock from '${PACKAGE}'\n${code}`, ...args],
+      runtime,
+      [...options, '-e', `import * as fencelock from '${PACKAGE}'\n${code}`, ...args],
       { stdio: ['pipe', 'pipe', 'pipe'], cwd: HOME },
     )
     this.output = ''
