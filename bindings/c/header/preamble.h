@@ -47,5 +47,6 @@
  * child. For ZooKeeper, this is impossible if the parent has ever had a ZooKeeper client.
  *
  * Exit. When the process ends normally, exit() releases all leases and ends all waits within 500
- * ms. The library starts its threads with the first client, and is never unloaded.
+ * ms. After that, the library starts no more callbacks, but a slow one may still be running. The
+ * library starts its threads with the first client, and is never unloaded.
  */

@@ -114,12 +114,14 @@ pub unsafe extern "C" fn fencelock_acquire_async(
         }
         // `Caller::default()`, because no thread waits for this lock.
         let waiting = lock.lock.acquire(Caller::default(), limit, cancel.cancelled());
+        // The exit ends the wait, and must leave time for the callback.
+        let under_way = runtime.enter();
         start(waiting, move |outcome| {
             // Not on this thread: it moves bytes and renews leases, so it must not wait for the
             // host.
             runtime.call_host(move || {
-                let _call = runtime.enter();
                 callback.run(outcome);
+                drop(under_way);
             });
         })?;
         Ok(())

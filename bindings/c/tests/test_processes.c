@@ -1,5 +1,6 @@
 /* A hostile host with several processes: it forks at any moment, and exits during any call. */
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -227,6 +228,38 @@ static void with_a_handler_that_runs_early(const char *url) {
     of_the_handler = acquired(lock_of(client, "a"));
 }
 
+static atomic_bool is_logging, is_torn_down;
+
+static void log_until_torn_down(int32_t level, const char *message, void *data) {
+    (void)level, (void)message, (void)data;
+    CHECK(!is_torn_down);
+    is_logging = true;
+    while (!is_torn_down)
+        sleep_ms(1);
+}
+
+static void tear_down(void) {
+    is_torn_down = true;
+    sleep_ms(200);
+}
+
+/* The host destroys its logger after the library's exit handler, while warnings are still queued. */
+static void g7_no_callback_starts_after_the_exit_handler(const void *unused) {
+    (void)unused;
+    pid_t child = fork();
+    if (child == 0) {
+        atexit(tear_down);
+        fencelock_set_log(log_until_torn_down, NULL);
+        fencelock_lock *lock = lock_with(connected("memory:"), "a", 100, false);
+        for (int i = 0; i < 4; i++)
+            acquired(lock);
+        while (!is_logging)
+            sleep_ms(1);
+        exit(0);
+    }
+    check_ends_well(child);
+}
+
 static const leaving LEAVING[] = {with_a_held_lease,     with_a_renewal,
                                   with_waits,            with_everything_freed,
                                   with_a_handler_that_runs_late, with_a_handler_that_runs_early};
@@ -281,6 +314,8 @@ void add_process_tests(void) {
                          CLEAN);
     test_add("processes.g9_a_child_forked_during_calls_does_not_hang",
              g9_a_child_forked_during_calls_does_not_hang, NULL, CLEAN, NULL);
+    test_add("processes.g7_no_callback_starts_after_the_exit_handler",
+             g7_no_callback_starts_after_the_exit_handler, NULL, CLEAN, NULL);
     test_on_each_backend("processes.g7_exit_is_quick_and_quiet_and_releases",
                          g7_exit_is_quick_and_quiet_and_releases, CLEAN);
 }

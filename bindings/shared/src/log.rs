@@ -15,7 +15,7 @@ use tracing::span;
 use tracing::subscriber::{Interest, Subscriber};
 use tracing::{Event, Level, Metadata};
 
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, may_call_host};
 use crate::{panic, signals};
 
 /// The length of the queue. Warnings that don't fit are dropped.
@@ -46,10 +46,7 @@ pub fn install(handler: Handler) {
     });
 }
 
-enum Item {
-    Record(Severity, String),
-    End(SyncSender<()>),
-}
+type Record = (Severity, String);
 
 /// The queue of one process.
 #[derive(Default)]
@@ -57,7 +54,9 @@ pub(crate) struct Log(Mutex<Queue>);
 
 #[derive(Default)]
 struct Queue {
-    sender: Option<SyncSender<Item>>,
+    sender: Option<SyncSender<Record>>,
+    /// Disconnects when the thread has ended.
+    ended: Option<Receiver<()>>,
     closed: bool,
 }
 
@@ -70,33 +69,33 @@ impl Log {
         }
         if queue.sender.is_none() {
             let (sender, receiver) = sync_channel(QUEUE);
+            let (running, ended) = sync_channel(0);
             let thread = std::thread::Builder::new().name("fencelock-log".to_owned());
             let work = move || {
                 signals::block();
                 hand_over(&receiver, handler);
+                drop(running);
             };
             if thread.spawn(work).is_ok() {
                 queue.sender = Some(sender);
+                queue.ended = Some(ended);
             }
         }
         if let Some(sender) = &queue.sender {
-            let _ = sender.try_send(Item::Record(severity, message));
+            let _ = sender.try_send((severity, message));
         }
     }
 
-    /// Waits up to `limit` until the queued warnings are delivered, and ends the thread. The thread
-    /// must not call into a host that is shutting down.
+    /// Accepts no more warnings, and waits up to `limit` until the queued ones are delivered.
     pub(crate) fn close(&self, limit: Duration) {
-        let sender = {
+        let ended = {
             let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             queue.closed = true;
-            queue.sender.take()
+            queue.sender = None;
+            queue.ended.take()
         };
-        if let Some(sender) = sender {
-            let (done, ended) = sync_channel(1);
-            if sender.try_send(Item::End(done)).is_ok() {
-                let _ = ended.recv_timeout(limit);
-            }
+        if let Some(ended) = ended {
+            let _ = ended.recv_timeout(limit);
         }
     }
 
@@ -109,22 +108,19 @@ thread_local! {
     static HANDS_OVER: Cell<bool> = const { Cell::new(false) };
 }
 
-fn hand_over(queue: &Receiver<Item>, handler: Handler) {
+/// Returns true on the thread that calls the [`Handler`].
+pub fn is_this_thread() -> bool {
+    HANDS_OVER.get()
+}
+
+fn hand_over(queue: &Receiver<Record>, handler: Handler) {
     HANDS_OVER.set(true);
-    for item in queue {
-        match item {
-            Item::Record(severity, message) => {
-                // If the handler fails for one warning, the later ones must still arrive.
-                let _ = panic::catch(|| {
-                    handler(severity, &message);
-                    Ok(())
-                });
-            }
-            Item::End(done) => {
-                let _ = done.send(());
-                return;
-            }
-        }
+    for (severity, message) in queue.iter().take_while(|_| may_call_host()) {
+        // If the handler fails for one warning, the later ones must still arrive.
+        let _ = panic::catch(|| {
+            handler(severity, &message);
+            Ok(())
+        });
     }
 }
 

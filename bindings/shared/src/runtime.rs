@@ -30,6 +30,9 @@ static RUNTIME: PerProcess<Runtime> = PerProcess::new();
 /// The id of the process in which [`close_all`] was called, or 0.
 static CLOSED_IN: AtomicU32 = AtomicU32::new(0);
 
+/// The id of the process in which [`close_all`] has returned, or 0.
+static ENDED_IN: AtomicU32 = AtomicU32::new(0);
+
 /// The runtime of this process.
 pub struct Runtime {
     engine: &'static Engine,
@@ -111,7 +114,8 @@ impl Runtime {
     }
 
     /// Runs a function of the host once. The function may block and may call fencelock, so it gets
-    /// a separate thread. If no thread can be started, it runs on the caller's thread.
+    /// a separate thread. If no thread can be started, it runs on the caller's thread. After
+    /// [`close_all`] has returned, it never starts.
     pub fn call_host(&self, work: impl FnOnce() + Send + 'static) {
         let here = Arc::new(Mutex::new(Some(work)));
         let there = here.clone();
@@ -159,9 +163,16 @@ fn report_forks() {
 
 fn take_and_run(work: &Mutex<Option<impl FnOnce()>>) {
     let work = work.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if let Some(work) = work {
-        work();
+    match work {
+        Some(work) if may_call_host() => work(),
+        // Dropping the work could call the host too.
+        work => std::mem::forget(work),
     }
+}
+
+/// Returns false once [`close_all`] has returned, because the host then destroys its own state.
+pub(crate) fn may_call_host() -> bool {
+    ENDED_IN.load(Ordering::Acquire) != process_id()
 }
 
 /// Returns an error after [`close_all`].
@@ -185,10 +196,12 @@ pub fn close_all() {
         std::thread::sleep(Duration::from_millis(1));
     }
     runtime.log.close(end.saturating_duration_since(Instant::now()));
+    ENDED_IN.store(process_id(), Ordering::Release);
 }
 
 /// Accepts work again after [`close_all`], for hosts that restart in the same process.
 pub fn reopen() {
+    ENDED_IN.store(0, Ordering::Release);
     if CLOSED_IN.swap(0, Ordering::AcqRel) == process_id()
         && let Some(runtime) = Runtime::existing()
     {

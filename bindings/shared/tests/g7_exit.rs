@@ -1,0 +1,48 @@
+//! After `close_all`, the host tears itself down. So none of its functions may start any more.
+
+use std::cell::RefCell;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Barrier, Mutex};
+use std::time::Duration;
+
+use fencelock_shared::log::{self, Severity};
+use fencelock_shared::{Runtime, runtime};
+
+static SENDER: Mutex<Option<Sender<()>>> = Mutex::new(None);
+static STEP: Barrier = Barrier::new(2);
+
+thread_local! {
+    /// Closes the channel when the log's thread ends.
+    static LATE: RefCell<Option<Sender<()>>> = const { RefCell::new(None) };
+}
+
+/// Blocks in the first warning, and reports each later one.
+fn handler(_: Severity, _: &str) {
+    LATE.with_borrow_mut(|late| match late {
+        Some(late) => late.send(()).expect("the test listens"),
+        None => {
+            *late = SENDER.lock().expect("no panic").take();
+            STEP.wait();
+            STEP.wait();
+        }
+    });
+}
+
+#[test]
+fn g7_no_function_of_the_host_starts_after_the_exit() {
+    let (sender, late) = channel();
+    *SENDER.lock().unwrap() = Some(sender);
+    log::install(handler);
+    let runtime = Runtime::current().unwrap();
+    for _ in 0..300 {
+        tracing::warn!(target: "fencelock", "lease lost");
+    }
+    STEP.wait();
+    runtime::close_all();
+    STEP.wait();
+
+    let (sender, called) = channel();
+    runtime.call_host(move || sender.send(()).unwrap());
+    let is_called = called.recv_timeout(Duration::from_millis(200)).is_ok();
+    assert_eq!((late.iter().count(), is_called), (0, false));
+}
