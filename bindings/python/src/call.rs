@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use fencelock::{Error, ErrorKind, HolderInfo, LockInfo, Result};
 use fencelock_shared::operation::{self, Started, Work};
-use fencelock_shared::{Cancel, Runtime, Value, json, runtime};
+use fencelock_shared::{Cancel, Runtime, Value, json, log, runtime};
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
 use crate::client::Client;
 use crate::completions::Completions;
 use crate::errors::{Failure, exception};
+use crate::interpreter;
 use crate::lease::Lease;
 
 /// The time after which the main thread looks for signals. Ctrl-C must work within 0.5 s.
@@ -186,14 +187,9 @@ fn finish(py: Python<'_>, outcome: Result<Value>) -> Result<Py<PyAny>, Failure> 
 /// closed client.
 pub(crate) fn told(py: Python<'_>, error: Error) -> PyResult<Error> {
     let ending = runtime::check_open().is_err();
-    if ending
-        && py.import("threading")?.call_method0("current_thread")?.getattr("daemon")?.is_truthy()?
-    {
-        py.detach(|| {
-            loop {
-                std::thread::park();
-            }
-        })
+    // `logging` waits for its handlers at exit, so the log's thread must return.
+    if ending && !log::is_this_thread() && interpreter::call(py, "is_daemon", ())?.is_truthy()? {
+        py.detach(interpreter::block_forever)
     }
     Ok(error)
 }
@@ -201,9 +197,7 @@ pub(crate) fn told(py: Python<'_>, error: Error) -> PyResult<Error> {
 /// Returns true on the main thread. Only that thread runs signal handlers, so other threads needn't
 /// wake up to look for signals.
 fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
-    let threading = py.import("threading")?;
-    let main = threading.call_method0("main_thread")?.getattr("ident")?;
-    threading.call_method0("get_ident")?.eq(main)
+    interpreter::call(py, "is_main_thread", ())?.is_truthy()
 }
 
 /// Returns a value and an exception for `Completions::drain`. One of them is `None`.

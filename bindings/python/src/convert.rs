@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyInt, PyString};
 
 use crate::errors::Failure;
+use crate::interpreter;
 
 pub(crate) const MAX_HOLD: &str = "a time longer than ttl, or None";
 
@@ -23,7 +24,7 @@ pub(crate) fn seconds(
     if value.is_instance_of::<PyBool>() || value.is_instance_of::<PyString>() {
         return Err(wrong_type(value, what, "a number of seconds"));
     }
-    let number = match value.extract::<f64>() {
+    let number = match interpreter::float(value) {
         Ok(number) => number,
         // An int that is too large for a float is still a number.
         Err(error) if error.is_instance_of::<PyOverflowError>(value.py()) => f64::INFINITY,

@@ -8,6 +8,7 @@ use fencelock::Error;
 use pyo3::prelude::*;
 
 use crate::call::holder_tuple;
+use crate::interpreter;
 
 /// An error on its way to Python, from fencelock or from Python itself. `?` converts both.
 pub(crate) enum Failure {
@@ -40,13 +41,8 @@ impl From<Failure> for PyErr {
 pub(crate) fn exception(py: Python<'_>, error: &Error) -> PyErr {
     let cause = error.source().map(ToString::to_string);
     let holder = error.holder().cloned().map(holder_tuple);
-    let made = py
-        .import("fencelock._errors")
-        .and_then(|module| module.getattr("from_code"))
-        .and_then(|make| {
-            make.call1((error.kind().code(), error.to_string(), cause, holder, error.ahead()))
-        });
-    match made {
+    let fields = (error.kind().code(), error.to_string(), cause, holder, error.ahead());
+    match interpreter::call(py, "from_code", fields) {
         Ok(value) => PyErr::from_value(value),
         Err(failed) => failed,
     }

@@ -5,6 +5,7 @@
 //! Each of these rules comes from an incident:
 //!
 //! - The engine's thread never takes the GIL, because a busy interpreter would stop all renewals.
+//! - Only `interpreter.rs` runs Python code, because the exit of the process may end a thread there.
 //! - A lease that crosses from Rust releases itself if Python never receives it.
 //! - Nothing process-wide is created inside a `LazyLock`: a child that is forked meanwhile hangs.
 
@@ -13,6 +14,7 @@ mod client;
 mod completions;
 mod convert;
 mod errors;
+mod interpreter;
 mod lease;
 mod lock;
 
@@ -93,12 +95,11 @@ fn to_logging(severity: Severity, message: &str) {
     };
     // `try_attach` also copes with an interpreter that is shutting down.
     Python::try_attach(|py| {
-        let logged = py
-            .import("logging")
-            .and_then(|logging| logging.call_method1("getLogger", ("fencelock",)))
-            .and_then(|logger| logger.call_method1("log", (level, "%s", message)));
-        if let Err(error) = logged {
-            error.write_unraisable(py, None);
+        // At exit, a handler that uses a lock fails with `Closed`, which is no fault.
+        if let Err(error) = interpreter::call(py, "log", (level, message))
+            && runtime::check_open().is_ok()
+        {
+            interpreter::write_unraisable(py, error);
         }
     });
 }

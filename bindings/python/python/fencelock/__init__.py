@@ -7,6 +7,8 @@
 The same lock serves asyncio: ``async with client.lock("orders/42") as lease``.
 """
 
+# The native module needs `_callbacks`, even when a first import is no longer possible.
+from . import _callbacks  # noqa: F401
 from ._client import Client, ClientOptions, LockOptions, connect, connect_async
 from ._errors import (
     AuthFailed,

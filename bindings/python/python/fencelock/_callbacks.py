@@ -1,0 +1,23 @@
+"""The functions that the native module calls; see `src/interpreter.rs`."""
+
+import logging
+import threading
+
+from ._errors import from_code
+
+__all__ = ["from_code", "is_daemon", "is_main_thread", "log"]
+
+
+def is_daemon() -> bool:
+    """Returns whether the process can end while this thread runs."""
+    return threading.current_thread().daemon
+
+
+def is_main_thread() -> bool:
+    """Returns whether this thread runs the signal handlers."""
+    return threading.get_ident() == threading.main_thread().ident
+
+
+def log(level: int, message: str) -> None:
+    """Writes a message of the core to the log."""
+    logging.getLogger("fencelock").log(level, "%s", message)

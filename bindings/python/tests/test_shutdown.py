@@ -1,0 +1,61 @@
+"""Threads that run Python code inside a native call while the interpreter shuts down."""
+
+import pytest
+
+from support import Program
+
+# `stall` returns while the interpreter clears its modules. Python ends other threads at that point.
+PRELUDE = """
+import builtins, logging, os, sys, threading, time
+import fencelock
+client = fencelock.connect("memory:")
+logger = logging.getLogger("fencelock")
+inside = threading.Event()
+resumed, resume = os.pipe()
+
+def stall(*_, **__):
+    inside.set()
+    os.read(resumed, 1)
+
+class Shutdown:
+    def __del__(self, write=os.write, sleep=time.sleep, resume=resume):
+        write(resume, b".")
+        sleep(0.5)
+        write(1, b"survived")
+sys.modules["shutdown"] = Shutdown()
+
+def warn():
+    global lost
+    lost = client.lock("lost", ttl=0.5, renew=False).acquire()
+    lost.lost.wait()
+
+def daemon(timeout):
+    threading.Thread(target=lambda: lock.acquire(timeout=timeout), daemon=True).start()
+
+lock = client.lock("a")
+lease = lock.acquire()
+"""
+
+CASES = {
+    "logging": "logger.addFilter(stall); warn()",
+    "a failure of logging": "logger.addFilter(lambda _: 1 / 0); sys.unraisablehook = stall; warn()",
+    "an exception": "fencelock.LockTimeout.__init__ = stall; daemon(0)",
+    "a long wait": "threading.main_thread = stall; daemon(None)",
+    "an import": "builtins.__import__ = stall; daemon(0)",
+    "an argument": "daemon(type('Seconds', (), {'__float__': stall})())",
+    # `logging` waits for its handlers at exit, so a handler's call must return.
+    "a handler that waits for a lock": """
+class Handler(logging.Handler):
+    def emit(self, record):
+        inside.set()
+        lock.acquire()
+logger.addHandler(Handler())
+warn()
+""",
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_g7_exit_is_clean_while_native_code_calls_python(case: str) -> None:
+    with Program(PRELUDE + CASES[case] + "\ninside.wait()") as program:
+        assert program.end() == "survived"
