@@ -159,12 +159,13 @@ final class Call {
     }
 
     /** Returns the nanoseconds for which this thread may wait in native code. */
-    private static long moment() {
+    static long moment() {
         try {
             Thread us = Thread.currentThread();
             return IS_VIRTUAL != null && (boolean) IS_VIRTUAL.invokeExact(us) ? 0 : MOMENT;
         } catch (Throwable e) {
-            throw new AssertionError(e);
+            // A method handle allocates at some calls, which can fail. Every thread may wait in Java.
+            return 0;
         }
     }
 

@@ -167,7 +167,7 @@ public final class NamedLock implements Lock {
             Call.Answer answer = Call.awaitOrCancel(trying(thisThread()));
             hold = answer.value() == 0 ? null : first(answer, true, false);
         }
-        return Optional.ofNullable(hold).map(RustLock::of);
+        return hold == null ? Optional.empty() : present(RustLock.of(hold));
     }
 
     // Transactions.
@@ -496,8 +496,17 @@ public final class NamedLock implements Lock {
     public CompletableFuture<Optional<RustLock>> tryAcquireAsync() {
         return Call.async(
                 trying(NO_THREAD),
-                answer -> answer.value() == 0 ? Optional.empty() : Optional.of(ofNoThread(answer)),
+                answer -> answer.value() == 0 ? Optional.empty() : present(ofNoThread(answer)),
                 held -> held.ifPresent(RustLock::abandon));
+    }
+
+    private static Optional<RustLock> present(RustLock lock) {
+        try {
+            return Optional.of(lock);
+        } catch (OutOfMemoryError e) {
+            lock.abandon();
+            throw e;
+        }
     }
 
     private RustLock ofNoThread(Call.Answer answer) {
@@ -543,7 +552,7 @@ public final class NamedLock implements Lock {
             Traces.link(answer.value());
             NativeLease lease = new NativeLease(claim, answer.value(), fixed);
             return client.holdings.first(lease, ofThread, forUnlock);
-        } catch (OutOfMemoryError e) {
+        } catch (Error e) {
             // The program never gets this lock, so nothing else would release it.
             Native.freeLease(answer.value());
             throw e;

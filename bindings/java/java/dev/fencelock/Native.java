@@ -1,6 +1,10 @@
 package dev.fencelock;
 
+import java.lang.invoke.MethodHandles;
 import java.lang.ref.Cleaner;
+import java.lang.ref.Reference;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Consumer;
 
 /**
  * The native library. A method that can fail or wait returns its details as bytes, and writes its
@@ -25,10 +29,32 @@ final class Native {
                     "the library that was loaded is fencelock " + found + ", not " + VERSION);
         }
         prepare();
+        linkCleanup();
         Call.startDelivery();
     }
 
     private Native() {}
+
+    /**
+     * Links the code that must work without memory: waiting for a result, and giving a lock back.
+     * The JVM allocates at the first use of a native method or a class, even a class of the JDK.
+     */
+    private static void linkCleanup() {
+        // No call and no lease has the number 0.
+        cancel(0);
+        isHeld(0);
+        isLost(0);
+        freeLease(0);
+        LockSupport.unpark(null);
+        Reference.reachabilityFence(Cleaner.Cleanable.class);
+        Reference.reachabilityFence(Consumer.class);
+        try {
+            MethodHandles.lookup().ensureInitialized(RustLock.class);
+            MethodHandles.lookup().ensureInitialized(LockInfo.State.class);
+        } catch (IllegalAccessException e) {
+            throw new AssertionError(e);
+        }
+    }
 
     private static native void prepare();
 

@@ -171,7 +171,8 @@ final class NativeLease {
             if (!state.released) {
                 throw freed;
             }
-        } catch (OutOfMemoryError e) {
+        } catch (Error e) {
+            // The JVM may report a lack of memory as another error, while it links code.
             // The caller won't try again, and the watchdog would renew the lease forever.
             abandon();
             throw e;

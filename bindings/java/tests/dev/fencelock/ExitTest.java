@@ -77,13 +77,22 @@ class ExitTest {
 
     @Test
     void aPassingLackOfMemoryLosesNoResultAndNoLock() throws Exception {
+        isServedWithASmallHeap("hungry");
+    }
+
+    @Test
+    void g7TheFirstUnlockNeedsNoMemory() throws Exception {
+        isServedWithASmallHeap("cold");
+    }
+
+    private void isServedWithASmallHeap(String name) throws Exception {
         String classPath = System.getProperty("java.class.path");
-        String[] program = {"hungry", Support.url("redis", directory), "a"};
+        String[] program = {name, Support.url("redis", directory), "a"};
         List<String> small = List.of("-Xmx16m", "-XX:-UseTLAB");
         try (Support.Program jvm =
                 new Support.Program(classPath, small, "dev.fencelock.Programs", program)) {
-            assertEquals("served", jvm.line());
-            jvm.end(0);
+            // `end` comes first, because it shows the errors of the program.
+            assertEquals("served", jvm.end(0).split("\n")[0]);
         }
     }
 

@@ -3,6 +3,7 @@ package dev.fencelock;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
@@ -67,6 +68,7 @@ final class Programs {
                 Thread.sleep(50);
             }
             case "hungry" -> starve(lock);
+            case "cold" -> starveAtFirstUse(client, lock);
             case "lost" -> {
                 lock.lock();
                 lock.lost().thenRun(() -> System.out.println("lost"));
@@ -118,6 +120,8 @@ final class Programs {
     /** Uses up all memory several times, while threads contend for the lock. */
     private static void starve(NamedLock lock) throws Exception {
         AtomicBoolean over = new AtomicBoolean();
+        CountDownLatch acquired = new CountDownLatch(1);
+        CountDownLatch timedOut = new CountDownLatch(1);
         Support.Threads threads = new Support.Threads();
         for (int i = 0; i < 8; i++) {
             threads.start(
@@ -130,6 +134,9 @@ final class Programs {
                                     } finally {
                                         lock.unlock();
                                     }
+                                    acquired.countDown();
+                                } else {
+                                    timedOut.countDown();
                                 }
                             } catch (OutOfMemoryError e) {
                                 // The next round may have more memory.
@@ -137,19 +144,13 @@ final class Programs {
                         }
                     });
         }
-        Thread.sleep(500); // All classes are loaded.
+        // A class of the JDK or of OpenTelemetry stays unusable if it runs out of memory while it
+        // initializes. So both outcomes must have happened once.
+        acquired.await(Support.LIMIT.toSeconds(), TimeUnit.SECONDS);
+        timedOut.await(Support.LIMIT.toSeconds(), TimeUnit.SECONDS);
         List<Object> all = new ArrayList<>(100_000);
         for (int i = 0; i < 5; i++) {
-            // The objects get smaller, until no object at all fits.
-            for (int size : new int[] {1 << 20, 1 << 10, 1}) {
-                try {
-                    while (true) {
-                        all.add(new byte[size]);
-                    }
-                } catch (OutOfMemoryError e) {
-                    // Continue with the next smaller size.
-                }
-            }
+            fillHeap(all);
             LockSupport.parkNanos(50_000_000);
             all.clear();
             Thread.sleep(20);
@@ -160,6 +161,52 @@ final class Programs {
         lock.acquireAsync(Support.LIMIT).get().release();
         lock.acquire(Support.LIMIT).release();
         System.out.println("served");
+    }
+
+    /** Has no memory for the first unlock of this JVM, nor for the first grant to a waiter. */
+    private static void starveAtFirstUse(Fencelock client, NamedLock lock) throws Exception {
+        Support.Threads threads = new Support.Threads();
+        lock.lock();
+        threads.start(
+                () -> {
+                    try {
+                        lock.acquire().release();
+                    } catch (OutOfMemoryError e) {
+                        // The lock must become free anyway.
+                    }
+                });
+        Support.untilQueued(client, lock.name(), 1);
+        List<Object> all = new ArrayList<>(100_000);
+        fillHeap(all);
+        // Each blocking call begins with this. The JVM recompiles its method handle after 127 calls.
+        for (int i = 0; i < 200; i++) {
+            if (Call.moment() == 0) {
+                break;
+            }
+        }
+        try {
+            lock.unlock();
+        } catch (OutOfMemoryError e) {
+            // The lock must become free anyway.
+        }
+        LockSupport.parkNanos(300_000_000);
+        all.clear();
+        threads.join(Support.LIMIT);
+        lock.acquireAsync(Support.LIMIT).get().release();
+        System.out.println("served");
+    }
+
+    /** Adds smaller and smaller objects, until no object at all fits. */
+    private static void fillHeap(List<Object> all) {
+        for (int size = 1 << 20; size > 0; size >>= 10) {
+            try {
+                while (true) {
+                    all.add(new byte[size]);
+                }
+            } catch (OutOfMemoryError e) {
+                // Continue with the next smaller size.
+            }
+        }
     }
 
     private static void ending() {
