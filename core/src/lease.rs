@@ -195,8 +195,8 @@ impl Lease {
     ///
     /// `Lost` if the lock is no longer yours.
     ///
-    /// `Unavailable` if the backend doesn't answer within the request timeout. The lease then lasts
-    /// until its deadline.
+    /// `Unavailable` if the backend doesn't answer within the request timeout, or a third of a
+    /// short ttl. The lease then lasts until its deadline.
     pub async fn renew(&self) -> Result<()> {
         self.renew_for(self.parts.first().contender.ttl).await
     }
@@ -212,8 +212,10 @@ impl Lease {
         let ttl = ttl.map_err(|e| e.of_lock(&self.parts.first().contender.name))?;
         self.shared.check_usable()?;
         self.check()?;
-        // Unlike the watchdog, this call doesn't retry, so it waits as long as a reply can count.
-        let limit = self.shared.settings.request_timeout.min(self.remaining());
+        // Unlike the watchdog, this call doesn't retry. The rest of the ttl lets the caller retry.
+        let first = self.parts.first();
+        let limit = self.shared.settings.request_timeout.min(first.contender.ttl / 3);
+        let limit = limit.max(first.request_limit);
         let sent = Instant::now();
         let renewals = self.parts.iter().map(|held| held.renewal(ttl, sent)).collect();
         let renewal = async { self.shared.backend.renew(renewals).await };
