@@ -144,7 +144,10 @@ NODE_FLAGS = --test-concurrency=$(AT_ONCE) $(NODE_K) \
 	--test-reporter=spec --test-reporter-destination=stdout \
 	--test-reporter=junit --test-reporter-destination=$(LOGS)/$(1).xml
 
-test-node: $(call dev,node) ## the Node tests, with real servers
+target/tools/bin/bun: | tools-node
+	npm install --global --prefix target/tools --no-audit --no-fund bun@1.5.0
+
+test-node: $(call dev,node) $(call tier,,target/tools/bin/bun) ## the Node tests, with real servers
 	@mkdir -p $(LOGS)
 	$(WITH_SERVERS) bindings/node/tests/run $(call NODE_FLAGS,test-node)
 
@@ -317,7 +320,7 @@ lint-rust: tools-rust tools-lint .venv/.ready
 	cargo test --quiet $(LOCKED) -p fencelock-c-header
 
 lint-macos: tools-rust tools-lint
-	tests/check-macos.sh
+	tests/check-macos.sh $(LOCKED)
 
 lint-python: .venv/.ready
 	$(VENV)/ruff check .

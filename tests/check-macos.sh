@@ -12,7 +12,7 @@ has_std || rustup target add $target >/dev/null 2>&1 || true
 if ! has_std; then
     # A standard library only works with the compiler that built it.
     rust=$PWD/target/tools/rust-macos
-    [[ -d $rust ]] || tests/tools conda "$rust" rust=1.96.0 rust-std-$target=1.96.0
+    tests/tools conda "$rust" rust=1.96.0 rust-std-$target=1.96.0
     export PATH=$rust/bin:$PATH
 fi
 
