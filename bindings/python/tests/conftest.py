@@ -21,7 +21,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 SLOW_FILES = [
     *("busy", "cancel", "django", "exit", "fork", "gevent", "memory", "migrate_pages"),
-    *("mixed_fleet", "services", "signals", "zookeeper_fleets"),
+    *("mixed_fleet", "services", "shutdown", "signals", "zookeeper_fleets"),
 ]
 SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb"]
 
