@@ -19,7 +19,7 @@ from sqlalchemy import Engine
 UNITS = 25
 BUYERS = 8
 ATTEMPTS = 4 * UNITS  # ends a buyer that never sees an empty stock
-# Redisson's timer ticks every 100 ms, so its watchdog can't keep a much shorter lock alive.
+# Short enough for pauses to outlast it, and long enough for both watchdogs to renew in time.
 SHORT_TTL = 0.3
 LONG_TTL = 60.0
 HANG = 180.0
