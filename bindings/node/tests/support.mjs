@@ -20,7 +20,7 @@ export const LIMIT = 20_000
 /** Milliseconds by which a busy machine may be late. A request to a silent server takes longer. */
 export const LATE = 1900
 
-/** Whether only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
+/** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
 const QUICK = process.env.FENCELOCK_TEST_TIER === 'quick'
 /** Declares a test that the quick tier leaves out. The script `run` lists the slow files. */
 export const slow = QUICK ? () => {} : test

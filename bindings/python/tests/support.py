@@ -17,7 +17,7 @@ LIMIT = 60.0
 LATE = 1.9
 """Seconds by which a busy machine may be late. A request to a silent server takes longer."""
 QUICK = os.environ.get("FENCELOCK_TEST_TIER") == "quick"
-"""Whether only the quick tier runs. Its tests must pass even if a process stalls for seconds."""
+"""True if only the quick tier runs. Its tests must pass even if a process stalls for seconds."""
 
 
 def wait_until(condition: Callable[[], object], limit: float = LIMIT) -> None:

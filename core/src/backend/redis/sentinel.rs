@@ -22,7 +22,7 @@ use crate::engine::Engine;
 
 /// The time limit for the answer of one sentinel.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long requests rely on an answer of the sentinels, counted from before the question.
+/// The time for which an answer of the sentinels is valid, counted from before the question.
 pub(super) const FRESH: Duration = Duration::from_millis(100);
 
 /// The sentinels of one service.

@@ -36,7 +36,7 @@ const CONNECTION_TIMEOUTS: (Duration, Duration) =
 pub(super) struct Approach {
     address: Address,
     tls: Option<zk::TlsOptions>,
-    /// How long the client's timeouts allow a server to be silent.
+    /// The longest silence of a server that the client's timeouts allow.
     patience: Duration,
 }
 

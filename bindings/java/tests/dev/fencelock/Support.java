@@ -28,7 +28,7 @@ final class Support {
      */
     static final Duration LIMIT = Duration.ofSeconds(20);
 
-    /** Whether only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
+    /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
     private static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
 
     /**

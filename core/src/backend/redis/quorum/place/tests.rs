@@ -293,12 +293,17 @@ fn g7_every_node_that_may_know_of_a_place_hears_of_its_end() {
     assert_eq!(place.traces(), [(0, false), (1, true)], "node 1 may still get the request");
 }
 
-/// Returns a lease that nodes 0 and 2 renewed for 30 s. Node 2 still owes its first reply.
+/// Returns a lease that nodes 0 and 2 renewed for 30 s. Node 2 has pushed its vote, and still owes
+/// a reply.
 fn renewed_before_a_reply() -> Place {
     let mut place = place(3);
     asks(&mut place, 0);
     place.answered(0, Answer::Vote(7), at(1));
     place.answered(1, Answer::Vote(7), at(1));
+    place.answered(2, queued(7), at(1));
+    place.changed(2, at(1));
+    assert_eq!(asks(&mut place, 1), [(2, Ask::Vote { is_known: true, floor: 7 })]);
+    place.pushed(2, 7, at(1));
     place.renewed(0, true, at(2), TTL * 10, at(3));
     assert_eq!(place.renewed(2, true, at(2), TTL * 10, at(3)), Some(deadline(at(2), TTL * 10)));
     place
