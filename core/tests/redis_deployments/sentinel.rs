@@ -173,6 +173,10 @@ async fn g1_without_sentinels_a_primary_counts_only_while_its_replicas_follow_it
     service.freeze_sentinels();
     tokio::time::sleep(STALE).await;
     lease.renew().await.unwrap();
+    // The connection outlasts a stall, because the client couldn't open another one.
+    ask::<()>(service.servers[0].port(), &["CLIENT", "PAUSE", "3000"]).unwrap();
+    tokio::time::sleep(STALE).await;
+    until("a renewal after the stall", || async { lease.renew().await.is_ok() }).await;
     // A sentinel that this client can't reach would send the same command.
     ask::<()>(service.servers[1].port(), &["REPLICAOF", "NO", "ONE"]).unwrap();
     tokio::time::sleep(STALE).await;
@@ -182,7 +186,7 @@ async fn g1_without_sentinels_a_primary_counts_only_while_its_replicas_follow_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_frozen_sentinels_delay_a_client_only_once() {
+async fn g4_frozen_sentinels_delay_a_busy_client_only_once() {
     let service = RedisService::start(0);
     let client = Client::connect(&service.url()).await.unwrap();
     let lease = lock(&client, "a", LONG).acquire().await.unwrap();
@@ -195,7 +199,20 @@ async fn g4_frozen_sentinels_delay_a_client_only_once() {
         delays.push(start.elapsed());
     }
     delays.sort();
-    assert!(delays[3] < ms(400), "{delays:?}");
+    assert!(delays[3] < ms(250), "{delays:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_stale_sentinel_does_not_outvote_others_that_once_failed() {
+    let (service, old) = (RedisService::start(0), RedisServer::start());
+    let stale = format!("://127.0.0.1:{},", play_sentinel(Arc::new(old.port().into())));
+    service.freeze_sentinels();
+    let client = Client::connect(&service.url().replace("://", &stale)).await.unwrap();
+    tokio::time::sleep(ms(1_000)).await;
+    service.thaw_sentinels();
+    tokio::time::sleep(ms(1_000)).await;
+    let _lease = lock(&client, "a", LONG).acquire().await.unwrap();
+    assert!(has_lock(service.primary(), "a") && !has_lock(old.port(), "a"));
 }
 
 /// Plays a sentinel that names this port.

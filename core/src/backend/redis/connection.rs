@@ -30,6 +30,9 @@ const SILENCE: Duration = Duration::from_millis(250);
 const SURELY_WRITTEN: Duration = Duration::from_millis(10);
 /// After this long without a request, the connection may have no reader that would notice its end.
 const IDLE: Duration = Duration::from_millis(50);
+/// The time for which a silent primary keeps its connection while no sentinel answers. A new
+/// connection would need a sentinel.
+const LONGEST_STALL: Duration = Duration::from_secs(30);
 
 /// One connection. Requests under way keep it alive after its replacement.
 pub(super) struct Connection {
@@ -179,18 +182,24 @@ impl Connection {
 
     /// Returns true if the sentinels still name this server.
     ///
-    /// If no sentinel answers, the server must show within `limit` that it still has its replicas.
-    /// A failover takes them away.
+    /// If no sentinel answers, the server must show that it still has its replicas. A failover takes
+    /// them away. While the server is silent too, the sentinels are asked again after each `limit`.
     pub(super) async fn is_primary(
         self: &Arc<Self>,
         sentinels: &Sentinels,
         limit: Duration,
     ) -> bool {
-        if let Ok(named) = sentinels.primary_without_delay().await {
-            return named == self.address;
-        }
         let needed = self.replicas.load(Ordering::Relaxed).max(1);
-        matches!(within(limit, self.check_role()).await, Some(Ok(replicas)) if replicas >= needed)
+        let (mut role, end) = (pin!(self.check_role()), Instant::now().plus(LONGEST_STALL));
+        while Instant::now() < end {
+            if let Ok(named) = sentinels.primary_without_delay().await {
+                return named == self.address;
+            }
+            if let Some(role) = within(limit, role.as_mut()).await {
+                return role.is_ok_and(|replicas| replicas >= needed);
+            }
+        }
+        false
     }
 
     /// Returns the number of replicas, or fails if the server is not a primary. The sentinels may

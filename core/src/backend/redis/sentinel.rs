@@ -5,7 +5,7 @@
 //! of waiting for `+switch-master`, because a client can miss that message without noticing.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -17,11 +17,13 @@ use tokio::task::JoinHandle;
 use super::dial::{Dialer, Endpoint};
 use super::fault::Fault;
 use super::link::Link;
-use crate::clock::within;
+use crate::clock::{Instant, within};
 use crate::engine::Engine;
 
 /// The time limit for the answer of one sentinel.
 const ANSWER: Duration = Duration::from_millis(500);
+/// The same limit for a connected client. It leaves time for the releases at exit.
+const CONFIRMATION: Duration = Duration::from_millis(300);
 /// The time for which an answer of the sentinels is valid, counted from before the question.
 pub(super) const FRESH: Duration = Duration::from_millis(100);
 
@@ -37,15 +39,16 @@ pub(super) struct Sentinels {
 struct Sentinel {
     service: String,
     link: Link,
-    /// The last question got an error or no answer.
-    has_failed: AtomicBool,
+    /// The end of the time in which confirmations don't wait for this sentinel, in nanoseconds of
+    /// [`Instant`]. The time is short, or a minority could decide long after an outage.
+    skipped_until: AtomicU64,
 }
 
 impl Sentinels {
     pub(super) fn new(service: &str, addresses: Vec<ConnectionAddr>, dialer: &Dialer) -> Self {
         let sentinel = |address| {
             let link = Link::new(Endpoint::Fixed(address), dialer.clone());
-            Arc::new(Sentinel { service: service.to_owned(), link, has_failed: false.into() })
+            Arc::new(Sentinel { service: service.to_owned(), link, skipped_until: 0.into() })
         };
         Sentinels {
             all: addresses.into_iter().map(sentinel).collect(),
@@ -58,12 +61,15 @@ impl Sentinels {
     /// returns the most frequent answer within the time limit. A sentinel that is cut off may still
     /// name a primary that the others have replaced.
     pub(super) async fn primary(&self) -> Result<ConnectionAddr, Fault> {
-        self.ask_all(|_| true).await
+        self.ask_all(self.limit, |_| true).await
     }
 
-    /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that failed last time.
+    /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that have just failed.
     pub(super) async fn primary_without_delay(&self) -> Result<ConnectionAddr, Fault> {
-        self.ask_all(|sentinel| !sentinel.has_failed.load(Ordering::Relaxed)).await
+        let is_awaited = |sentinel: &Sentinel| {
+            sentinel.skipped_until.load(Ordering::Relaxed) <= Instant::now().as_nanos()
+        };
+        self.ask_all(self.limit.min(CONFIRMATION), is_awaited).await
     }
 
     /// Waits until a request finds that the sentinels name another primary.
@@ -77,13 +83,17 @@ impl Sentinels {
         self.all.iter().for_each(|sentinel| sentinel.link.end());
     }
 
-    async fn ask_all(&self, waits_for: fn(&Sentinel) -> bool) -> Result<ConnectionAddr, Fault> {
+    async fn ask_all(
+        &self,
+        limit: Duration,
+        waits_for: fn(&Sentinel) -> bool,
+    ) -> Result<ConnectionAddr, Fault> {
         let engine = Engine::current().map_err(|_| Fault::Interrupted)?;
         let (mut answers, mut awaited) = (FuturesUnordered::new(), 0);
         for sentinel in &self.all {
             let is_awaited = waits_for(sentinel);
             awaited += usize::from(is_awaited);
-            let answer = sentinel.clone().spawn_question(engine, self.limit);
+            let answer = sentinel.clone().spawn_question(engine, limit);
             answers.push(answer.map(move |answer| (is_awaited, answer.ok().flatten())));
         }
         let mut votes: Vec<(ConnectionAddr, usize)> = Vec::new();
@@ -123,7 +133,7 @@ impl Sentinels {
                 Some(fault) if !is_late || !fault.is_outage() => {
                     no_answer(&format!("none can be reached ({})", fault.text()))
                 }
-                _ => Fault::Late(self.limit),
+                _ => Fault::Late(limit),
             }),
         }
     }
@@ -138,7 +148,9 @@ impl Sentinel {
     ) -> JoinHandle<Option<Result<ConnectionAddr, Fault>>> {
         engine.spawn(async move {
             let answer = within(limit, self.ask()).await;
-            self.has_failed.store(!matches!(answer, Some(Ok(_))), Ordering::Relaxed);
+            let has_failed = !matches!(answer, Some(Ok(_)));
+            let until = if has_failed { Instant::now().plus(ANSWER).as_nanos() } else { 0 };
+            self.skipped_until.store(until, Ordering::Relaxed);
             answer
         })
     }
