@@ -8,6 +8,7 @@ use std::time::Duration;
 use fencelock::{Error, ErrorKind, HolderInfo, LockInfo, Result};
 use fencelock_shared::operation::{self, Started, Work};
 use fencelock_shared::{Cancel, Runtime, Value, json, log, runtime};
+use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
@@ -17,6 +18,8 @@ use crate::errors::{Failure, exception};
 use crate::interpreter;
 use crate::lease::Lease;
 
+/// The time for which a daemon thread waits for the end of the process.
+const EXIT_PATIENCE: Duration = Duration::from_secs(5);
 /// The time after which the main thread looks for signals. Ctrl-C must work within 0.5 s.
 const SLICE: Duration = Duration::from_millis(50);
 
@@ -182,14 +185,15 @@ fn finish(py: Python<'_>, outcome: Result<Value>) -> Result<Py<PyAny>, Failure> 
     }
 }
 
-/// Returns the error. In a daemon thread of an ending process, it blocks forever instead, like
-/// every other call of such a thread. Otherwise a correct program would print an error about its
-/// closed client.
+/// Returns the error, unless this is a daemon thread of an ending process. A correct program would
+/// then print an error about its closed client, so the thread waits for the end instead. If the end
+/// doesn't come, the exit may need a mutex that the thread holds. `SystemExit` frees that in silence.
 pub(crate) fn told(py: Python<'_>, error: Error) -> PyResult<Error> {
     let ending = runtime::check_open().is_err();
     // `logging` waits for its handlers at exit, so the log's thread must return.
     if ending && !log::is_this_thread() && interpreter::call(py, "is_daemon", ())?.is_truthy()? {
-        py.detach(interpreter::block_forever)
+        py.detach(|| std::thread::sleep(EXIT_PATIENCE));
+        return Err(PySystemExit::new_err(()));
     }
     Ok(error)
 }

@@ -59,7 +59,7 @@ pub(crate) fn write_unraisable(py: Python<'_>, error: PyErr) {
 }
 
 /// Blocks this thread until the process ends.
-pub(crate) fn block_forever() -> ! {
+fn block_forever() -> ! {
     loop {
         std::thread::park();
     }

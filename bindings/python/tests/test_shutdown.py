@@ -24,6 +24,12 @@ class Shutdown:
         write(1, b"survived")
 sys.modules["shutdown"] = Shutdown()
 
+# `logging` waits for its handlers at exit, so a handler's call must return.
+class Locking(logging.Handler):
+    def emit(self, record):
+        inside.set()
+        lock.acquire()
+
 def warn():
     global lost
     lost = client.lock("lost", ttl=0.5, renew=False).acquire()
@@ -43,15 +49,9 @@ CASES = {
     "a long wait": "threading.main_thread = stall; daemon(None)",
     "an import": "builtins.__import__ = stall; daemon(0)",
     "an argument": "daemon(type('Seconds', (), {'__float__': stall})())",
-    # `logging` waits for its handlers at exit, so a handler's call must return.
-    "a handler that waits for a lock": """
-class Handler(logging.Handler):
-    def emit(self, record):
-        inside.set()
-        lock.acquire()
-logger.addHandler(Handler())
-warn()
-""",
+    "a handler that waits for a lock": "logger.addHandler(Locking()); warn()",
+    "a handler of a daemon thread": "logger.addHandler(Locking()); "
+    "threading.Thread(target=logger.warning, args=['a'], daemon=True).start()",
 }
 
 
