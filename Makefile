@@ -106,8 +106,8 @@ STEPS := test-core test-java test-python test-c test-node test-cli test-sales te
 steps:
 	@BUILT=yes tests/steps $(LOGS) "rust-tests downloads" "$(call available,$(BUILDS))" "$(call available,$(STEPS))"
 
-# Builds a binding for the tests: unoptimised, and in places of its own. So a test never replaces an
-# installed build.
+# Builds a binding for the tests: unoptimised, and in places of its own. So a test never replaces a
+# build that the README installs. `.venv` belongs to the tests.
 dev = $(if $(BUILT),,$(addprefix dev-,$(1)))
 dev-% test-% chaos: export FENCELOCK_NODE_MODULE := test.node
 dev-%:
@@ -238,12 +238,12 @@ test-docs: $(call dev,python java) $(call tier,,tools-docs $(call dev,node c cli
 	$(PIP) -r tests/requirements.txt
 	@touch $@
 
-python: tools-rust .venv/.ready ## build the Python wheel and install it in .venv
-	@rm -rf target/wheels
+python: tools-rust .venv/.ready ## build the Python wheel below target/wheels, and install it in the tests' .venv
+	@rm -rf target/wheels/$(PROFILE)
 	$(VENV)/maturin build --manifest-path bindings/python/Cargo.toml --profile $(PROFILE) $(LOCKED) \
-		--interpreter $(VENV)/python --compatibility linux --out target/wheels
+		--interpreter $(VENV)/python --compatibility linux --out target/wheels/$(PROFILE)
 	$(PIP) --no-index --no-deps --reinstall \
-		target/wheels/fencelock-*.whl
+		target/wheels/$(PROFILE)/fencelock-*.whl
 
 FLEETS := target/fleets/classpath
 fleets: $(FLEETS) ## build the Java locks that the Python tests run next to fencelock

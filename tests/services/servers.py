@@ -217,11 +217,14 @@ def unprivileged(folder: Path, server: str) -> list[str]:
     user = pwd.getpwnam("nobody")
     os.chown(folder, user.pw_uid, user.pw_gid)
     prefix = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
-    if subprocess.run([*prefix, "test", "-x", server], check=False).returncode:
-        # The server is in a clone that only root can enter, such as one below /root.
-        keep = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
-        prefix += [*keep, "--securebits=+no_setuid_fixup"]
-    return prefix
+    # A server in a clone below /root needs a capability to find its files. Docker only allows the
+    # last one.
+    for caps in ["", "+dac_read_search", "+dac_override"]:
+        kept = [f"--inh-caps={caps}", f"--ambient-caps={caps}", "--securebits=+no_setuid_fixup"]
+        command = [*prefix, *kept] if caps else prefix
+        if subprocess.run([*command, "test", "-x", server], capture_output=True).returncode == 0:
+            return command
+    raise ServiceError(f"only root can run {server}; move the clone to a folder that all can read")
 
 
 def prepare(command: list[str]) -> None:
