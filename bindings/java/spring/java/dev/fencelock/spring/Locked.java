@@ -58,8 +58,8 @@ public @interface Locked {
     boolean shared() default false;
 
     /**
-     * The shortest time for which the name stays taken, counted from the acquire. If all your
-     * servers start the same short job, it runs only once.
+     * The shortest time for which the name stays taken, counted from the acquire. To run a short
+     * job on only one server, also set {@code timeout} to {@code 0s}.
      *
      * @return a time such as {@code 1m}; empty = no such time
      */
