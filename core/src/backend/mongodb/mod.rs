@@ -1,4 +1,4 @@
-//! Locks in MongoDB 4.2 or later: a replica set, or a standalone server for development.
+//! Locks in MongoDB 4.4 or later: a replica set, or a standalone server for development.
 //!
 //! Each name has one document (`document.rs`). Every step is one command on that document
 //! (`steps.rs`). The command decides by the server's time, and counts only when a majority has it.

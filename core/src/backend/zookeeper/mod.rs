@@ -1,4 +1,4 @@
-//! Locks in ZooKeeper 3.5 or later. Each contender has an ephemeral sequential node below a
+//! Locks in ZooKeeper 3.6 or later. Each contender has an ephemeral sequential node below a
 //! container with the lock's name. The contenders with the lowest numbers hold the lock.
 //!
 //! All locks of one ttl share a *session* with that timeout. A write every quarter of the timeout
