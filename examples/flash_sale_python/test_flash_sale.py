@@ -71,7 +71,7 @@ def server_url(backend: str) -> str:
     url = os.environ.get(variable)
     if not url:
         pytest.fail(
-            f"{variable} is not set; `make test` starts a server and sets it, as does"
+            f"{variable} is not set; `make test-examples` starts a server and sets it, as does"
             " `tests/services/run all COMMAND`"
         )
     return url

@@ -52,7 +52,7 @@ def test_g1_order_codes_differ_in(backend: str) -> None:
     url = os.environ.get(variable)
     if not url:
         pytest.fail(
-            f"{variable} is not set; `make test` starts a server and sets it, as does"
+            f"{variable} is not set; `make test-examples` starts a server and sets it, as does"
             " `tests/services/run all COMMAND`"
         )
     Run("--url", url).assert_codes_differ_and_rise(20)

@@ -18,7 +18,7 @@ export interface ClientOptions {
   prefix?: string
   /** The number of replicas that must confirm a lease before it counts (Redis), default 0. */
   replicas?: number
-  /** The longest ttl of a lock, the same for all clients (Redis quorum): 3 s to 24 h, default 30 000. */
+  /** The longest ttl of a lock, the same for all clients (experimental Redis quorum): 3 s to 24 h, default 30 000. */
   longestTtl?: number
   /** The collection with the locks (MongoDB), default `fencelock.locks`. */
   collection?: string

@@ -40,7 +40,7 @@ class ClientOptions(TypedDict, total=False):
     replicas: int | None
     """Redis: the number of replicas that must confirm a lease before it counts. Default 0."""
     longest_ttl: float | None
-    """Redis quorum: the longest ttl that a lock may have, the same for all clients. Default 30."""
+    """Experimental Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
     collection: str | None
     """MongoDB: the collection with the locks. Default ``fencelock.locks``."""
     root: str | None
