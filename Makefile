@@ -129,7 +129,7 @@ CORE_SERVERS := tests/services/run redis,mongodb$(if $(NO_ZOOKEEPER),,$(comma)zo
 test-core: export RUST_TEST_THREADS := 6
 test-core: $(if $(BUILT),,rust-tests) ## the Rust tests and doc tests, with real servers
 	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --no-fail-fast -- $(CARGO_K) $(NO_ZOOKEEPER) $(RUST_SLOW)
-	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory,file --test conformance -- $(CARGO_K))
+	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory$(comma)file --test conformance -- $(CARGO_K))
 
 test-deployments: $(if $(BUILT),,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-fail-fast -- $(CARGO_K)
