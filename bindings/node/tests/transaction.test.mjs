@@ -10,7 +10,7 @@ import mysql from 'mysql2/promise'
 import pg from 'pg'
 import { Conflict, connect, LockLost, LockTimeout, Unsupported } from '../index.mjs'
 import native from '../lib/native.js'
-import { DATABASE_KINDS, serverUrl, slow, uniqueName } from './support.mjs'
+import { DATABASE_KINDS, LIMIT, serverUrl, slow, uniqueName } from './support.mjs'
 
 const SELL = 'UPDATE product SET stock = stock - 1'
 
@@ -61,6 +61,11 @@ function onEachDatabase(name, run) {
   }
 }
 
+/** Waits for the release, which runs in the background. The limit is shorter than the ttl. */
+async function assertReleased(lock) {
+  await (await lock.acquire({ timeout: LIMIT })).release()
+}
+
 onEachDatabase('the lock is held until after the commit', async ({ pool, lock, stock }) => {
   const given = await lock.transaction(pool, async (connection, lease) => {
     assert.equal(lease.held, true)
@@ -70,7 +75,7 @@ onEachDatabase('the lock is held until after the commit', async ({ pool, lock, s
   })
   assert.equal(given, 'sold')
   assert.equal(await stock(), 99)
-  await (await lock.acquire({ timeout: 0 })).release()
+  await assertReleased(lock)
 })
 
 onEachDatabase('a body that throws writes nothing', async ({ pool, lock, stock }) => {
@@ -80,7 +85,7 @@ onEachDatabase('a body that throws writes nothing', async ({ pool, lock, stock }
   }
   await assert.rejects(lock.transaction(pool, body), RangeError)
   assert.equal(await stock(), 100)
-  await (await lock.acquire({ timeout: 0 })).release()
+  await assertReleased(lock)
 })
 
 onEachDatabase('several transactions under one lease', async ({ pool, lock, stock }) => {

@@ -84,12 +84,17 @@ SELECT = "SELECT stock FROM product"
 SELL = "UPDATE product SET stock = stock - 1"
 
 
+def assert_released(client: Client, name: str) -> None:
+    """Waits for the release, which runs in the background. The limit is shorter than the ttl."""
+    client.lock(name).acquire(timeout=20).release()
+
+
 def test_the_lock_is_held_until_after_the_commit(client: Client, name: str, engine: Engine) -> None:
     with client.lock(name).transaction(engine) as connection:
         connection.execute(text(SELL))
         assert client.lock(name).try_acquire() is None
     assert stock(engine) == 99
-    client.lock(name).acquire(timeout=0).release()
+    assert_released(client, name)
 
 
 def test_a_body_that_raises_writes_nothing(client: Client, name: str, engine: Engine) -> None:
@@ -101,7 +106,7 @@ def test_a_body_that_raises_writes_nothing(client: Client, name: str, engine: En
     with pytest.raises(KeyError):
         body()
     assert stock(engine) == 100
-    client.lock(name).acquire(timeout=0).release()
+    assert_released(client, name)
 
 
 # The libraries.
@@ -293,7 +298,7 @@ def test_a_database_that_knows_higher_tokens_is_a_conflict(
         connection.execute(text(insert), {"name": name})
     with pytest.raises(fencelock.Conflict, match="seen the token 9000000000000000000"):
         client.lock(name, timeout=0.2).transaction(engine).__enter__()
-    client.lock(name).acquire(timeout=0).release()
+    assert_released(client, name)
 
 
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql", "mariadb"])
@@ -397,7 +402,7 @@ def test_the_error_of_the_body_is_the_one_to_see(client: Client, name: str, engi
                 body(target)
         elif hasattr(target, "close"):
             target.close()
-    client.lock(name).acquire(timeout=0).release()
+    assert_released(client, name)
 
 
 def test_functions_that_run_later_are_not_decorated(client: Client, name: str) -> None:

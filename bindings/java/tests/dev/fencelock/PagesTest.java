@@ -8,7 +8,6 @@ import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.UUID;
 import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
@@ -97,7 +96,8 @@ class PagesTest {
             page.getField("dataSource").set(null, shop.database);
             assertEquals(null, page.getMethod("run").invoke(null));
             assertTrue(page.getField("worked").getInt(null) > 0 || !body.contains("update"));
-            client.lock("a").acquireAsync(Duration.ZERO).get().close();
+            // A transaction releases its lock in the background.
+            client.lock("a").acquireAsync(Support.LIMIT).get().close();
         }
     }
 

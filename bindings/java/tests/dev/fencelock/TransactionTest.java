@@ -334,6 +334,7 @@ class TransactionTest {
     void aDatabaseThatHasSeenHigherTokensIsAConflict(String kind) throws Exception {
         DataSource source = open(kind);
         lock.runInTransaction(source, connection -> {});
+        Support.untilFree(other, "product/1");
         Shop.run(source, "UPDATE fencelock_fence SET token = 9000000000000000000");
         ConflictException error =
                 assertThrows(
