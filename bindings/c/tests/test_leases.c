@@ -185,6 +185,8 @@ static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
     CHECK(second == NULL);
     CODE(fencelock_acquire(lock, 0, &second, &err), FENCELOCK_TIMEOUT);
     CODE(fencelock_acquire(lock, 20, &second, &err), FENCELOCK_TIMEOUT);
+    /* The withdrawal may be late. Until then, a forced release would hand the lock to this waiter. */
+    wait_for_queue(client, "a", 0);
     bool ended = false;
     OK(fencelock_force_release(client, "a", &ended, &err));
     CHECK(ended);
