@@ -215,6 +215,23 @@ async fn g1_a_stale_sentinel_does_not_outvote_others_that_once_failed() {
     assert!(has_lock(service.primary(), "a") && !has_lock(old.port(), "a"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_sentinels_that_disagree_without_a_majority_name_no_primary() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let named = [old.port(); 2].map(|port| Arc::new(AtomicU16::new(port)));
+    let [one, other] = named.clone().map(play_sentinel);
+    let url = format!("redis-sentinel://127.0.0.1:{one},127.0.0.1:{other}/{SERVICE}");
+    let client = Client::connect(&url).await.unwrap();
+    named[0].store(new.port(), Ordering::Relaxed);
+    tokio::time::sleep(STALE).await;
+    let error = lock(&client, "a", LONG).try_acquire().await.unwrap_err();
+    assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
+    assert!(!has_lock(old.port(), "a") && !has_lock(new.port(), "a"));
+    named[1].store(new.port(), Ordering::Relaxed);
+    let _lease = soon("a grant", lock(&client, "b", LONG).acquire()).await.unwrap();
+    assert!(has_lock(new.port(), "b"));
+}
+
 /// Plays a sentinel that names this port.
 fn play_sentinel(named: Arc<AtomicU16>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

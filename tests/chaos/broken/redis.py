@@ -103,6 +103,7 @@ MUTANTS = [
     ("sentinel: silence confirms the primary", REDIS + "connection.rs", "replicas >= needed", "replicas + 9 >= needed"),
     ("sentinel: frozen ones are awaited", REDIS + "sentinel.rs", "!matches!(answer, Some(Ok(_)))", "false"),
     ("sentinel: a failure is never forgotten", REDIS + "sentinel.rs", ".plus(ANSWER)", ".plus(ANSWER * 1_000)"),
+    ("sentinel: the last answer decides", REDIS + "sentinel.rs", "*vote != address)", "*vote != *vote)"),
     ("sentinel: a stall ends the connection", REDIS + "connection.rs", ".plus(LONGEST_STALL)", ".plus(LONGEST_STALL / 300)"),
     ("sentinel: the subscription stays", REDIS + "sentinel.rs",
            "named.as_ref() != Some(primary)", "named.as_ref().or(Some(primary)).is_none()"),

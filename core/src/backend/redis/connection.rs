@@ -182,8 +182,9 @@ impl Connection {
 
     /// Returns true if the sentinels still name this server.
     ///
-    /// If no sentinel answers, the server must show that it still has its replicas. A failover takes
-    /// them away. While the server is silent too, the sentinels are asked again after each `limit`.
+    /// If the sentinels are silent or disagree, the server must show that it still has its replicas.
+    /// A failover takes them away. While the server is silent too, the sentinels are asked again
+    /// after each `limit`.
     pub(super) async fn is_primary(
         self: &Arc<Self>,
         sentinels: &Sentinels,

@@ -57,8 +57,8 @@ impl Sentinels {
         }
     }
 
-    /// Returns the address that more than half of the sentinels name. Without such a majority, it
-    /// returns the most frequent answer within the time limit. A sentinel that is cut off may still
+    /// Returns the address that more than half of the sentinels name. Without such a majority, all
+    /// sentinels that answer within the time limit must agree. A sentinel that is cut off may still
     /// name a primary that the others have replaced.
     pub(super) async fn primary(&self) -> Result<ConnectionAddr, Fault> {
         self.ask_all(self.limit, |_| true).await
@@ -96,7 +96,7 @@ impl Sentinels {
             let answer = sentinel.clone().spawn_question(engine, limit);
             answers.push(answer.map(move |answer| (is_awaited, answer.ok().flatten())));
         }
-        let mut votes: Vec<(ConnectionAddr, usize)> = Vec::new();
+        let mut votes = Vec::new();
         let (mut trouble, mut is_late) = (None, false);
         while awaited > 0
             && let Some((is_awaited, answer)) = answers.next().await
@@ -113,18 +113,18 @@ impl Sentinels {
                     continue;
                 }
             };
-            let contender = votes.iter().position(|(known, _)| *known == address);
-            let contender = contender.unwrap_or_else(|| {
-                votes.push((address, 0));
-                votes.len() - 1
-            });
-            votes[contender].1 += 1;
-            if votes[contender].1 * 2 > self.all.len() {
+            votes.push(address.clone());
+            if votes.iter().filter(|vote| **vote == address).count() * 2 > self.all.len() {
+                votes = vec![address];
                 break;
             }
         }
-        match votes.into_iter().reduce(|best, next| if next.1 > best.1 { next } else { best }) {
-            Some((address, _)) => {
+        match votes.pop() {
+            // Nothing tells which sentinel has missed a failover.
+            Some(address) if votes.iter().any(|vote| *vote != address) => {
+                Err(no_answer("they disagree, and no answer has a majority"))
+            }
+            Some(address) => {
                 self.named.send_replace(Some(address.clone()));
                 Ok(address)
             }
