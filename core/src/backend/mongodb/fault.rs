@@ -117,7 +117,7 @@ impl Server {
             DriverKind::Shutdown => Error::closed(),
             DriverKind::IncompatibleServer { .. } => unsupported(&format!("{self}: {text}")),
             DriverKind::SessionsNotSupported => {
-                unsupported(&format!("{self} has no sessions; locks need MongoDB 4.2 or later"))
+                unsupported(&format!("{self} has no sessions; locks need MongoDB 4.4 or later"))
             }
             DriverKind::InvalidTlsConfig { .. } => Error::invalid(format!("TLS options: {text}")),
             _ => self.unavailable(&format!("sent an unexpected answer: {text}")).lasting(),
@@ -155,7 +155,7 @@ impl Server {
             73 => Error::invalid(format!("the server rejected the name of the collection ({text})")),
             // A pipeline as an update came with 4.2.
             9 | 59 | 40_324 => unsupported(&format!(
-                "{self} is too old; locks need MongoDB 4.2 or later ({text})"
+                "{self} is too old; locks need MongoDB 4.4 or later ({text})"
             )),
             100 | 79 => self
                 .unavailable(&format!("has too few members for a majority ({text})")),
@@ -208,7 +208,7 @@ pub(super) fn routers() -> Error {
 }
 
 pub(super) fn too_old() -> Error {
-    unsupported("the server is too old; locks need MongoDB 4.2 or later")
+    unsupported("the server is too old; locks need MongoDB 4.4 or later")
 }
 
 fn unsupported(what: &str) -> Error {

@@ -57,8 +57,8 @@ mod tests;
 mod waiting;
 mod watch;
 
-/// The first version of the wire protocol of MongoDB 4.2.
-const OLDEST_WIRE_VERSION: i32 = 8;
+/// The first version of the wire protocol of MongoDB 4.4, the oldest that the driver supports.
+const OLDEST_WIRE_VERSION: i32 = 9;
 /// The maximum number of conflicts with other first steps on a name. Even one is rare.
 const MAX_CONFLICTS: u32 = 16;
 /// The pause between two `hello` commands to a set that elects a primary.

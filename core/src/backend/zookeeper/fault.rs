@@ -90,7 +90,7 @@ impl Ensemble {
             )),
             Fault::Unimplemented => Error::new(
                 ErrorKind::Unsupported,
-                format!("{self} is too old; 3.5 or later is needed"),
+                format!("{self} is too old; 3.6 or later is needed"),
             ),
             Fault::Unexpected(what) => {
                 Error::new(ErrorKind::Internal, format!("{self} gave an unexpected answer: {what}"))
