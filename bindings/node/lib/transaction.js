@@ -99,6 +99,7 @@ async function transaction(holder, pool, body) {
   for (let pause = 10; ; pause = Math.min(2 * pause, 500)) {
     const lease = await holder.acquire(left())
     let inBody = false
+    let released
     const raised = (connection) => {
       holder.signal?.throwIfAborted()
       inBody = true
@@ -125,8 +126,9 @@ async function transaction(holder, pool, body) {
         throw new Unsupported(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
       } else if (!RESTART.includes(error?.code) || !patient) throw error
     } finally {
-      holder.release(lease)
+      released = holder.release(lease)
     }
+    await released // or the next attempt could time out behind this one
     await sleep(Math.random() * pause)
   }
 }

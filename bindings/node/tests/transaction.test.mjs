@@ -153,10 +153,20 @@ onEachDatabase(
     await pool.query(
       `INSERT INTO fencelock_fence (name, token) VALUES (${name}, 9000000000000000000)`,
     )
-    await assert.rejects(
-      lock.transaction(pool, () => assert.fail('it is not in'), { timeout: 200 }),
-      (error) => error instanceof Conflict && /seen the token 9\d{18}/.test(error.message),
-    )
+    // A late release must not turn the next attempt into a timeout.
+    const acquire = lock.acquire.bind(lock)
+    lock.acquire = async (options) => {
+      const lease = await acquire(options)
+      const release = lease.release.bind(lease)
+      return Object.assign(lease, { release: () => sleep(100).then(release) })
+    }
+    for (const timeout of [0, 200]) {
+      await assert.rejects(
+        lock.transaction(pool, () => assert.fail('it is not in'), { timeout }),
+        (error) => error instanceof Conflict && /seen the token 9\d{18}/.test(error.message),
+      )
+      await assertReleased(lock)
+    }
   },
 )
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
+from threading import Timer
 from typing import Any
 
 import asyncpg
@@ -289,15 +290,21 @@ def test_an_earlier_transaction_that_is_open_is_a_timeout(
         engine.dispose()
 
 
+@pytest.mark.parametrize("timeout", [0, 0.2])
 def test_a_database_that_knows_higher_tokens_is_a_conflict(
-    client: Client, name: str, engine: Engine
+    client: Client, name: str, engine: Engine, timeout: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # A late release in the background must not turn the next attempt into a timeout.
+    abandon = fencelock.Lease._abandon
+    monkeypatch.setattr(
+        fencelock.Lease, "_abandon", lambda lease: Timer(0.1, abandon, [lease]).start()
+    )
     key = "CAST(:name AS binary)" if engine.dialect.name == "mysql" else ":name"
     with engine.begin() as connection:
         insert = f"INSERT INTO fencelock_fence (name, token) VALUES ({key}, 9000000000000000000)"
         connection.execute(text(insert), {"name": name})
     with pytest.raises(fencelock.Conflict, match="seen the token 9000000000000000000"):
-        client.lock(name, timeout=0.2).transaction(engine).__enter__()
+        client.lock(name, timeout=timeout).transaction(engine).__enter__()
     assert_released(client, name)
 
 

@@ -13,13 +13,13 @@ import inspect
 import random
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import ContextDecorator, asynccontextmanager
+from contextlib import ContextDecorator, asynccontextmanager, suppress
 from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
 from . import _native
 from ._databases import Target, Transaction, check_begun, mark, settled
-from ._errors import Conflict, InvalidArgument, LockLost, LockTimeout, Unsupported
+from ._errors import Conflict, FencelockError, InvalidArgument, LockLost, LockTimeout, Unsupported
 from ._with import dropped_by_with, entering
 
 PATIENCE = 5.0
@@ -51,6 +51,7 @@ class Holder(Protocol):
 
     async def acquire(self, timeout: float | None) -> Held: ...
     def release(self) -> None: ...
+    async def wait_for_release(self) -> None: ...
     def refused(self, lease: Held) -> None:
         """Raises if the holder can't get a newer lease."""
 
@@ -82,6 +83,11 @@ class OfLock:
         if self._lease is not None:
             self._lease._over()
 
+    async def wait_for_release(self) -> None:
+        """Waits for the release, so that the next attempt doesn't time out behind this one."""
+        with suppress(FencelockError):
+            await settled(self._lease.release_async() if self._is_async else self._lease.release())
+
     def refused(self, lease: Held) -> None:
         """Does nothing. A newer holder has been there, so the next attempt acquires the lock
         again."""
@@ -103,6 +109,9 @@ class OfLease:
 
     def release(self) -> None:
         """Does nothing, because the owner of the lease releases it."""
+
+    async def wait_for_release(self) -> None:
+        """Does nothing, because the next attempt uses the same lease."""
 
     def refused(self, lease: Held) -> None:
         raise LockLost(
@@ -215,6 +224,7 @@ async def steps(holder: Holder, target: Target) -> AsyncIterator[Any]:
                 raise
         finally:
             holder.release()
+        await holder.wait_for_release()
         await settled(rest(random.uniform(0, pause), target.is_async))
         pause = min(2 * pause, 0.5)
 
