@@ -26,7 +26,7 @@ use percent_encoding::percent_decode_str;
 
 use self::client::Present;
 use self::directory::{Directory, Files};
-use self::stamp::{BootId, Stamp};
+use self::stamp::{BootClock, Stamp};
 use self::text::Kept;
 use super::table::{Entry, Owner, Surroundings};
 use super::{Backend, Contender, Look, Mode, Renewal, Renewed, Request, Verdict};
@@ -55,14 +55,14 @@ pub(super) struct FileLocks {
 struct Shared {
     directory: Directory,
     me: Present,
-    boot: BootId,
+    clock: BootClock,
 }
 
 impl FileLocks {
     pub(super) async fn open(target: &Target, events: Arc<dyn Events>) -> Result<Self> {
         let directory = Directory::open(&path_of(target)?)?;
         let shared =
-            Arc::new(Shared { directory, me: Present::new(events), boot: stamp::boot_id() });
+            Arc::new(Shared { directory, me: Present::new(events), clock: BootClock::find() });
         let locks = FileLocks { shared };
         locks.run(|step| client::sweep(step.files)).await?;
         Ok(locks)
@@ -90,11 +90,11 @@ impl FileLocks {
     {
         let shared = self.shared.clone();
         Box::pin(async move {
-            let Shared { directory, me, boot } = &*shared;
+            let Shared { directory, me, clock } = &*shared;
             directory
                 .exclusively(|files| {
                     me.announce(files)?;
-                    step(&mut Step { files, me, boot: *boot })
+                    step(&mut Step { files, me, clock: *clock })
                 })
                 .await
         })
@@ -180,7 +180,7 @@ impl Backend for FileLocks {
             let mut infos = BTreeMap::new();
             for file in step.files.of_names()? {
                 // Other files in the directory are no locks.
-                let Ok(Some((name, _))) = step.read(&file, Stamp::now(step.boot)) else { continue };
+                let Ok(Some((name, _))) = step.read(&file, step.clock.now()) else { continue };
                 let Ok(name) = Name::new(&name) else { continue };
                 let info = step.at(&name, |entry, around| entry.info(&name, around))?;
                 if info.is_in_use() {
@@ -211,7 +211,7 @@ impl Backend for FileLocks {
 struct Step<'a> {
     files: &'a Files,
     me: &'a Present,
-    boot: BootId,
+    clock: BootClock,
 }
 
 impl Step<'_> {
@@ -222,7 +222,7 @@ impl Step<'_> {
     ) -> io::Result<T> {
         let files = self.files;
         let file = file_of(name);
-        let now = Stamp::now(self.boot);
+        let now = self.clock.now();
         let before = self.read(&file, now)?;
         let existed = before.is_some();
         let mut entry = match before {

@@ -1,10 +1,10 @@
-//! Carries `min_hold` over a reboot.
+//! The clock of the files. It ignores time namespaces, and carries `min_hold` over a reboot.
 //!
 //! Files keep times since boot, which mean nothing after the next boot. Leases and waiters end with
 //! their processes, but a released lease stays until its `min_hold` is over. So its file has a
 //! stamp, and the calendar time tells how much time has passed since a stamp of another boot.
 
-use std::fs::read_to_string;
+use std::fs::{read_link, read_to_string};
 use std::time::Duration;
 
 use hmac_sha256::Hash;
@@ -12,16 +12,49 @@ use hmac_sha256::Hash;
 use crate::backend::table::Entry;
 use crate::clock::{Instant, unix_micros};
 
-/// Identifies the clock that counts from boot. Zero stands for an unknown clock.
-pub(super) type BootId = u64;
+/// Identifies a boot. Zero stands for an unknown one.
+type BootId = u64;
 
-/// Returns the id of this process's clock. Only Linux has one.
-pub(super) fn boot_id() -> BootId {
-    let Ok(boot) = read_to_string("/proc/sys/kernel/random/boot_id") else { return 0 };
-    // A time namespace shifts the clock within one boot.
-    let shift = read_to_string("/proc/self/timens_offsets").unwrap_or_default();
-    let hash = Hash::hash((boot + &shift).as_bytes());
-    hash.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+/// The machine's clock since boot, which all its processes share.
+#[derive(Clone, Copy)]
+pub(super) struct BootClock {
+    boot: BootId,
+    /// The nanoseconds that a time namespace adds to the clock of this process.
+    offset: i64,
+}
+
+impl BootClock {
+    /// Finds the clock. Only Linux has boot ids and time namespaces.
+    pub(super) fn find() -> Self {
+        let read = |path| read_to_string(path).unwrap_or_default();
+        let namespace = |name| read_link(format!("/proc/self/ns/{name}")).ok();
+        // The offsets describe the namespace of this process's children, which may be another one.
+        let is_own = namespace("time") == namespace("time_for_children");
+        let offsets = if is_own { read("/proc/self/timens_offsets") } else { String::new() };
+        BootClock::parse(&read("/proc/sys/kernel/random/boot_id"), &offsets)
+    }
+
+    /// Reads the kernel's texts; see time_namespaces(7).
+    fn parse(boot_id: &str, offsets: &str) -> Self {
+        let hash = Hash::hash(boot_id.as_bytes());
+        let boot = hash.first_chunk().filter(|_| !boot_id.is_empty());
+        let words = offsets.split_whitespace().skip_while(|word| *word != "boottime").skip(1);
+        let mut numbers = words.map_while(|word| word.parse::<i64>().ok());
+        let (seconds, nanos) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        BootClock {
+            boot: boot.map_or(0, |bytes| u64::from_be_bytes(*bytes)),
+            offset: seconds.saturating_mul(1_000_000_000).saturating_add(nanos),
+        }
+    }
+
+    pub(super) fn now(self) -> Stamp {
+        Stamp { boot: self.boot, uptime: self.uptime(Instant::now()), unix_micros: unix_micros() }
+    }
+
+    /// Converts an instant of this process to the machine's time since boot.
+    fn uptime(self, instant: Instant) -> Instant {
+        Instant::from_nanos(instant.as_nanos().saturating_sub_signed(self.offset))
+    }
 }
 
 /// One moment, as a time since boot and as a calendar time.
@@ -33,10 +66,6 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    pub(super) fn now(boot: BootId) -> Self {
-        Stamp { boot, uptime: Instant::now(), unix_micros: unix_micros() }
-    }
-
     /// Converts the times of released leases from the clock of `written` to this stamp's clock.
     pub(super) fn convert(self, entry: &mut Entry, written: Stamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
@@ -94,6 +123,20 @@ mod tests {
                 assert_eq!([5_020, 5_060, 10].map(left), [40, 0, 60], "{before} {uptime}");
             }
         }
+    }
+
+    #[test]
+    fn g1_processes_in_different_time_namespaces_share_one_clock() {
+        let host = BootClock::parse("one boot", "");
+        for (offset, own) in [("0 0", 1_000_000), ("60 500000000", 1_060_500), ("-9 0", 991_000)] {
+            let clock =
+                BootClock::parse("one boot", &format!("monotonic 7 0\nboottime {offset}\n"));
+            assert_eq!(clock.boot, host.boot);
+            let uptime = clock.uptime(Instant::from_nanos(own * 1_000_000));
+            assert_eq!(uptime, Instant::from_nanos(1_000 * SECOND), "{offset}");
+        }
+        assert_ne!(BootClock::parse("another boot", "").boot, host.boot);
+        assert_eq!(BootClock::parse("", "").boot, 0);
     }
 
     #[test]
