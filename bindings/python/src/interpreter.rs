@@ -5,11 +5,12 @@
 //! destructors then use Python without the GIL, and the process crashes. This module blocks such a
 //! thread forever instead, as Python 3.14 does. PyO3 only does so where it takes the GIL itself.
 
+use std::cell::Cell;
 use std::hint::black_box;
 use std::ptr::null_mut;
 
 use pyo3::BoundObject;
-use pyo3::ffi::PyObject;
+use pyo3::ffi::{PyGILState_Ensure, PyObject};
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 
@@ -56,6 +57,17 @@ pub(crate) fn write_unraisable(py: Python<'_>, error: PyErr) {
     error.restore(py);
     // SAFETY: this thread has the GIL, and an exception is set.
     guarded(PyErr_WriteUnraisable as Unary<_>, |write| unsafe { write(null_mut()) });
+}
+
+/// Keeps the Python state of a Rust thread until the process ends.
+///
+/// Otherwise the thread's last release of the GIL would run the destructors of its thread-locals.
+pub(crate) fn keep_thread_locals(_: Python<'_>) {
+    thread_local!(static IS_KEPT: Cell<bool> = const { Cell::new(false) });
+    if !IS_KEPT.replace(true) {
+        // SAFETY: this thread has the GIL, so the call only counts one more user of its state.
+        unsafe { PyGILState_Ensure() };
+    }
 }
 
 /// Blocks this thread until the process ends.

@@ -28,6 +28,10 @@ use pyo3::prelude::*;
 
 use crate::errors::Failure;
 
+/// The longest time that the exit waits for a warning under way. Python aborts if its shutdown ends
+/// a thread that is writing to `sys.stdout`.
+const LAST_WARNING: Duration = Duration::from_secs(5);
+
 #[pymodule]
 mod _native {
     use super::*;
@@ -57,7 +61,10 @@ mod _native {
     /// Releases all leases, ends all waits and rejects new work, for the exit of the process.
     #[pyfunction]
     fn close_all(py: Python<'_>) {
-        py.detach(runtime::close_all);
+        py.detach(|| {
+            runtime::close_all();
+            log::finish(LAST_WARNING);
+        });
     }
 
     /// Returns the codes of all error kinds, so that a test can compare them with the classes.
@@ -95,11 +102,13 @@ fn to_logging(severity: Severity, message: &str) {
     };
     // `try_attach` also copes with an interpreter that is shutting down.
     Python::try_attach(|py| {
-        // At exit, a handler that uses a lock fails with `Closed`, which is no fault.
-        if let Err(error) = interpreter::call(py, "log", (level, message))
-            && runtime::check_open().is_ok()
-        {
-            interpreter::write_unraisable(py, error);
+        interpreter::keep_thread_locals(py);
+        match interpreter::call(py, "log", (level, message)) {
+            Ok(_) => {}
+            Err(error) if runtime::check_open().is_ok() => interpreter::write_unraisable(py, error),
+            // At exit, a handler that uses a lock fails with `Closed`, which is no fault. Dropping
+            // the error would run the destructors of the handler's variables.
+            Err(error) => std::mem::forget(error),
         }
     });
 }

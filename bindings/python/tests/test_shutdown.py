@@ -30,6 +30,22 @@ class Locking(logging.Handler):
         inside.set()
         lock.acquire()
 
+class Stalling:
+    def __del__(self, main=threading.get_ident()):
+        if threading.get_ident() != main:
+            stall()
+
+local = threading.local()
+
+def keep_in_thread_local(record):
+    local.value = Stalling()
+    inside.set()
+
+def fail_at_exit(record):
+    variable = Stalling()
+    inside.set()
+    lock.acquire()
+
 def warn():
     global lost
     lost = client.lock("lost", ttl=0.5, renew=False).acquire()
@@ -45,6 +61,8 @@ lease = lock.acquire()
 CASES = {
     "logging": "logger.addFilter(stall); warn()",
     "a failure of logging": "logger.addFilter(lambda _: 1 / 0); sys.unraisablehook = stall; warn()",
+    "a thread-local of logging": "logger.addFilter(keep_in_thread_local); warn()",
+    "a failure of logging at exit": "logger.addFilter(fail_at_exit); warn()",
     "an exception": "fencelock.LockTimeout.__init__ = stall; daemon(0)",
     "a long wait": "threading.main_thread = stall; daemon(None)",
     "an import": "builtins.__import__ = stall; daemon(0)",
@@ -59,3 +77,30 @@ CASES = {
 def test_g7_exit_is_clean_while_native_code_calls_python(case: str) -> None:
     with Program(PRELUDE + CASES[case] + "\ninside.wait()") as program:
         assert program.end() == "survived"
+
+
+# `logging` only waits for the first handler. The second one then has the lock of `sys.stdout`.
+SLOW_STDOUT = """
+import io
+class Slow(logging.Handler):
+    def emit(self, record):
+        inside.set()
+        time.sleep(1.5)
+
+class Pipe(io.FileIO):
+    def write(self, data, sleep=time.sleep, write=os.write):
+        sleep(0.2)
+        return write(1, data)
+
+sys.stdout = io.TextIOWrapper(io.BufferedWriter(Pipe(1, "w", closefd=False)))
+logging.basicConfig(handlers=[Slow(), logging.StreamHandler(sys.stdout)])
+warn()
+inside.wait()
+"""
+
+
+def test_g7_exit_waits_for_the_warning_under_way() -> None:
+    with Program(PRELUDE + SLOW_STDOUT) as program:
+        output = program.end()
+    assert output.startswith("WARNING:fencelock:")
+    assert output.endswith("survived")

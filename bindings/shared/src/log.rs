@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::fmt::{self, Write as _};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Mutex, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -44,6 +44,14 @@ pub fn install(handler: Handler) {
         // This fails only if a Rust host has set its own subscriber, which then shows the warnings.
         let _ = tracing::subscriber::set_global_default(Warnings);
     });
+}
+
+/// Waits up to `limit` for a [`Handler`] that still runs after
+/// [`close_all`](crate::runtime::close_all).
+pub fn finish(limit: Duration) {
+    if let Some(runtime) = Runtime::existing() {
+        runtime.log.close(limit);
+    }
 }
 
 type Record = (Severity, String);
@@ -88,14 +96,17 @@ impl Log {
 
     /// Accepts no more warnings, and waits up to `limit` until the queued ones are delivered.
     pub(crate) fn close(&self, limit: Duration) {
+        let queue = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let ended = {
-            let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = queue();
             queue.closed = true;
             queue.sender = None;
             queue.ended.take()
         };
-        if let Some(ended) = ended {
-            let _ = ended.recv_timeout(limit);
+        if let Some(ended) = ended
+            && ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout)
+        {
+            queue().ended.get_or_insert(ended);
         }
     }
 

@@ -1,4 +1,7 @@
-"""The end of the process. It releases all leases and ends all waits within half a second."""
+"""The end of the process. It releases all leases and ends all waits within half a second.
+
+It then waits up to five seconds for a warning that is being logged.
+"""
 
 import atexit
 
