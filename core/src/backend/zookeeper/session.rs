@@ -170,10 +170,15 @@ impl Approach {
             None => zk::Acls::anyone_all(),
         };
         let session = Session { client, opened, acls };
-        if !self.address.chroot.is_empty() && session.exists("/").await?.is_none() {
-            return Err(Fault::NoChroot(self.address.chroot.clone()));
+        if self.address.chroot.is_empty() {
+            return Ok(session);
         }
-        Ok(session)
+        match session.exists("/").await {
+            // Newer servers ask for READ, but only if the node exists (ZOOKEEPER-2590).
+            Ok(Some(_)) | Err(Fault::NoAuth) => Ok(session),
+            Ok(None) => Err(Fault::NoChroot(self.address.chroot.clone())),
+            Err(fault) => Err(fault),
+        }
     }
 }
 
