@@ -252,10 +252,12 @@ fn version(server: &str) -> Result<String> {
     }
 }
 
-/// Returns the URL of a service of `tests/services`.
+/// Returns the URL of a service of `tests/services`. It lacks the `fl.` options of the tests, because
+/// the bare drivers reject them.
 fn url_of(server: &str) -> Result<String> {
     let variable = format!("FENCELOCK_TEST_{}_URL", server.to_uppercase());
-    std::env::var(&variable).with_context(|| format!("{variable} is not set"))
+    let url = std::env::var(&variable).with_context(|| format!("{variable} is not set"))?;
+    Ok(url.split("&fl.").next().unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]
