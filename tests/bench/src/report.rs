@@ -231,7 +231,9 @@ impl Report {
     fn peers(&self) -> String {
         let mut table =
             "| fencelock | The other lock | Ratio | Median times |\n|---|---|--:|---|\n".to_owned();
-        for row in self.sections.iter().flat_map(|section| &section.rows) {
+        // The section `languages` measures the Python row too, and draws the published chart.
+        let sections = self.sections.iter().filter(|section| section.name != "python");
+        for row in sections.flat_map(|section| &section.rows) {
             if let Some((ours, other)) = row.what.split_once(" / ")
                 && PEERS.iter().any(|peer| other.contains(peer))
             {
