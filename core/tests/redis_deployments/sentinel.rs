@@ -227,7 +227,11 @@ async fn g1_sentinels_that_disagree_without_a_majority_name_no_primary() {
     let error = lock(&client, "a", LONG).try_acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
     assert!(!has_lock(old.port(), "a") && !has_lock(new.port(), "a"));
+    // A service that starts now waits for the sentinels to agree.
+    let connecting = tokio::spawn(async move { Client::connect(&url).await });
+    tokio::time::sleep(STALE).await;
     named[1].store(new.port(), Ordering::Relaxed);
+    soon("a new client", connecting).await.unwrap().unwrap();
     let _lease = soon("a grant", lock(&client, "b", LONG).acquire()).await.unwrap();
     assert!(has_lock(new.port(), "b"));
 }

@@ -23,6 +23,8 @@ pub(super) enum Fault {
     NoTls(Arc<str>),
     /// The sentinels don't lead to the primary.
     Sentinel { refused: bool, text: Arc<str> },
+    /// The sentinels name different primaries, as they do for a moment in each failover.
+    Disputed,
     /// No node of the cluster has the lock's slot.
     NoNode,
     /// A server didn't answer within the time limit of one attempt to connect.
@@ -63,6 +65,9 @@ impl Fault {
             Fault::Redis(error) | Fault::HungUp(error) => text(error),
             Fault::Certificate(text) | Fault::NoTls(text) | Fault::Sentinel { text, .. } => {
                 text.to_string()
+            }
+            Fault::Disputed => {
+                "the sentinels name different primaries, and none has a majority".to_owned()
             }
             Fault::NoNode => "no node of the cluster serves this name now".to_owned(),
             Fault::Late(limit) => format!("no answer within {} ms", limit.as_millis()),
@@ -198,6 +203,7 @@ impl Server {
                 Error::new(ErrorKind::AuthFailed, format!("{self}: {text}"))
             }
             Fault::Sentinel { text, .. } => self.unavailable(&format!("cannot be found: {text}")),
+            Fault::Disputed => self.unavailable(&format!("cannot be found: {}", text())),
             Fault::NoNode => self.unavailable("has no node that serves this name now"),
             Fault::Late(_) => self.unavailable(&format!("cannot be reached: {}", text())),
             Fault::Unacknowledged { .. } => Error::unavailable(format!("{}: {self}", text())),

@@ -119,7 +119,7 @@ impl Shared {
     }
 }
 
-/// Repeats a request while the servers are late.
+/// Repeats a request while the servers are late, or the sentinels disagree.
 ///
 /// With Sentinel and Cluster, one attempt is much shorter than the connect timeout. This lets a
 /// client leave a silent server quickly.
@@ -129,7 +129,7 @@ where
 {
     loop {
         match request().await {
-            Err(Fault::Late(_)) => {}
+            Err(Fault::Late(_) | Fault::Disputed) => {}
             answer => return answer,
         }
     }

@@ -121,9 +121,7 @@ impl Sentinels {
         }
         match votes.pop() {
             // Nothing tells which sentinel has missed a failover.
-            Some(address) if votes.iter().any(|vote| *vote != address) => {
-                Err(no_answer("they disagree, and no answer has a majority"))
-            }
+            Some(address) if votes.iter().any(|vote| *vote != address) => Err(Fault::Disputed),
             Some(address) => {
                 self.named.send_replace(Some(address.clone()));
                 Ok(address)
