@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::fmt::{self, Write as _};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Mutex, Once, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tracing::field::{Field, Visit};
@@ -47,10 +47,11 @@ pub fn install(handler: Handler) {
 }
 
 /// Waits up to `limit` for a [`Handler`] that still runs after
-/// [`close_all`](crate::runtime::close_all).
+/// [`close_all`](crate::runtime::close_all). A second call returns at once.
 pub fn finish(limit: Duration) {
-    if let Some(runtime) = Runtime::existing() {
-        runtime.log.close(limit);
+    let ended = Runtime::existing().and_then(|runtime| runtime.log.queue().ended.take());
+    if let Some(ended) = ended {
+        let _ = ended.recv_timeout(limit);
     }
 }
 
@@ -69,9 +70,13 @@ struct Queue {
 }
 
 impl Log {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn push(&self, severity: Severity, message: String) {
         let Some(&handler) = HANDLER.get() else { return };
-        let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue();
         if queue.closed {
             return;
         }
@@ -96,9 +101,8 @@ impl Log {
 
     /// Accepts no more warnings, and waits up to `limit` until the queued ones are delivered.
     pub(crate) fn close(&self, limit: Duration) {
-        let queue = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let ended = {
-            let mut queue = queue();
+            let mut queue = self.queue();
             queue.closed = true;
             queue.sender = None;
             queue.ended.take()
@@ -106,12 +110,12 @@ impl Log {
         if let Some(ended) = ended
             && ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout)
         {
-            queue().ended.get_or_insert(ended);
+            self.queue().ended.get_or_insert(ended);
         }
     }
 
     pub(crate) fn reopen(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).closed = false;
+        self.queue().closed = false;
     }
 }
 
