@@ -184,8 +184,8 @@ def main() -> None:
     report = (
         f"{table(head, rows)}\n\n"
         f"{INSTANCES * BUYERS} buyers in {INSTANCES} Python processes want one product, on "
-        f"{database}. Throughput is relative to the first row.\n"
-        f"The last three columns have {work} in each sale."
+        f"{database}. Each ratio compares a turn with the\nfirst row's turn. "
+        f"Ratios and rates are separate medians. The last three columns have {work} in each sale."
     )
     print(report)
     publish("cost", report)
