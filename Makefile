@@ -73,9 +73,9 @@ RUST_TESTED := $(call tier,-p fencelock -p fencelock-shared -p fencelock-metrics
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-# Installs the tools that a target needs and this machine lacks. `tests/tools` has the list.
+# Installs the tools that a target needs and this machine lacks. `tests/scripts/tools.sh` has the list.
 tools-%:
-	@tests/tools $*
+	@tests/scripts/tools.sh $*
 
 # Each backend with a server is a cargo feature. The URLs of the backend begin with the feature's
 # name.
@@ -85,17 +85,17 @@ demo: tools-rust ## three flash sales: no lock, a plain lock, a transaction. mak
 		$(foreach feature,redis mongodb zookeeper,$(if $(filter $(feature)%,$(FENCELOCK_URL)),--features fencelock/$(feature)))
 
 test: ## the quick tier, with real servers; the last line is the total
-	@tests/tools rust python redis mongodb postgresql
+	@tests/scripts/tools.sh rust python redis mongodb postgresql
 	@rm -rf $(LOGS) && mkdir -p $(LOGS)
-	@for language in node java c; do tests/tools $$language || echo $$language; done >$(LOGS)/skipped
+	@for language in node java c; do tests/scripts/tools.sh $$language || echo $$language; done >$(LOGS)/skipped
 	@$(MAKE) steps TIER=quick WITHOUT="$$(xargs <$(LOGS)/skipped)"
-	@tests/summary $(LOGS)
+	@tests/scripts/summary.py $(LOGS)
 
 test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
-	@tests/tools rust python node java c packages docs redis mongodb postgresql mariadb
+	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb postgresql mariadb
 	@rm -rf $(LOGS) && mkdir -p $(LOGS)
 	@$(MAKE) steps TIER=all
-	@tests/summary $(LOGS)
+	@tests/scripts/summary.py $(LOGS)
 
 # Each step is a target that also works alone, and then builds the bindings it needs. Here, the
 # builds come first, so that they don't slow the tests down. WITHOUT lists the skipped languages.
@@ -115,7 +115,7 @@ dev-%:
 
 downloads: .venv/.ready
 	$(if $(filter node,$(WITHOUT)),,$(MAKE) $(NODE_MODULES))
-	$(if $(filter java,$(WITHOUT)),,$(MAKE) fleets && tests/services/run zookeeper true)
+	$(if $(filter java,$(WITHOUT)),,$(MAKE) interop && tests/services/run zookeeper true)
 	$(call tier,,$(MAKE) uniffi-generator)
 
 rust-tests: tools-rust
@@ -134,12 +134,12 @@ test-core: $(if $(BUILT),,rust-tests) ## the Rust tests and doc tests, with real
 test-deployments: $(if $(BUILT),,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-fail-fast -- $(CARGO_K)
 
-test-python: $(call dev,python) $(call tier,,fleets) ## the Python tests, with real servers
+test-python: $(call dev,python) $(call tier,,interop) ## the Python tests, with real servers
 	@mkdir -p $(LOGS)
 	cd bindings/python && ../../$(WITH_SERVERS) $(PYTEST) \
 		--numprocesses=$(AT_ONCE) --dist=worksteal --junitxml=$(LOGS)/test-python.xml
 
-# Prints a report for people, and writes the same report to a file for tests/summary.
+# Prints a report for people, and writes the same report to a file for tests/scripts/summary.py.
 NODE_FLAGS = --test-concurrency=$(AT_ONCE) $(NODE_K) \
 	--test-reporter=spec --test-reporter-destination=stdout \
 	--test-reporter=junit --test-reporter-destination=$(LOGS)/$(1).xml
@@ -149,7 +149,7 @@ target/tools/bin/bun: | tools-node
 
 test-node: $(call dev,node) $(call tier,,target/tools/bin/bun) ## the Node tests, with real servers
 	@mkdir -p $(LOGS)
-	$(WITH_SERVERS) bindings/node/tests/run $(call NODE_FLAGS,test-node)
+	$(WITH_SERVERS) bindings/node/tests/run.sh $(call NODE_FLAGS,test-node)
 
 # All tests run on Maven's JDK. In the slow tier, most run again on this machine's newest JDK.
 JARS := -pl :fencelock,:fencelock-spring-boot-starter
@@ -166,7 +166,7 @@ test-java: $(call dev,java) ## the Java tests and examples, with real servers, o
 # so it doesn't run the test of flat memory. GCC 12's AddressSanitizer keeps allocator locks that
 # other threads held at a fork, so a child may hang in malloc. The tests of forks (G9) therefore run
 # without it.
-C_TESTS := bindings/c/tests/run $(DEV_OUT) $(DEV_PREFIX)
+C_TESTS := bindings/c/tests/run.sh $(DEV_OUT) $(DEV_PREFIX)
 C_HOOKS := $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
 C_WATCHED := --without package. --without examples. --without memory_is_flat \
 	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
@@ -175,7 +175,7 @@ test-c: tools-rust tools-c $(call tier,,tools-packages $(call dev,c)) ## the C t
 	cargo rustc $(C_HOOKS)
 	$(WITH_SERVERS) $(C_TESTS) plain --jobs 6 --junit $(LOGS)/test-c.xml $(C_K)
 ifeq ($(K)$(TIER),all)
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan cargo rustc $(C_HOOKS)
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh cargo rustc $(C_HOOKS)
 	tests/services/run redis $(C_TESTS) asan \
 		--junit $(LOGS)/test-c-asan.xml $(C_WATCHED) --without processes.g9
 endif
@@ -193,16 +193,16 @@ test-uniffi: $(call dev,uniffi) ## the Kotlin tests, with a real Redis
 		bindings/java/tests/keep-reports $(LOGS)/test-uniffi bindings/uniffi/kotlin; exit $$code
 	@if command -v swift >/dev/null; then $(call SWIFT,test,$(DEV_OUT)); fi
 
-test-languages: $(call dev,python node java c) fleets ## one process of each language contends for one lock, over each server
+test-languages: $(call dev,python node java c) interop ## one process of each language contends for one lock, over each server
 	@mkdir -p $(LOGS)
 	cargo build $(LOCKED) $(RUST_TESTED) --bin peer
 	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_SERVERS) $(PYTEST) \
-		tests/languages tests/fleets --junitxml=$(LOGS)/test-languages.xml
+		tests/e2e/languages tests/e2e/interop --junitxml=$(LOGS)/test-languages.xml
 
 IN_LANGUAGES := $(foreach language,$(filter node java,$(WITHOUT)),and not $(language))
-test-sales: $(call dev,python node java) $(if $(BUILT),,fleets) ## buyers of each language sell under the fence
+test-sales: $(call dev,python node java) $(if $(BUILT),,interop) ## buyers of each language sell under the fence
 	@mkdir -p $(LOGS)
-	$(WITH_SERVERS) $(PYTEST) tests/transactions --junitxml=$(LOGS)/test-sales.xml \
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions --junitxml=$(LOGS)/test-sales.xml \
 		$(call tier,-k '(fenced_sale or is_lost_oversells) and postgresql $(IN_LANGUAGES)')
 
 # Packs and installs the builds of the other steps. `make dist` makes the packages to publish.
@@ -211,9 +211,9 @@ test-sales: $(call dev,python node java) $(if $(BUILT),,fleets) ## buyers of eac
 test-packages: tools-c tools-packages $(call dev,python node java c cli uniffi) ## each package is installed in a clean place and used
 	@mkdir -p $(LOGS)
 	cargo build $(LOCKED) -p fencelock-c
-	bindings/dist $(DEV_OUT) target/packages-debug
+	bindings/dist.sh $(DEV_OUT) target/packages-debug
 	FENCELOCK_TEST_DIST=target/packages-debug tests/services/run redis $(PYTEST) \
-		tests/packages --junitxml=$(LOGS)/test-packages.xml
+		tests/e2e/packages --junitxml=$(LOGS)/test-packages.xml
 
 test-examples: $(call dev,python node) ## the examples over each backend, and their own tests
 	@mkdir -p $(LOGS)
@@ -228,7 +228,7 @@ examples-with-servers:
 # The quick tier only runs the code of the first page.
 test-docs: $(call dev,python java) $(call tier,,tools-docs $(call dev,node c cli)) ## the code blocks and links of the pages, with real servers
 	@mkdir -p $(LOGS)
-	$(WITH_SERVERS) $(PYTEST) tests/docs --junitxml=$(LOGS)/test-docs.xml \
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/docs --junitxml=$(LOGS)/test-docs.xml \
 		$(call tier,-k 'not (test_runs or test_fencing or test_operating) or test_runs[README.md $(IN_LANGUAGES)')
 
 # This file is newer than the pinned versions exactly when the environment has them.
@@ -245,10 +245,10 @@ python: tools-rust .venv/.ready ## build the Python wheel below target/wheels, a
 	$(PIP) --no-index --no-deps --reinstall \
 		target/wheels/$(PROFILE)/fencelock-*.whl
 
-FLEETS := target/fleets/classpath
-fleets: $(FLEETS) ## build the Java locks that the Python tests run next to fencelock
-$(FLEETS): $(wildcard tests/fleets/java/pom.xml tests/fleets/java/src/main/java/*) | tools-java
-	mvn -q -B -Dstyle.color=never -f tests/fleets/java/pom.xml package
+INTEROP := target/interop/classpath
+interop: $(INTEROP) ## build the Java locks that the Python tests run next to fencelock
+$(INTEROP): $(wildcard tests/e2e/interop/java/pom.xml tests/e2e/interop/java/src/main/java/*) | tools-java
+	mvn -q -B -Dstyle.color=never -f tests/e2e/interop/java/pom.xml package
 	@touch $@
 
 # npm writes this file after it has installed the packages of the lock file.
@@ -264,7 +264,7 @@ node: tools-rust $(NODE_MODULES) ## build the Node binding: bindings/node is rea
 
 # The jar looks for the library in a folder for each system and processor. Maven doesn't notice a
 # missing library, so the copy comes before Maven.
-JAVA_NATIVE = bindings/java/target/native/dev/fencelock/native/$(shell bindings/java/classifier)
+JAVA_NATIVE = bindings/java/target/native/dev/fencelock/native/$(shell bindings/java/classifier.sh)
 JAVA_LIBRARY := $(if $(filter Darwin,$(shell uname -s)),libfencelock_java.dylib,libfencelock_java.so)
 JAVA_MODULES := bindings/java bindings/java/spring examples/flash_sale_java \
 	examples/order_code_java examples/spring-flash-sale
@@ -278,7 +278,7 @@ java: tools-rust tools-java ## build the jars, native library included, and inst
 
 c: tools-rust ## build the C library and install it in PREFIX, which is target/install
 	cargo build $(CARGO_FLAGS) -p fencelock-c
-	bindings/c/install $(BUILD_OUT) $(PREFIX)
+	bindings/c/install.sh $(BUILD_OUT) $(PREFIX)
 
 SWIFT = LD_LIBRARY_PATH=$(2) swift $(1) --package-path bindings/uniffi/swift \
 	-Xlinker -L$(2)
@@ -292,14 +292,14 @@ uniffi-generator: tools-rust
 # The generator reads the library's symbols, so the library is only stripped afterwards.
 uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository; the Swift package too
 	cargo rustc $(CARGO_FLAGS) -p fencelock-uniffi --lib -- -C strip=none
-	bindings/uniffi/generate $(BUILD_OUT)
+	bindings/uniffi/generate.sh $(BUILD_OUT)
 	$(MVN) -f bindings/uniffi/kotlin/pom.xml $(MVN_GOAL) -Dmaven.test.skip=true
 	@if command -v swift >/dev/null; then $(call SWIFT,build,$(BUILD_OUT)); \
 	else echo "swift is not installed: the Swift package is generated, not compiled"; fi
 
 cli: tools-rust ## build the command and install it in PREFIX, with manual and completions
 	cargo build $(CARGO_FLAGS) -p fencelock-cli
-	bindings/cli/install $(BUILD_OUT) $(PREFIX)
+	bindings/cli/install.sh $(BUILD_OUT) $(PREFIX)
 
 c-header: tools-rust ## write include/fencelock.h anew from bindings/c/src
 	cargo run $(LOCKED) -p fencelock-c-header
@@ -320,20 +320,20 @@ lint-rust: tools-rust tools-lint .venv/.ready
 	cargo test --quiet $(LOCKED) -p fencelock-c-header
 
 lint-macos: tools-rust tools-lint
-	tests/check-macos.sh $(LOCKED)
+	tests/scripts/check-macos.sh $(LOCKED)
 
 lint-python: .venv/.ready
 	$(VENV)/ruff check .
 	$(VENV)/ruff format --check .
-	$(VENV)/mypy --strict --scripts-are-modules tests/summary tests/conformance/cases tests/services/servers.py \
-		core/docs/publish core/docs/site
+	$(VENV)/mypy --strict tests/scripts/summary.py tests/conformance/cases.py tests/services/servers.py \
+		tests/scripts/publish.py tests/scripts/build_site.py
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/bench/peers.py
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/languages
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/transactions
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/docs
-	MYPYPATH=bindings/python/python:tests/docs $(VENV)/mypy --strict tests/packages
-	MYPYPATH=tests/fleets $(VENV)/mypy --strict --disable-error-code=import-untyped tests/fleets
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict core/docs/draw_top.py
+	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/languages
+	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/transactions
+	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/docs
+	MYPYPATH=bindings/python/python:tests/e2e/docs $(VENV)/mypy --strict tests/e2e/packages
+	MYPYPATH=tests/e2e/interop $(VENV)/mypy --strict --disable-error-code=import-untyped tests/e2e/interop
+	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/scripts/draw_top.py
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict examples/flash_sale_python
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict examples/order_code_python
 	cd bindings/python && $(VENV)/mypy
@@ -357,24 +357,24 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 	cp -r bindings/java/spring/target/reports/apidocs target/docs/spring
 
 pictures: $(call dev,python cli) ## draw the pictures of the pages
-	$(VENV)/python core/docs/draw_top.py
+	$(VENV)/python tests/scripts/draw_top.py
 
 site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with search, below target/site
 	command -v mdbook >/dev/null || cargo install --quiet --locked --root target/tools \
 		--no-default-features --features search mdbook@0.5.4
 	cd target/tools && tar -xzf "$$(npm pack --silent mermaid@13.0.0)" package/dist/mermaid.min.js
-	$(VENV)/python core/docs/site
+	$(VENV)/python tests/scripts/build_site.py
 
 bench: tools-bench ## measure against targets and peers, as ratios in one run; see target/bench/report.md
-	tests/bench/run
-	tests/services/run redis,postgresql $(VENV)/python tests/transactions/cost.py
+	tests/bench/run.sh
+	tests/services/run redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py
 
 # Valgrind watches the whole library, with its dependencies. It runs one thread at a time, so the
 # requests of many threads would reach a server too late. Tests with many threads therefore only run
 # in memory.
-chaos: tools-chaos tools-c $(call dev,c python node java) fleets ## faults at random moments against real servers; the C tests under valgrind
-	tests/chaos/run
-	$(WITH_SERVERS) $(VENV)/python tests/transactions/chaos.py
+chaos: tools-chaos tools-c $(call dev,c python node java) interop ## faults at random moments against real servers; the C tests under valgrind
+	tests/chaos/run.sh
+	$(WITH_SERVERS) $(VENV)/python tests/e2e/transactions/chaos.py
 	cargo rustc $(C_HOOKS)
 	tests/services/run redis $(C_TESTS) valgrind --jobs 2 $(C_WATCHED) \
 		--without conformance --without '20_threads[redis]' --without 'threads_exclude_each_other[redis]'
@@ -388,7 +388,7 @@ dist: dist-tools ## the packages to publish, with checksums and sizes, below tar
 	$(MAKE) dev-uniffi
 	$(RELEASE) --release --locked $(addprefix -p fencelock-,node java uniffi c cli)
 	$(MAKE) node java BUILD=true BUILD_OUT=$(RELEASED)
-	bindings/dist $(RELEASED) target/packages
+	bindings/dist.sh $(RELEASED) target/packages
 
 dist-tools: .venv/.ready
 	$(PIP) ziglang==0.17.1 cargo-zigbuild==0.24.1

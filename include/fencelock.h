@@ -204,7 +204,7 @@ typedef struct fencelock_lease fencelock_lease;
 
 /**
  * A name plus options. Creating a lock object does not acquire anything. All threads may share it,
- * and each acquire is a separate contender. Made by fencelock_lock_new(), freed by the caller with
+ * and each acquire is a separate waiter. Made by fencelock_lock_new(), freed by the caller with
  * fencelock_lock_free().
  */
 typedef struct fencelock_lock fencelock_lock;
@@ -308,7 +308,7 @@ const char *fencelock_error_cause(const fencelock_error *err);
 fencelock_info *fencelock_error_info(const fencelock_error *err);
 
 /**
- * Returns the number of contenders ahead of this one when its wait reached its time limit.
+ * Returns the number of waiters ahead of this one when its wait reached its time limit.
  *
  * @param err Any error.
  * @return -1 for other errors, or if the backend did not answer in time.
@@ -405,7 +405,7 @@ void fencelock_client_options_set_collection(fencelock_client_options *options,
 void fencelock_client_options_set_root(fencelock_client_options *options, const char *root);
 
 /**
- * Sets the naming scheme for the nodes of contenders (ZooKeeper). It decides which other libraries
+ * Sets the naming scheme for the nodes of waiters (ZooKeeper). It decides which other libraries
  * the lock excludes.
  *
  * @param node_layout "curator" (the default), "kazoo", "curator-rw", "kazoo-rw" or "plain".
@@ -456,7 +456,7 @@ fencelock_lock_options *fencelock_lock_options_new(void);
 void fencelock_lock_options_free(fencelock_lock_options *options);
 
 /**
- * Sets how long the backend keeps a lease without renewal. After a crash of the holder, contenders
+ * Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters
  * wait this long.
  *
  * @param ttl_ms Milliseconds; default 30000, allowed 100 to 86400000 (24 h).
@@ -630,7 +630,7 @@ void fencelock_lock_free(fencelock_lock *lock);
  *
  * @param lock The lock.
  * @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
- * but neither queues nor overtakes a contender. The call returns by the timeout + 50 ms, even if
+ * but neither queues nor overtakes a waiter. The call returns by the timeout + 50 ms, even if
  * the server does not answer; with 0, by the request timeout + 50 ms.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
  * on failure.
@@ -646,7 +646,7 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  fencelock_error **err);
 
 /**
- * Acquires the lock if it is free and has no contenders. Makes one request and never queues.
+ * Acquires the lock if it is free and has no waiters. Makes one request and never queues.
  * Returns by the request timeout + 50 ms.
  *
  * @param lock The lock.
@@ -806,7 +806,7 @@ fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
 int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
 
 /**
- * Releases the lock and hands it to the next contender. From the call on,
+ * Releases the lock and hands it to the next waiter. From the call on,
  * fencelock_lease_is_held() returns false. You still have to free the lease. You may call this
  * function again. After a success, it does nothing. After an error, it asks the backend again and
  * returns the true result.
@@ -857,7 +857,7 @@ fencelock_code fencelock_list(fencelock_client *client,
                               fencelock_error **err);
 
 /**
- * Ends all leases that hold a name now, and hands the lock to the next contender. A former holder
+ * Ends all leases that hold a name now, and hands the lock to the next waiter. A former holder
  * finds out at its next renewal at the latest. Until then, two programs may believe that they hold
  * the lock. Use this function only in emergencies.
  *
@@ -1012,48 +1012,48 @@ const char *fencelock_info_holder_unit(const fencelock_info *info, size_t index)
 const char *fencelock_info_holder_trace(const fencelock_info *info, size_t index);
 
 /**
- * Returns the number of contenders for the lock.
+ * Returns the number of waiters for the lock.
  */
 size_t fencelock_info_queue_len(const fencelock_info *info);
 
 /**
- * Returns the owner id of a contender, 32 hexadecimal digits.
+ * Returns the owner id of a waiter, 32 hexadecimal digits.
  *
  * @param info The info.
  * @param index From 0, in the order of service.
- * @return Valid until the info is freed; NULL if there is no such contender.
+ * @return Valid until the info is freed; NULL if there is no such waiter.
  */
 const char *fencelock_info_waiter_owner(const fencelock_info *info, size_t index);
 
 /**
- * Returns how long a contender has been waiting.
+ * Returns how long a waiter has been waiting.
  *
  * @param info The info.
  * @param index From 0, in the order of service.
- * @return Milliseconds; -1 if there is no such contender.
+ * @return Milliseconds; -1 if there is no such waiter.
  */
 int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t index);
 
 /**
- * Returns the metadata of a contender.
+ * Returns the metadata of a waiter.
  *
  * @param info The info.
  * @param index From 0, in the order of service.
- * @return UTF-8, valid until the info is freed; NULL if there is none or no such contender.
+ * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
 const char *fencelock_info_waiter_metadata(const fencelock_info *info, size_t index);
 
 /**
  * Returns the unit of work that waits, such as a thread of a process.
  *
- * @return UTF-8, valid until the info is freed; NULL if there is none or no such contender.
+ * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
 const char *fencelock_info_waiter_unit(const fencelock_info *info, size_t index);
 
 /**
- * Returns the trace in which a contender waits, in the format of the header traceparent.
+ * Returns the trace in which a waiter waits, in the format of the header traceparent.
  *
- * @return UTF-8, valid until the info is freed; NULL if there is none or no such contender.
+ * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
 const char *fencelock_info_waiter_trace(const fencelock_info *info, size_t index);
 

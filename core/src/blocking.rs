@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use crate::engine::Engine;
+use crate::runtime::engine::Engine;
 use crate::{
     ClientOptions, Deadlock, Error, Guarantee, LockInfo, LockOptions, Result, Stats, Token,
 };

@@ -4,19 +4,19 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::backend::{Backend, Request};
-use crate::clock::within;
-use crate::deadlock::Deadlock;
-use crate::engine::Engine;
+use crate::config::url::Target;
+use crate::diagnostics::deadlock::Deadlock;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
+use crate::diagnostics::stats::Stats;
 use crate::error::{Error, Result};
-use crate::guarantees::Guarantee;
-use crate::hold::home::Home;
-use crate::hold::suspicion::search;
-use crate::info::LockInfo;
+use crate::leases::home::ClientHandle;
+use crate::leases::suspicion::search;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
-use crate::stats::Stats;
-use crate::url::Target;
+use crate::runtime::clock::within;
+use crate::runtime::engine::Engine;
 
 /// The connections to one backend, with one watchdog and one wake-up channel for all locks.
 ///
@@ -28,7 +28,7 @@ use crate::url::Target;
 /// Leases keep the client alive. [`close`](Client::close) releases them.
 #[derive(Clone)]
 pub struct Client {
-    home: Arc<Home>,
+    home: Arc<ClientHandle>,
 }
 
 impl Client {
@@ -47,8 +47,8 @@ impl Client {
     /// Like [`connect`](Client::connect), with options. They override the options in the URL.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
         let (target, from_url) = Target::parse(url)?;
-        let settings = options.or(from_url).settled(target.family()?)?;
-        Ok(Client { home: Arc::new(Home::connect(target, settings).await?) })
+        let settings = options.or(from_url).settled(target.backend_kind()?)?;
+        Ok(Client { home: Arc::new(ClientHandle::connect(target, settings).await?) })
     }
 
     /// Connects to the URL in the environment variable `FENCELOCK_URL`; see
@@ -140,7 +140,7 @@ impl Client {
     /// The search covers the locks of this backend and prefix, in all languages. It lists all locks
     /// twice, so use it for inspection only.
     ///
-    /// A contender that waits for long searches by itself and logs the deadlocks that it finds.
+    /// A waiter that waits for long searches by itself and logs the deadlocks that it finds.
     pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
         let shared = self.home.shared()?;
         shared.check_usable()?;
@@ -162,7 +162,7 @@ impl Client {
         self.home.existing().map(|shared| shared.groups.read()).unwrap_or_default()
     }
 
-    /// Ends all current leases of `name`, including those of other clients. The next contender then
+    /// Ends all current leases of `name`, including those of other clients. The next waiter then
     /// gets the lock. Returns false if there were none.
     ///
     /// Use it in emergencies only. A former holder may not notice before its next renewal. Until

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::info::{HolderInfo, LockInfo};
+use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::name::Name;
 
 /// The kind of an error, with a stable code that is the same in every language.
@@ -149,7 +149,7 @@ impl Error {
         self.blocked.as_ref()?.info.holders.first()
     }
 
-    /// Returns the number of contenders ahead of this one when its wait reached its time limit.
+    /// Returns the number of waiters ahead of this one when its wait reached its time limit.
     pub fn ahead(&self) -> Option<usize> {
         self.blocked.as_ref().map(|blocked| blocked.ahead)
     }

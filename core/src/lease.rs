@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::backend::{Renewed, Verdict};
-use crate::clock::{Instant, within};
-use crate::engine::Engine;
+use crate::backend::{ReleaseReply, RenewReply};
+use crate::diagnostics::stats::Loss;
 use crate::error::{Error, ErrorKind, Result};
-use crate::fence::check_transaction;
-use crate::hold::held::{Ended, Held, State};
-use crate::hold::parts::Parts;
-use crate::hold::release::{WITHDRAWAL, release, release_in_background};
-use crate::hold::{Shared, SharedRef};
+use crate::leases::held::{Ended, Held, State};
+use crate::leases::parts::Parts;
+use crate::leases::release::{WITHDRAWAL, release, release_in_background};
+use crate::leases::{Shared, SharedRef};
 use crate::options::LockOptions;
-use crate::process;
-use crate::stats::Loss;
+use crate::protocol::sql::check_transaction;
+use crate::runtime::clock::{Instant, within};
+use crate::runtime::engine::Engine;
+use crate::runtime::fork;
 use crate::token::Token;
 
 /// A held lock: the value that `acquire` returns. You can release it from any thread or task.
@@ -71,8 +71,8 @@ impl Lease {
     ///
     /// For bindings, if the work of the holder never began.
     #[doc(hidden)]
-    pub fn leave_no_rest(&self) {
-        self.parts.iter().for_each(|held| held.leave_no_rest());
+    pub fn skip_min_hold(&self) {
+        self.parts.iter().for_each(|held| held.skip_min_hold());
     }
 
     /// Returns the fencing token. It is greater than every earlier token of this name.
@@ -85,26 +85,26 @@ impl Lease {
 
     /// Returns each name of the lock with its fencing token.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = (&str, Token)> {
-        self.parts.iter().map(|held| (held.contender.name.as_str(), held.token))
+        self.parts.iter().map(|held| (held.waiter.name.as_str(), held.token))
     }
 
     /// Returns the name of the lock. If there are several names, it is the first in byte order.
     pub fn name(&self) -> &str {
-        self.parts.first().contender.name.as_str()
+        self.parts.first().waiter.name.as_str()
     }
 
     /// Returns the owner id, 32 hexadecimal digits. [`inspect`](crate::Client::inspect) shows the
     /// same id.
     pub fn owner(&self) -> String {
-        self.parts.first().contender.owner.to_string()
+        self.parts.first().waiter.owner.to_string()
     }
 
-    /// Checks that a transaction can run under this lease; see [`fence`](crate::fence). For
+    /// Checks that a transaction can run under this lease; see [`fence`](crate::protocol::sql). For
     /// bindings.
     #[doc(hidden)]
     pub fn check_transaction(&self) -> Result<()> {
-        let names: Vec<_> = self.parts.iter().map(|held| held.contender.name.clone()).collect();
-        check_transaction(&names, self.parts.first().contender.limit)
+        let names: Vec<_> = self.parts.iter().map(|held| held.waiter.name.clone()).collect();
+        check_transaction(&names, self.parts.first().waiter.limit)
     }
 
     /// Returns the trace that held the lock when the wait for this lease began.
@@ -182,7 +182,7 @@ impl Lease {
     /// Returns a watcher that doesn't keep the lease alive. When you drop the lease, the watcher
     /// sees a release.
     pub fn watch(&self) -> Watch {
-        Watch { parts: self.parts.clone(), pid: process::id() }
+        Watch { parts: self.parts.clone(), pid: fork::id() }
     }
 
     /// Extends the lease to a full ttl from now, but never beyond `max_hold`.
@@ -198,7 +198,7 @@ impl Lease {
     /// `Unavailable` if the backend doesn't answer within the request timeout, or a third of a
     /// short ttl. The lease then lasts until its deadline.
     pub async fn renew(&self) -> Result<()> {
-        self.renew_for(self.parts.first().contender.ttl).await
+        self.renew_for(self.parts.first().waiter.ttl).await
     }
 
     /// Extends the lease like [`renew`](Lease::renew), but for this ttl. It never shortens the
@@ -209,12 +209,12 @@ impl Lease {
     /// `InvalidArgument` if `ttl` isn't 100 ms to 24 h, and the errors of [`renew`](Lease::renew).
     pub async fn renew_for(&self, ttl: Duration) -> Result<()> {
         let ttl = self.shared.settings.check_ttl(ttl);
-        let ttl = ttl.map_err(|e| e.of_lock(&self.parts.first().contender.name))?;
+        let ttl = ttl.map_err(|e| e.of_lock(&self.parts.first().waiter.name))?;
         self.shared.check_usable()?;
         self.check()?;
         // Unlike the watchdog, this call doesn't retry. The rest of the ttl lets the caller retry.
         let first = self.parts.first();
-        let limit = self.shared.settings.request_timeout.min(first.contender.ttl / 3);
+        let limit = self.shared.settings.request_timeout.min(first.waiter.ttl / 3);
         let limit = limit.max(first.request_limit);
         let sent = Instant::now();
         let renewals = self.parts.iter().map(|held| held.renewal(ttl, sent)).collect();
@@ -223,20 +223,20 @@ impl Lease {
             Some(results) => results,
             None => Err(Error::no_answer(limit)),
         };
-        let results = results.map_err(|e| e.of_lock(&self.parts.first().contender.name))?;
+        let results = results.map_err(|e| e.of_lock(&self.parts.first().waiter.name))?;
         for (held, renewed) in self.parts.iter().zip(results) {
-            match renewed.map_err(|e| e.of_lock(&held.contender.name))? {
-                Renewed::Ours(term) => {
+            match renewed.map_err(|e| e.of_lock(&held.waiter.name))? {
+                RenewReply::Renewed(term) => {
                     held.extend(ttl, sent, term, Instant::now());
                     self.shared.registry.renewed(held);
                 }
-                Renewed::NotOurs => held.lose(Loss::Revoked),
+                RenewReply::Lost => held.lose(Loss::Revoked),
             }
         }
         self.check()
     }
 
-    /// Releases the lock and hands it to the next contender. From the call on,
+    /// Releases the lock and hands it to the next waiter. From the call on,
     /// [`is_held`](Lease::is_held) returns false.
     ///
     /// You can call it again. After a success it does nothing, and after an error it asks the
@@ -254,9 +254,9 @@ impl Lease {
     pub async fn release(&self) -> Result<()> {
         self.shared.check_fork()?;
         match self.shared.call(self.release_within(self.shared.settings.request_timeout)).await? {
-            Verdict::Released => Ok(()),
-            Verdict::Lost => Err(self.lost_error()),
-            Verdict::Unknown => Err(self.error(
+            ReleaseReply::Released => Ok(()),
+            ReleaseReply::Lost => Err(self.lost_error()),
+            ReleaseReply::Unknown => Err(self.error(
                 ErrorKind::Lost,
                 "outcome unknown: the server lost its data, or a later lease ended meanwhile",
             )),
@@ -265,15 +265,16 @@ impl Lease {
 
     /// Releases all names and waits at most `limit`. After that, the releases continue in the
     /// background.
-    async fn release_within(&self, limit: Duration) -> Result<Verdict> {
+    async fn release_within(&self, limit: Duration) -> Result<ReleaseReply> {
         if self.parts.lost().is_some() {
             self.release_in_background();
-            return Ok(Verdict::Lost);
+            return Ok(ReleaseReply::Lost);
         }
         let releases = self.parts.iter().map(|held| release(&self.shared, held, limit));
-        let not_released = |verdict: &Result<Verdict>| !matches!(verdict, Ok(Verdict::Released));
+        let not_released =
+            |verdict: &Result<ReleaseReply>| !matches!(verdict, Ok(ReleaseReply::Released));
         let verdicts = join_all(releases).await;
-        verdicts.into_iter().find(not_released).unwrap_or(Ok(Verdict::Released))
+        verdicts.into_iter().find(not_released).unwrap_or(Ok(ReleaseReply::Released))
     }
 
     fn release_in_background(&self) {
@@ -316,11 +317,11 @@ impl Lease {
     }
 
     fn lost_error(&self) -> Error {
-        Error::lost(&self.parts.lost().unwrap_or(self.parts.first()).contender.name)
+        Error::lost(&self.parts.lost().unwrap_or(self.parts.first()).waiter.name)
     }
 
     fn error(&self, kind: ErrorKind, message: &str) -> Error {
-        Error::new(kind, message).of_lock(&self.parts.first().contender.name)
+        Error::new(kind, message).of_lock(&self.parts.first().waiter.name)
     }
 }
 
@@ -351,13 +352,13 @@ pub struct Watch {
 impl Watch {
     /// As [`Lease::is_lost`].
     pub fn is_lost(&self) -> bool {
-        self.pid == process::id() && self.parts.lost().is_some()
+        self.pid == fork::id() && self.parts.lost().is_some()
     }
 
     /// As [`Lease::check_process`].
     #[doc(hidden)]
     pub fn check_process(&self) -> Result<()> {
-        if self.pid == process::id() { Ok(()) } else { Err(Error::forked()) }
+        if self.pid == fork::id() { Ok(()) } else { Err(Error::forked()) }
     }
 
     /// As [`Lease::ended`]. Cancel-safe.
@@ -369,7 +370,7 @@ impl Watch {
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watch")
-            .field("name", &self.parts.first().contender.name)
+            .field("name", &self.parts.first().waiter.name)
             .finish_non_exhaustive()
     }
 }

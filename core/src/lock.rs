@@ -10,24 +10,24 @@ use futures_util::future::join;
 use tokio::time::sleep;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::backend::{Contender, Look, Mode, Request};
-use crate::caller::{About, Caller};
-use crate::clock::Instant;
-use crate::engine::Engine;
+use crate::backend::{AcquireReply, LockRequest, Mode, Request};
+use crate::diagnostics::stats::{Counters, Outcome as Waited};
+use crate::diagnostics::timeout_error::{explained, timeout as timed_out};
 use crate::error::{Error, ErrorKind, Result};
-use crate::fence::check_transaction;
-use crate::hold::Shared;
-use crate::hold::held::Held;
-use crate::hold::home::Home;
-use crate::hold::registry::Inbox;
-use crate::hold::release::Withdrawal;
-use crate::hold::suspicion::Suspicion;
 use crate::lease::Lease;
+use crate::leases::Shared;
+use crate::leases::held::Held;
+use crate::leases::home::ClientHandle;
+use crate::leases::registry::Inbox;
+use crate::leases::release::Withdrawal;
+use crate::leases::suspicion::DeadlockProbe;
 use crate::name::Name;
 use crate::options::{LockOptions, check_timeout};
-use crate::stats::{Numbers, Outcome as Waited};
-use crate::timeout::{explained, timeout as timed_out};
-use crate::wait::{Action, Event, Grant, Leftover, Limits, Wait};
+use crate::protocol::sql::check_transaction;
+use crate::protocol::waiter::{Action, Event, Grant, Leftover, Limits, Wait};
+use crate::runtime::caller::{Caller, OwnerMetadata};
+use crate::runtime::clock::Instant;
+use crate::runtime::engine::Engine;
 
 /// A lock: a name plus options. Creating one doesn't acquire anything.
 ///
@@ -35,7 +35,7 @@ use crate::wait::{Action, Event, Grant, Leftover, Limits, Wait};
 #[derive(Clone)]
 #[must_use = "a lock holds nothing before it is acquired"]
 pub struct Lock {
-    home: Arc<Home>,
+    home: Arc<ClientHandle>,
     spec: Arc<Spec>,
     /// The caller, if a binding set one. Otherwise it is the current task or thread, in this trace.
     caller: Option<Caller>,
@@ -47,11 +47,11 @@ struct Spec {
     names: Vec<Name>,
     options: LockOptions,
     /// The counters of each name, and the process to which they belong.
-    numbers: OnceLock<(u32, Vec<Arc<Numbers>>)>,
+    numbers: OnceLock<(u32, Vec<Arc<Counters>>)>,
 }
 
 impl Spec {
-    fn numbers(&self, shared: &Shared, name: &Name) -> Arc<Numbers> {
+    fn numbers(&self, shared: &Shared, name: &Name) -> Arc<Counters> {
         let of = |name: &Name| shared.groups.of(self.options.group.as_deref(), name.as_str());
         let Some((process, numbers)) = self.numbers.get() else {
             // Both processes may use a lock that was created before a fork.
@@ -68,7 +68,7 @@ impl Spec {
 
 impl Lock {
     pub(crate) fn new(
-        home: Arc<Home>,
+        home: Arc<ClientHandle>,
         names: impl IntoIterator<Item = impl AsRef<str>>,
         options: LockOptions,
     ) -> Result<Self> {
@@ -112,11 +112,11 @@ impl Lock {
         Lock { caller: Some(caller), ..self.clone() }
     }
 
-    /// Checks that a transaction can run under this lock; see [`fence`](crate::fence). For
+    /// Checks that a transaction can run under this lock; see [`fence`](crate::protocol::sql). For
     /// bindings.
     #[doc(hidden)]
     pub fn check_transaction(&self) -> Result<()> {
-        check_transaction(&self.spec.names, self.spec.options.contender_limit())
+        check_transaction(&self.spec.names, self.spec.options.waiter_limit())
     }
 
     /// Waits for the lock, forever if need be.
@@ -126,7 +126,7 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// - `Unavailable` if the backend never answered within the connect timeout. Once the contender
+    /// - `Unavailable` if the backend never answered within the connect timeout. Once the waiter
     ///   is in the queue, it tolerates 30 s without an answer.
     /// - `AuthFailed`, `Conflict` or `Unsupported` if the backend reports such an error.
     /// - `Closed` or `Forked` if you can no longer use this client.
@@ -137,7 +137,7 @@ impl Lock {
     /// Waits for the lock, but at most this long.
     ///
     /// Zero makes one attempt, which can succeed. It neither queues nor overtakes another
-    /// contender.
+    /// waiter.
     ///
     /// Returns by `timeout` + 50 ms, even if the server is silent. With a zero timeout, it returns
     /// by the request timeout + 50 ms. Cancel-safe like [`acquire`](Lock::acquire).
@@ -160,7 +160,7 @@ impl Lock {
     /// Waits like [`acquire_within`](Lock::acquire_within), but gives up when `cancelled`
     /// completes.
     ///
-    /// This is for hosts that interrupt a call. The contender then waits up to 50 ms for its
+    /// This is for hosts that interrupt a call. The waiter then waits up to 50 ms for its
     /// withdrawal. If you drop the future instead, it withdraws in the background.
     ///
     /// # Errors
@@ -174,7 +174,7 @@ impl Lock {
         check_timeout(timeout)?;
         let (first, limit) = match timeout {
             Some(limit) if limit.is_zero() => (Mode::Try, None),
-            limit => (Mode::Intro, limit),
+            limit => (Mode::Enqueue, limit),
         };
         match self.contend(first, limit, cancelled).await? {
             Some(lease) => Ok(lease),
@@ -194,7 +194,7 @@ impl Lock {
         timed_out(&self.spec.names[0], now)
     }
 
-    /// Takes the lock if it is free and no contender waits for it. It makes one request and never
+    /// Takes the lock if it is free and no waiter waits for it. It makes one request and never
     /// queues.
     ///
     /// Returns by the request timeout + 50 ms. Cancel-safe like [`acquire`](Lock::acquire).
@@ -313,7 +313,7 @@ impl Lock {
         let limits = Limits {
             name: asked.name.clone(),
             ttl: asked.options.ttl,
-            pace: shared.settings.family.pace(),
+            pace: shared.settings.backend_kind.poll_schedule(),
             timeout: asked.timeout,
             connect: shared.settings.connect_timeout,
             request: shared.settings.request_timeout,
@@ -322,7 +322,7 @@ impl Lock {
         let numbers = self.spec.numbers(shared, asked.name);
         let counted = numbers.wait(now);
         let mut wait = Wait::new(limits, asked.first, now);
-        let mut suspicion = Suspicion::new(asked.timeout, now);
+        let mut suspicion = DeadlockProbe::new(asked.timeout, now);
         let end = loop {
             let acquire = Acquire::begin(shared, &asked, &numbers, &mut wait, &mut suspicion);
             let end = match acquire {
@@ -367,13 +367,13 @@ struct Asked<'a> {
 struct Acquire<'a> {
     shared: &'a Arc<Shared>,
     options: &'a LockOptions,
-    numbers: &'a Arc<Numbers>,
+    numbers: &'a Arc<Counters>,
     wait: &'a mut Wait,
-    suspicion: &'a mut Suspicion,
-    contender: Arc<Contender>,
+    suspicion: &'a mut DeadlockProbe,
+    waiter: Arc<LockRequest>,
     inbox: Arc<Inbox>,
-    look: Option<Request<Look>>,
-    /// True if the contender has a lease, or if its withdrawal has begun.
+    look: Option<Request<AcquireReply>>,
+    /// True if the waiter has a lease, or if its withdrawal has begun.
     is_settled: bool,
     /// Makes closing the client wait until the withdrawal has begun.
     _tracked: TaskTrackerToken,
@@ -389,19 +389,19 @@ impl<'a> Acquire<'a> {
     fn begin(
         shared: &'a Arc<Shared>,
         asked: &Asked<'a>,
-        numbers: &'a Arc<Numbers>,
+        numbers: &'a Arc<Counters>,
         wait: &'a mut Wait,
-        suspicion: &'a mut Suspicion,
+        suspicion: &'a mut DeadlockProbe,
     ) -> Result<Self> {
         shared.check_usable()?;
         let options = asked.options;
         let text = options.metadata.as_ref().unwrap_or(&shared.metadata).clone();
-        let contender = Arc::new(Contender {
+        let waiter = Arc::new(LockRequest {
             owner: shared.backend.owner(),
             name: asked.name.clone(),
             ttl: options.ttl,
-            limit: options.contender_limit(),
-            about: About { text, caller: asked.caller.clone() },
+            limit: options.waiter_limit(),
+            about: OwnerMetadata { text, caller: asked.caller.clone() },
         });
         Ok(Acquire {
             shared,
@@ -409,8 +409,8 @@ impl<'a> Acquire<'a> {
             numbers,
             wait,
             suspicion,
-            inbox: shared.registry.add_contender(contender.owner),
-            contender,
+            inbox: shared.registry.add_waiter(waiter.owner),
+            waiter,
             look: None,
             is_settled: false,
             _tracked: shared.track(),
@@ -421,14 +421,15 @@ impl<'a> Acquire<'a> {
         mut self,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
     ) -> Result<Outcome> {
-        let period = self.shared.settings.family.pace().look_period(self.contender.ttl);
-        let mut event = Event::Begun { jitter: self.contender.owner.share_of(period / 10) };
+        let period =
+            self.shared.settings.backend_kind.poll_schedule().poll_interval(self.waiter.ttl);
+        let mut event = Event::Begun { jitter: self.waiter.owner.share_of(period / 10) };
         loop {
             match self.wait.on(event, Instant::now()) {
                 Action::Wait(look, until) => {
                     self.shared.check_usable()?;
                     if let Some(mode) = look {
-                        self.look = Some(self.shared.backend.contend(&self.contender, mode));
+                        self.look = Some(self.shared.backend.acquire(&self.waiter, mode));
                     }
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }
@@ -453,9 +454,9 @@ impl<'a> Acquire<'a> {
             withdrawing.await;
             return error;
         }
-        // The inspection is sent first, so it still finds this contender's place.
-        let (info, ()) = join(self.shared.look_at(&self.contender.name), withdrawing).await;
-        let (me, waited) = (Some(self.contender.owner), self.wait.waited(Instant::now()));
+        // The inspection is sent first, so it still finds this waiter's place.
+        let (info, ()) = join(self.shared.look_at(&self.waiter.name), withdrawing).await;
+        let (me, waited) = (Some(self.waiter.owner), self.wait.waited(Instant::now()));
         let error = match info {
             Some(info) => explained(error, info, me, waited),
             None => error,
@@ -473,9 +474,9 @@ impl<'a> Acquire<'a> {
     ) -> Event {
         let now = Instant::now();
         if now >= self.suspicion.next {
-            self.suspicion.search(self.shared, &self.contender, now);
+            self.suspicion.search(self.shared, &self.waiter, now);
         }
-        // This may wake the contender early. Its wait then simply continues.
+        // This may wake the waiter early. Its wait then simply continues.
         let pause = now.until(until.min(self.suspicion.next));
         let answer = async {
             match &mut self.look {
@@ -487,8 +488,8 @@ impl<'a> Acquire<'a> {
             biased;
             look = answer => {
                 self.look = None;
-                if matches!(look, Ok(Look::Queued(_))) {
-                    self.suspicion.queued(self.shared, &self.contender);
+                if matches!(look, Ok(AcquireReply::Queued(_))) {
+                    self.suspicion.queued(self.shared, &self.waiter);
                 }
                 Event::Answer(look)
             }
@@ -501,7 +502,7 @@ impl<'a> Acquire<'a> {
     fn hold(mut self, grant: Grant) -> Result<Lease> {
         self.is_settled = true;
         let held = Arc::new(Held::new(
-            self.contender.clone(),
+            self.waiter.clone(),
             grant,
             self.options,
             self.wait.request_limit(),
@@ -521,11 +522,11 @@ impl<'a> Acquire<'a> {
             return None;
         }
         if self.wait.leftover() == Leftover::None {
-            self.shared.registry.forget(self.contender.owner);
+            self.shared.registry.forget(self.waiter.owner);
             return None;
         }
         Some(Withdrawal {
-            contender: self.contender.clone(),
+            waiter: self.waiter.clone(),
             look: self.look.take(),
             mark: self.wait.leftover() == Leftover::Unanswered,
             request_limit: self.wait.request_limit(),

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::settings::{SentinelUser, Settings, TlsFiles};
 use crate::error::{Error, Result};
-use crate::settings::{SentinelUser, Settings, TlsFiles};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
@@ -70,7 +70,7 @@ impl LockOptions {
 
     /// Sets how long the backend keeps a lease without renewal. Default 30 s; 100 ms to 24 h.
     ///
-    /// If the holder crashes, the other contenders wait this long.
+    /// If the holder crashes, the other waiters wait this long.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
@@ -170,7 +170,7 @@ impl LockOptions {
             }
             _ => {}
         }
-        if self.contender_limit() > 1 {
+        if self.waiter_limit() > 1 {
             settings.check_limits()?;
         }
         for (what, text) in [("metadata", &self.metadata), ("group", &self.group)] {
@@ -182,7 +182,7 @@ impl LockOptions {
     }
 
     /// Returns how many leases this lock allows at the same time, its own included.
-    pub(crate) fn contender_limit(&self) -> u32 {
+    pub(crate) fn waiter_limit(&self) -> u32 {
         if self.is_shared { NO_LIMIT } else { self.limit.unwrap_or(1) }
     }
 }
@@ -244,7 +244,7 @@ pub struct ClientOptions {
     pub(crate) language: Option<&'static str>,
 }
 
-/// The names of contenders' nodes in ZooKeeper.
+/// The names of waiters' nodes in ZooKeeper.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeLayout {
@@ -322,7 +322,7 @@ impl ClientOptions {
         self
     }
 
-    /// Sets how contenders name their nodes (ZooKeeper). The names decide which other libraries the
+    /// Sets how waiters name their nodes (ZooKeeper). The names decide which other libraries the
     /// lock excludes.
     #[must_use]
     pub fn node_layout(mut self, layout: NodeLayout) -> Self {
@@ -470,7 +470,7 @@ impl ClientOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Family;
+    use crate::config::settings::BackendKind;
 
     fn code<T>(result: Result<T>) -> &'static str {
         result.err().map_or("ok", |e| e.kind().code())
@@ -479,7 +479,7 @@ mod tests {
     #[test]
     fn g10_ttl_and_max_hold_are_checked_and_cut_to_milliseconds() {
         let ms = Duration::from_millis;
-        let settings = ClientOptions::new().settled(Family::Memory).unwrap();
+        let settings = ClientOptions::new().settled(BackendKind::Memory).unwrap();
         for (ttl, expected) in [
             (Duration::ZERO, "INVALID_ARGUMENT"),
             (Duration::from_nanos(1), "INVALID_ARGUMENT"),
@@ -505,10 +505,10 @@ mod tests {
 
     #[test]
     fn g10_limits_and_min_hold_are_checked_against_what_the_backend_supports() {
-        use Family::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
+        use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
         let lock = LockOptions::new;
         for (options, families, expected) in [
-            (lock().limit(0), &[Memory] as &[Family], "INVALID_ARGUMENT"),
+            (lock().limit(0), &[Memory] as &[BackendKind], "INVALID_ARGUMENT"),
             (lock().limit(1), &[Memory, File, Redis, Quorum, MongoDb, ZooKeeper], "ok"),
             (lock().limit(HIGHEST_LIMIT), &[Memory, File, Redis, MongoDb, ZooKeeper], "ok"),
             (lock().limit(HIGHEST_LIMIT + 1), &[Memory], "INVALID_ARGUMENT"),

@@ -1,4 +1,4 @@
-// A contender for one name, with npm's redlock on several servers.
+// A waiter for one name, with npm's redlock on several servers.
 //
 // usage: redlock.mjs RETRY_DELAY_MS URL...
 //

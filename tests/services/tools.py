@@ -38,9 +38,9 @@ def alone() -> Iterator[None]:
 
 @functools.cache
 def program(name: str, group: str) -> str:
-    """Returns the path of a program, after tests/tools has checked or fetched its group."""
+    """Returns the path of a program, after tests/scripts/tools.sh has checked or fetched its group."""
     with alone():
-        ended = subprocess.run([ROOT / "tests" / "tools", group])
+        ended = subprocess.run([ROOT / "tests" / "scripts" / "tools.sh", group])
     path = shutil.which(name, path=PATH)
     if ended.returncode != 0 or path is None:
         raise ServiceError(f"the tools for {group} could not be installed")

@@ -150,7 +150,7 @@ pub extern "C" fn fencelock_error_info(err: *const fencelock_error) -> *mut fenc
     })
 }
 
-/// Returns the number of contenders ahead of this one when its wait reached its time limit.
+/// Returns the number of waiters ahead of this one when its wait reached its time limit.
 ///
 /// @param err Any error.
 /// @return -1 for other errors, or if the backend did not answer in time.

@@ -159,7 +159,7 @@ pub unsafe extern "C" fn fencelock_list(
     })
 }
 
-/// Ends all leases that hold a name now, and hands the lock to the next contender. A former holder
+/// Ends all leases that hold a name now, and hands the lock to the next waiter. A former holder
 /// finds out at its next renewal at the latest. Until then, two programs may believe that they hold
 /// the lock. Use this function only in emergencies.
 ///
@@ -385,17 +385,17 @@ pub extern "C" fn fencelock_info_holder_trace(
     })
 }
 
-/// Returns the number of contenders for the lock.
+/// Returns the number of waiters for the lock.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_queue_len(info: *const fencelock_info) -> usize {
     of(info, 0, |info| info.queue.len())
 }
 
-/// Returns the owner id of a contender, 32 hexadecimal digits.
+/// Returns the owner id of a waiter, 32 hexadecimal digits.
 ///
 /// @param info The info.
 /// @param index From 0, in the order of service.
-/// @return Valid until the info is freed; NULL if there is no such contender.
+/// @return Valid until the info is freed; NULL if there is no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_owner(
     info: *const fencelock_info,
@@ -404,11 +404,11 @@ pub extern "C" fn fencelock_info_waiter_owner(
     of(info, ptr::null(), |info| borrowed(info.queue.get(index).map(|waiter| &waiter.owner)))
 }
 
-/// Returns how long a contender has been waiting.
+/// Returns how long a waiter has been waiting.
 ///
 /// @param info The info.
 /// @param index From 0, in the order of service.
-/// @return Milliseconds; -1 if there is no such contender.
+/// @return Milliseconds; -1 if there is no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_waiting_ms(
     info: *const fencelock_info,
@@ -419,11 +419,11 @@ pub extern "C" fn fencelock_info_waiter_waiting_ms(
     })
 }
 
-/// Returns the metadata of a contender.
+/// Returns the metadata of a waiter.
 ///
 /// @param info The info.
 /// @param index From 0, in the order of service.
-/// @return UTF-8, valid until the info is freed; NULL if there is none or no such contender.
+/// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_metadata(
     info: *const fencelock_info,
@@ -436,7 +436,7 @@ pub extern "C" fn fencelock_info_waiter_metadata(
 
 /// Returns the unit of work that waits, such as a thread of a process.
 ///
-/// @return UTF-8, valid until the info is freed; NULL if there is none or no such contender.
+/// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_unit(
     info: *const fencelock_info,
@@ -447,9 +447,9 @@ pub extern "C" fn fencelock_info_waiter_unit(
     })
 }
 
-/// Returns the trace in which a contender waits, in the format of the header traceparent.
+/// Returns the trace in which a waiter waits, in the format of the header traceparent.
 ///
-/// @return UTF-8, valid until the info is freed; NULL if there is none or no such contender.
+/// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_waiter_trace(
     info: *const fencelock_info,

@@ -230,7 +230,7 @@ pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 
     value(-1, || place::get(lease)?.lost_fd())
 }
 
-/// Releases the lock and hands it to the next contender. From the call on,
+/// Releases the lock and hands it to the next waiter. From the call on,
 /// fencelock_lease_is_held() returns false. You still have to free the lease. You may call this
 /// function again. After a success, it does nothing. After an error, it asks the backend again and
 /// returns the true result.

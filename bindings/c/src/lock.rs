@@ -18,7 +18,7 @@ use crate::place::{self, Opaque, Place};
 use crate::text::{self, Text};
 
 /// A name plus options. Creating a lock object does not acquire anything. All threads may share it,
-/// and each acquire is a separate contender. Made by fencelock_lock_new(), freed by the caller with
+/// and each acquire is a separate waiter. Made by fencelock_lock_new(), freed by the caller with
 /// fencelock_lock_free().
 pub struct fencelock_lock {
     _private: (),
@@ -122,7 +122,7 @@ pub extern "C" fn fencelock_lock_free(lock: *mut fencelock_lock) {
 ///
 /// @param lock The lock.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
-/// but neither queues nor overtakes a contender. The call returns by the timeout + 50 ms, even if
+/// but neither queues nor overtakes a waiter. The call returns by the timeout + 50 ms, even if
 /// the server does not answer; with 0, by the request timeout + 50 ms.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
 /// on failure.
@@ -152,7 +152,7 @@ pub unsafe extern "C" fn fencelock_acquire(
     })
 }
 
-/// Acquires the lock if it is free and has no contenders. Makes one request and never queues.
+/// Acquires the lock if it is free and has no waiters. Makes one request and never queues.
 /// Returns by the request timeout + 50 ms.
 ///
 /// @param lock The lock.

@@ -217,7 +217,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_root(
     set(options, |o: ClientOptions| Ok(o.root(root.required("root")?)));
 }
 
-/// Sets the naming scheme for the nodes of contenders (ZooKeeper). It decides which other libraries
+/// Sets the naming scheme for the nodes of waiters (ZooKeeper). It decides which other libraries
 /// the lock excludes.
 ///
 /// @param node_layout "curator" (the default), "kazoo", "curator-rw", "kazoo-rw" or "plain".
@@ -299,7 +299,7 @@ pub extern "C" fn fencelock_lock_options_free(options: *mut fencelock_lock_optio
     free(options);
 }
 
-/// Sets how long the backend keeps a lease without renewal. After a crash of the holder, contenders
+/// Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters
 /// wait this long.
 ///
 /// @param ttl_ms Milliseconds; default 30000, allowed 100 to 86400000 (24 h).

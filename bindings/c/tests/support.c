@@ -169,7 +169,7 @@ static void wait_for(fencelock_client *client, const char *name, size_t length, 
         if (found == length && (is_free || !free))
             return;
         if (now_s() > end)
-            FAIL("%zu contenders wait, not %zu; %s", found, length, is_free ? "free" : "held");
+            FAIL("%zu waiters wait, not %zu; %s", found, length, is_free ? "free" : "held");
         sleep_ms(2);
     }
 }

@@ -60,11 +60,11 @@ fencelock_lock *lock_of(fencelock_client *client, const char *name);
 fencelock_lock *lock_with(fencelock_client *client, const char *name, int64_t ttl_ms, bool renew);
 fencelock_lease *acquired(fencelock_lock *lock);
 
-/* Wait until the backend shows this number of contenders, or until this number of objects is
+/* Wait until the backend shows this number of waiters, or until this number of objects is
  * open. */
 void wait_for_queue(fencelock_client *client, const char *name, size_t length);
 void wait_for_open(size_t number);
-/* Waits until the lock is free and has no contenders. */
+/* Waits until the lock is free and has no waiters. */
 void wait_for_free(fencelock_client *client, const char *name);
 
 void check_nothing_is_open(void);

@@ -12,7 +12,7 @@ static void run_case(const void *argument) {
 }
 
 void add_conformance_tests(void) {
-    FILE *script = popen("'" FENCELOCK_CONFORMANCE "/cases' c", "r");
+    FILE *script = popen("'" FENCELOCK_CONFORMANCE "/cases.py' c", "r");
     json_t *cases = json_loadf(script, JSON_ALLOW_NUL, NULL), *one;
     if (pclose(script) != 0 || cases == NULL)
         exit(2);

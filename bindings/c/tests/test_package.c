@@ -15,7 +15,7 @@ static const char *const CHECKS[] = {
 
 static void check(const void *name) {
     char command[512];
-    snprintf(command, sizeof command, "%s/package %s", FENCELOCK_TESTS, (const char *)name);
+    snprintf(command, sizeof command, "%s/package.sh %s", FENCELOCK_TESTS, (const char *)name);
     int status = system(command);
     CHECK(WIFEXITED(status) && WEXITSTATUS(status) == 0);
 }

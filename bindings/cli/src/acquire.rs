@@ -46,7 +46,7 @@ pub(crate) async fn acquire(
     // A signal at the last moment counts too, so that the command doesn't start in vain.
     if let Ok(signal) = interrupted.try_recv() {
         if let Ok(lease) = acquired {
-            lease.leave_no_rest();
+            lease.skip_min_hold();
             let _ = lease.release().await;
         }
         return Ok(Outcome::Interrupted(signal));

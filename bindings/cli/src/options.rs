@@ -46,7 +46,7 @@ pub(crate) enum Command {
     Run(Run),
     /// List the locks that are held or waited for
     Ls(Ls),
-    /// Show the holders and contenders of a lock
+    /// Show the holders and waiters of a lock
     Inspect(Inspect),
     /// End the lease that holds a lock
     ///
@@ -55,10 +55,10 @@ pub(crate) enum Command {
     Break(Break),
     /// Wait until a lock is free
     ///
-    /// The command queues like every other contender, and releases the lock as soon as it gets it.
-    /// By then, all earlier contenders are done. A later contender may already hold the lock.
+    /// The command queues like every other waiter, and releases the lock as soon as it gets it.
+    /// By then, all earlier waiters are done. A later waiter may already hold the lock.
     Wait(Wait),
-    /// Watch the holders and contenders of all locks
+    /// Watch the holders and waiters of all locks
     Top(Top),
     /// Show units of work that wait for each other
     ///
@@ -126,7 +126,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) patience: Patience,
 
-    /// Time until a lock expires without renewal. After a crash, contenders wait this long. TIME is
+    /// Time until a lock expires without renewal. After a crash, waiters wait this long. TIME is
     /// a number with ms, s, m, h, d or no unit (seconds)
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time::parse, allow_hyphen_values = true)]
     ttl: Duration,

@@ -1,4 +1,4 @@
-//! `fencelock top`: a live view of holders and contenders.
+//! `fencelock top`: a live view of holders and waiters.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! `fencelock wait NAME`: waits in the queue, and releases the lock at once.
 //!
 //! Watching the lock instead might never end, because other programs may take turns without a
-//! break. The answer would also be out of date on arrival. "All earlier contenders are done" stays
+//! break. The answer would also be out of date on arrival. "All earlier waiters are done" stays
 //! true.
 
 use std::time::Instant;

@@ -33,7 +33,7 @@ extern "system" fn Java_dev_fencelock_Native_fenceTable<'l>(
 }
 
 #[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_raiseFence<'l>(
+extern "system" fn Java_dev_fencelock_Native_fenceSql<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
     database: JByteArray<'l>,
@@ -43,6 +43,6 @@ extern "system" fn Java_dev_fencelock_Native_raiseFence<'l>(
 ) -> JByteArray<'l> {
     text_at_once(&mut env, &out, |env| {
         let database = Database::named(&bytes::text(env, &database, "database")?)?;
-        Ok(database.raise_fence(bytes::time(seconds, nanos, "timeout", WAIT)?))
+        Ok(database.fence_sql(bytes::time(seconds, nanos, "timeout", WAIT)?))
     })
 }

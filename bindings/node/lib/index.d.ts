@@ -198,7 +198,7 @@ export class Lock {
    */
   acquire(options?: AcquireOptions): Promise<Lease>
 
-  /** Acquires the lock if it is free and has no contenders, else returns null. Never queues. */
+  /** Acquires the lock if it is free and has no waiters, else returns null. Never queues. */
   tryAcquire(): Promise<Lease | null>
 
   /**
@@ -312,7 +312,7 @@ export class Lease implements AsyncDisposable, Disposable {
   ): Promise<T>
 
   /**
-   * Releases the lock and hands it to the next contender. `held` is false from the call on. You may
+   * Releases the lock and hands it to the next waiter. `held` is false from the call on. You may
    * call it again: after a success it does nothing, after an error it asks the backend again.
    *
    * Rejects with LockLost when the lease had ended before. Rejects with Unavailable when the
@@ -360,7 +360,7 @@ export interface LockInfo {
   metadata: string | null
   /** All leases of the name, the oldest first. */
   holders: HolderInfo[]
-  /** The contenders, in the order of service. */
+  /** The waiters, in the order of service. */
   queue: WaiterInfo[]
 }
 
@@ -386,13 +386,13 @@ export interface HolderInfo {
   trace: string | null
 }
 
-/** One contender of a queue. */
+/** One waiter of a queue. */
 export interface WaiterInfo {
-  /** The owner id of the contender. */
+  /** The owner id of the waiter. */
   owner: string
   /** Milliseconds since the wait began. */
   waitingMs: number
-  /** The `metadata` of the contender's lock. */
+  /** The `metadata` of the waiter's lock. */
   metadata: string | null
   /** The unit of work that waits: a thread or task of a process. */
   unit: string | null
@@ -404,7 +404,7 @@ export interface WaiterInfo {
 export interface Stats {
   /** The option `group` of the locks, or their names up to the last `/`. */
   group: string
-  /** The number of contenders that wait now. */
+  /** The number of waiters that wait now. */
   waiting: number
   /** The number of leases held now. */
   held: number
@@ -485,7 +485,7 @@ export class LockTimeout extends FencelockError {
    * The holder at that time; null if the lock was just free, or the backend didn't answer in time.
    */
   readonly holder: HolderInfo | null
-  /** The number of contenders ahead of this one in the queue. */
+  /** The number of waiters ahead of this one in the queue. */
   readonly ahead: number | null
 }
 

@@ -133,7 +133,7 @@ async function transaction(holder, pool, body) {
   }
 }
 
-/** Runs one transaction on its own connection. Contenders for the lock don't occupy connections. */
+/** Runs one transaction on its own connection. Waiters for the lock don't occupy connections. */
 async function once(database, pool, name, token, limit, body) {
   const connection = await database.open(pool)
   // If the server ends an idle connection, pg emits an event that would end the process. The next
@@ -143,7 +143,7 @@ async function once(database, pool, name, token, limit, body) {
   let broken
   try {
     await database.begin(connection)
-    const raise = callSync(() => native.raiseFence(database.name, limit))
+    const raise = callSync(() => native.fenceSql(database.name, limit))
     await database.query(connection, raise, name, token)
     await database.mark(connection)
     const result = await body(connection)

@@ -22,7 +22,7 @@ pub struct Failure {
     pub cause: Option<String>,
     /// The holder of the lock when a wait reached its time limit.
     pub holder: Option<HolderInfo>,
-    /// The number of contenders ahead of this one.
+    /// The number of waiters ahead of this one.
     pub ahead: Option<u32>,
 }
 

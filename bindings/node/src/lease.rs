@@ -121,7 +121,7 @@ impl Lease {
     #[napi(catch_unwind)]
     pub fn abandon(&self) {
         self.released.set(true);
-        self.lease.leave_no_rest();
+        self.lease.skip_min_hold();
         self.lease.abandon();
     }
 

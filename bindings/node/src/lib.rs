@@ -78,9 +78,9 @@ pub fn fence_table(database: String) -> Result<&'static str, Thrown> {
 /// Returns the first statement of a transaction under a lock. It waits for at most `limit`
 /// milliseconds.
 #[napi(catch_unwind)]
-pub fn raise_fence(database: String, limit: Option<f64>) -> Result<String, Thrown> {
+pub fn fence_sql(database: String, limit: Option<f64>) -> Result<String, Thrown> {
     let limit = limit.map(|millis| Duration::try_from_secs_f64(millis / 1e3).unwrap_or_default());
-    Database::named(&database).map(|database| database.raise_fence(limit)).map_err(|e| thrown(&e))
+    Database::named(&database).map(|database| database.fence_sql(limit)).map_err(|e| thrown(&e))
 }
 
 /// Panics in a call, so that a test can check the resulting error.

@@ -48,7 +48,7 @@ pub struct LockInfo {
     pub metadata: Option<String>,
     /// All leases.
     pub holders: Vec<HolderInfo>,
-    /// The contenders, in the order of service.
+    /// The waiters, in the order of service.
     pub queue: Vec<WaiterInfo>,
 }
 
@@ -75,14 +75,14 @@ pub struct HolderInfo {
     pub trace: Option<String>,
 }
 
-/// One contender of a queue.
+/// One waiter of a queue.
 #[napi(object, object_from_js = false, use_nullable = true)]
 pub struct WaiterInfo {
-    /// The owner id of the contender.
+    /// The owner id of the waiter.
     pub owner: String,
     /// Milliseconds since the wait began.
     pub waiting_ms: f64,
-    /// The `metadata` of the contender's lock.
+    /// The `metadata` of the waiter's lock.
     pub metadata: Option<String>,
     /// The unit of work that waits.
     pub unit: Option<String>,

@@ -103,7 +103,7 @@ async function abortAtRandomMoments(url, prefix) {
     got += 1
     await lease.release()
   }
-  // Two of the five names are held meanwhile. For these names, the aborted acquires are contenders.
+  // Two of the five names are held meanwhile. For these names, the aborted acquires are waiters.
   const held = [await lock(0).acquire(), await lock(1).acquire()]
   for (let round = 0; round < 30; round += 1) {
     await Promise.all(Array.from({ length: 10 }, (_, number) => one(number)))

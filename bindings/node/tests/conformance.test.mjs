@@ -25,7 +25,7 @@ const SPACES = {
   }),
 }
 
-const cases = join(ROOT, 'tests/conformance/cases')
+const cases = join(ROOT, 'tests/conformance/cases.py')
 const printed = execFileSync(cases, ['node'], { maxBuffer: Number.POSITIVE_INFINITY })
 
 // Several cases run at once, because a case mostly waits and has its own space.

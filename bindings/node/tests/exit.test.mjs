@@ -165,7 +165,7 @@ ${wait}
     assert.equal((await program.ended).signal, 'SIGINT')
     assert.ok(performance.now() - began < 5000)
     assert.equal(program.errors, '')
-    // The killed contender couldn't withdraw, so the lock passes over it.
+    // The killed waiter couldn't withdraw, so the lock passes over it.
     await lease.release()
     await lock.using(() => {}, { timeout: LIMIT })
   }

@@ -85,7 +85,7 @@ export async function waitUntil(condition, limit = LIMIT) {
 
 /**
  * Waits until the queue is empty. On a busy machine, the withdrawal may continue in the background
- * for a moment. A contender that was left behind would stay for 6 s or more.
+ * for a moment. A waiter that was left behind would stay for 6 s or more.
  */
 export function emptyQueue(client, name) {
   const limit = QUICK ? LIMIT : 5000

@@ -30,7 +30,7 @@ ${code}
  */
 const heard = (worker) => new Promise((resolve) => worker.once('message', resolve))
 
-/** Returns a function that checks that the lock has no holder and no contenders. */
+/** Returns a function that checks that the lock has no holder and no waiters. */
 const isFree = (client, name) => async () => {
   const { state, queue } = await client.inspect(name)
   return state === 'free' && queue.length === 0

@@ -81,9 +81,9 @@ mod _native {
 
     /// Returns the first statement of a transaction under a lock.
     #[pyfunction]
-    fn raise_fence(database: &str, limit: Option<f64>) -> Result<String, Failure> {
+    fn fence_sql(database: &str, limit: Option<f64>) -> Result<String, Failure> {
         let limit = limit.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
-        Ok(Database::named(database)?.raise_fence(limit))
+        Ok(Database::named(database)?.fence_sql(limit))
     }
 
     /// Panics in a call, so that a test can check the resulting error.

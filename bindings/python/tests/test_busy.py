@@ -184,7 +184,7 @@ def test_g10_waits_are_limited_whatever_the_server_does(own_redis: RedisServer, 
             with pytest.raises(fencelock.LockTimeout):
                 lock.acquire(timeout=0.2)
             assert 0.2 <= time.monotonic() - start < 0.2 + 0.05 + LATE
-        # The server receives late requests now. Their contenders must withdraw.
+        # The server receives late requests now. Their waiters must withdraw.
         wait_until(lambda: (client.inspect(name).state, client.inspect(name).queue) == ("free", ()))
 
 

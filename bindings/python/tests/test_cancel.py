@@ -59,7 +59,7 @@ def test_g7_300_cancelled_acquires_leave_nothing(own_redis: RedisServer) -> None
     async def main() -> fencelock.Client:
         client = await fencelock.connect_async(own_redis.url)
         # Two of the five names are held meanwhile. For these names, the cancelled acquires are
-        # contenders.
+        # waiters.
         async with client.lock("cancel/0"), client.lock("cancel/1"):
             for _ in range(30):
                 await asyncio.gather(*(one(client, number) for number in range(10)))

@@ -1,7 +1,7 @@
 """Runs the cases of tests/conformance, one test for each case and backend.
 
 The README there describes the cases. Steps make blocking calls. A wait in the background is a task
-of an event loop in another thread, so each queue has contenders of both kinds.
+of an event loop in another thread, so each queue has waiters of both kinds.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ import fencelock
 from conftest import server_url
 from fencelock import FencelockError, Lease, LockInfo
 
-CASES = Path(__file__).parents[3] / "tests/conformance/cases"
+CASES = Path(__file__).parents[3] / "tests/conformance/cases.py"
 
 PATIENCE = 30.0
 """Seconds after which a step counts as hanging."""

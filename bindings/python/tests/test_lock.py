@@ -116,7 +116,7 @@ def has_queue(client: Client, name: str, length: int) -> bool:
     return len(client.inspect(name).queue) == length
 
 
-def test_g5_contenders_are_served_in_order(client: Client, other: Client, name: str) -> None:
+def test_g5_waiters_are_served_in_order(client: Client, other: Client, name: str) -> None:
     order: list[int] = []
 
     def work(number: int) -> None:

@@ -1,6 +1,6 @@
 """fencelock and other locks that services use on ZooKeeper exclude each other.
 
-The other locks are the programs in tests/fleets. The README there describes their protocol.
+The other locks are the programs in tests/e2e/interop. The README there describes their protocol.
 """
 
 import os
@@ -20,8 +20,8 @@ from conftest import server_url
 from support import LIMIT, Program, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
-FLEETS = ROOT / "tests" / "fleets"
-JAVA = ROOT / "target" / "fleets"
+INTEROP = ROOT / "tests" / "e2e" / "interop"
+JAVA = ROOT / "target" / "interop"
 
 OURS = """
 import pathlib, sys, time
@@ -42,7 +42,7 @@ with fencelock.connect(url) as client:
 def java(program: str) -> list[str]:
     libraries = JAVA / "classpath"
     if not libraries.exists():
-        pytest.fail("the peers in Java are not built: run `make fleets`")
+        pytest.fail("the peers in Java are not built: run `make interop`")
     # The programs live for seconds, so these options make them start quickly.
     options = ["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     path = f"{JAVA / 'classes'}:{libraries.read_text()}"
@@ -50,7 +50,7 @@ def java(program: str) -> list[str]:
 
 
 def python(program: str) -> list[str]:
-    return [sys.executable, str(FLEETS / program)]
+    return [sys.executable, str(INTEROP / program)]
 
 
 @dataclass

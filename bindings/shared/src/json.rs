@@ -90,10 +90,10 @@ impl<'a> From<&'a WaiterInfo> for Waiter<'a> {
 
 /// The waits of a deadlock, each with its lock and holder.
 #[derive(Serialize)]
-struct Circle<'a>(Vec<Standstill<'a>>);
+struct Circle<'a>(Vec<WaitEdge<'a>>);
 
 #[derive(Serialize)]
-struct Standstill<'a> {
+struct WaitEdge<'a> {
     name: &'a str,
     waiter: Waiter<'a>,
     holder: Holder<'a>,
@@ -101,7 +101,7 @@ struct Standstill<'a> {
 
 impl<'a> From<&'a Deadlock> for Circle<'a> {
     fn from(deadlock: &'a Deadlock) -> Self {
-        let standstills = deadlock.circle.iter().map(|standstill| Standstill {
+        let standstills = deadlock.circle.iter().map(|standstill| WaitEdge {
             name: &standstill.name,
             waiter: (&standstill.waiter).into(),
             holder: (&standstill.holder).into(),

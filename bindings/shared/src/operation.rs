@@ -94,7 +94,7 @@ impl OpenClient {
         async move { client.core().inspect(&name).await }
     }
 
-    /// Returns all names that have a holder or a contender.
+    /// Returns all names that have a holder or a waiter.
     pub fn list(self: &Arc<Self>) -> impl Future<Output = Result<Vec<LockInfo>>> + Send + use<> {
         let client = self.clone();
         async move { client.core().list().await }
@@ -195,7 +195,7 @@ struct Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         if !*self.is_used.get_mut() {
-            self.lease.leave_no_rest();
+            self.lease.skip_min_hold();
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct LockInfo {
     pub metadata: Option<String>,
     /// All leases, oldest first.
     pub holders: Vec<HolderInfo>,
-    /// The contenders in the order of service.
+    /// The waiters in the order of service.
     pub queue: Vec<WaiterInfo>,
 }
 
@@ -63,7 +63,7 @@ pub struct HolderInfo {
     pub trace: Option<String>,
 }
 
-/// One contender of a queue.
+/// One waiter of a queue.
 #[derive(Clone, Debug, uniffi::Record)]
 pub struct WaiterInfo {
     /// The owner id of this place in the queue.
@@ -138,7 +138,7 @@ impl From<fencelock::WaiterInfo> for WaiterInfo {
 pub struct Blocked {
     /// The holder of the lock.
     pub holder: Option<HolderInfo>,
-    /// The number of contenders ahead of this one.
+    /// The number of waiters ahead of this one.
     pub ahead: Option<u32>,
 }
 
@@ -156,7 +156,7 @@ impl From<&fencelock::Error> for Blocked {
 pub struct Stats {
     /// The option `group`, or the names up to their last slash.
     pub group: String,
-    /// The number of contenders that wait now.
+    /// The number of waiters that wait now.
     pub waiting: u64,
     /// The number of leases held now.
     pub held: u64,

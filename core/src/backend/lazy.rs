@@ -8,16 +8,19 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 
-use super::{Backend, Contender, Events, Look, Mode, Renewal, Renewed, Request, Verdict, connect};
-use crate::clock::within;
+use super::select::connect;
+use super::{
+    AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
+};
+use crate::config::settings::Settings;
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
-use crate::guarantees::Guarantee;
-use crate::info::LockInfo;
 use crate::name::Name;
-use crate::owner::OwnerId;
-use crate::settings::Settings;
+use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::within;
 use crate::token::Token;
-use crate::url::Target;
 
 /// A backend that connects at its first request.
 pub(super) struct Lazy(Arc<Shared>);
@@ -68,36 +71,36 @@ impl Backend for Lazy {
         self.0.connected.get().map_or_else(OwnerId::random, |backend| backend.owner())
     }
 
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
-        let contender = contender.clone();
-        self.ask(move |backend| backend.contend(&contender, mode))
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+        let waiter = waiter.clone();
+        self.ask(move |backend| backend.acquire(&waiter, mode))
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
-    ) -> Request<Verdict> {
+    ) -> Request<ReleaseReply> {
         match self.0.connected.get() {
-            Some(backend) => backend.release(contender, token, mark),
-            // This contender never sent a request.
-            None => Box::pin(std::future::ready(Ok(Verdict::Lost))),
+            Some(backend) => backend.release(waiter, token, mark),
+            // This waiter never sent a request.
+            None => Box::pin(std::future::ready(Ok(ReleaseReply::Lost))),
         }
     }
 
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         mark: bool,
         left: Duration,
-    ) -> Request<Verdict> {
-        let contender = contender.clone();
-        self.ask(move |backend| backend.rest(&contender, token, mark, left))
+    ) -> Request<ReleaseReply> {
+        let waiter = waiter.clone();
+        self.ask(move |backend| backend.release_after(&waiter, token, mark, left))
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         self.ask(move |backend| backend.renew(leases))
     }
 

@@ -4,18 +4,18 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use super::table::{Entry, Owner, Surroundings};
-use super::{Backend, Contender, Look, Mode, Renewal, Renewed, Request, Verdict};
+use super::{AcquireReply, Backend, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request};
 use crate::backend::Events;
-use crate::clock::{Instant, unix_micros};
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
-use crate::guarantees::{Guarantee, Safety};
-use crate::info::LockInfo;
 use crate::name::Name;
-use crate::owner::ClientId;
-use crate::process::PerProcess;
+use crate::protocol::owner::ClientId;
+use crate::protocol::table::{Entry, Owner, TableEnv};
+use crate::runtime::clock::{Instant, unix_micros};
+use crate::runtime::fork::PerProcess;
 use crate::token::Token;
-use crate::url::Target;
 
 /// A client of one space.
 pub(super) struct Memory {
@@ -43,11 +43,16 @@ impl Memory {
     }
 
     /// Each step is complete when it returns, so a release needn't leave a mark for late requests.
-    fn end(&self, contender: &Contender, token: Option<Token>, rest: Duration) -> Request<Verdict> {
-        let owner = contender.owner;
+    fn end(
+        &self,
+        waiter: &LockRequest,
+        token: Option<Token>,
+        rest: Duration,
+    ) -> Request<ReleaseReply> {
+        let owner = waiter.owner;
         done(
             self.space()
-                .at(&contender.name, |entry, around| entry.release(owner, token, rest, around)),
+                .at(&waiter.name, |entry, around| entry.release(owner, token, rest, around)),
         )
     }
 
@@ -78,35 +83,34 @@ fn done<T: Send + 'static>(value: T) -> Request<T> {
 }
 
 impl Backend for Memory {
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
-        let me = Owner::new(contender, self.client);
-        done(self.space().at(&contender.name, |entry, around| entry.contend(me, mode, around)))
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+        let me = Owner::new(waiter, self.client);
+        done(self.space().at(&waiter.name, |entry, around| entry.acquire(me, mode, around)))
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         _mark: bool,
-    ) -> Request<Verdict> {
-        self.end(contender, token, Duration::ZERO)
+    ) -> Request<ReleaseReply> {
+        self.end(waiter, token, Duration::ZERO)
     }
 
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         _mark: bool,
         left: Duration,
-    ) -> Request<Verdict> {
-        self.end(contender, Some(token), left)
+    ) -> Request<ReleaseReply> {
+        self.end(waiter, Some(token), left)
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         let mut space = self.space();
-        let renewed = leases.iter().map(|Renewal { contender, ttl, .. }| {
-            Ok(space
-                .at(&contender.name, |entry, around| entry.renew(contender.owner, *ttl, around)))
+        let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
+            Ok(space.at(&waiter.name, |entry, around| entry.renew(waiter.owner, *ttl, around)))
         });
         done(renewed.collect())
     }
@@ -176,7 +180,7 @@ impl Around {
     }
 }
 
-impl Surroundings for Around {
+impl TableEnv for Around {
     fn now(&self) -> Instant {
         Instant::now()
     }

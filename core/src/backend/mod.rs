@@ -12,17 +12,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::caller::About;
-use crate::clock::Instant;
-use crate::error::{Error, Result};
-use crate::guarantees::Guarantee;
-use crate::info::LockInfo;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
+use crate::error::Result;
 use crate::name::Name;
-use crate::owner::OwnerId;
-use crate::period::Term;
-use crate::settings::{Family, Settings};
+pub(crate) use crate::protocol::messages::{
+    AcquireReply, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
+};
+use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::Instant;
 use crate::token::Token;
-use crate::url::Target;
 
 #[cfg(feature = "file")]
 mod file;
@@ -33,9 +32,9 @@ mod memory;
 mod mongodb;
 #[cfg(feature = "redis")]
 mod redis;
-mod table;
+pub(crate) mod select;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
@@ -45,103 +44,15 @@ mod zookeeper;
 /// the answer but doesn't undo the request.
 pub(crate) type Request<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
 
-/// An acquire that waits for its turn. It has its own owner id, which its lease keeps.
-#[derive(Debug)]
-pub(crate) struct Contender {
-    pub(crate) owner: OwnerId,
-    pub(crate) name: Name,
-    pub(crate) ttl: Duration,
-    /// The number of leases of the name that this contender allows at the same time. 1 is an
-    /// exclusive lock, [`NO_LIMIT`](crate::options::NO_LIMIT) a shared one.
-    pub(crate) limit: u32,
-    pub(crate) about: About,
-}
-
-/// The kind of a contender's look.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
-    /// Asks for a place in the queue. You can send it again: an owner id gets only one place.
-    Intro,
-    /// Looks again. An owner id that has no place doesn't get one.
-    Again,
-    /// Takes the lock if it is free and no contender waits. Never queues.
-    Try,
-}
-
-/// The result of a look.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
-    /// The contender has the lock.
-    Granted(Token, Term),
-    /// The contender waits.
-    Queued(Queued),
-    /// The lock isn't free (only for [`Mode::Try`]).
-    Busy,
-    /// The owner id has ended for good. The contender starts again with a new one.
-    Gone,
-    /// The queue is full for now.
-    Full,
-}
-
-/// The answer to a contender that has to wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Queued {
-    /// The time until a lease may end that keeps this contender out. `None` if that lease never
-    /// ends by itself.
-    pub(crate) remaining: Option<Duration>,
-    /// The smallest token that a later grant can have.
-    pub(crate) floor: u64,
-    /// True if no contender is known to wait before this one.
-    pub(crate) first: bool,
-    /// The holder is a foreign client, which won't wake the contender.
-    pub(crate) foreign: bool,
-}
-
-/// The result of a release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The lease was released, by this request or an earlier one.
-    Released,
-    /// The lease had ended before.
-    Lost,
-    /// The backend no longer knows.
-    Unknown,
-}
-
-/// One lease to renew.
-#[derive(Clone, Debug)]
-pub(crate) struct Renewal {
-    pub(crate) contender: Arc<Contender>,
-    pub(crate) token: Token,
-    /// The new ttl, counted from now. It never makes a lease shorter.
-    pub(crate) ttl: Duration,
-}
-
-impl Renewal {
-    /// Renews the lease for its own ttl.
-    pub(crate) fn new(contender: Arc<Contender>, token: Token) -> Self {
-        Renewal { ttl: contender.ttl, contender, token }
-    }
-}
-
-/// The result of a renewal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Renewed {
-    /// The lease was renewed.
-    Ours(Term),
-    /// The lease has ended. This answer is final.
-    NotOurs,
-}
-
 /// Receives the events that a backend reports without a request, such as a grant.
 pub(crate) trait Events: Send + Sync {
-    /// The backend granted the lock to this contender.
+    /// The backend granted the lock to this waiter.
     fn granted(&self, owner: OwnerId, token: u64);
 
-    /// This contender may find something new if it looks again.
+    /// This waiter may find something new if it looks again.
     fn changed(&self, owner: OwnerId);
 
-    /// The backend may have missed grants, so every contender should look.
+    /// The backend may have missed grants, so every waiter should look.
     fn all_changed(&self);
 
     /// The session of this lease lasts at least until this instant.
@@ -150,7 +61,7 @@ pub(crate) trait Events: Send + Sync {
     /// The lease ended early, by a forced release or the end of its session.
     fn revoked(&self, owner: OwnerId);
 
-    /// Returns true if a contender with this owner id waits.
+    /// Returns true if a waiter with this owner id waits.
     fn is_waiting(&self, owner: OwnerId) -> bool;
 }
 
@@ -158,42 +69,42 @@ pub(crate) trait Events: Send + Sync {
 ///
 /// The backend reports all other events to the [`Events`] that it was created with.
 pub(crate) trait Backend: Send + Sync + 'static {
-    /// Returns an owner id for a new contender.
+    /// Returns an owner id for a new waiter.
     fn owner(&self) -> OwnerId {
         OwnerId::random()
     }
 
-    /// Makes one look for a contender.
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look>;
+    /// Makes one look for a waiter.
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply>;
 
-    /// Releases a lease, or withdraws a contender if `token` is `None`.
+    /// Releases a lease, or withdraws a waiter if `token` is `None`.
     ///
-    /// A withdrawal also releases a lease that the contender has just got.
+    /// A withdrawal also releases a lease that the waiter has just got.
     ///
     /// `mark` leaves a record. A request that is still under way then finds its owner id ended.
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
-    ) -> Request<Verdict>;
+    ) -> Request<ReleaseReply>;
 
     /// Releases a lease like [`release`](Backend::release), but keeps its name taken for `left`.
     ///
     /// Never called for backends without `min_hold`.
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         mark: bool,
         _left: Duration,
-    ) -> Request<Verdict> {
-        self.release(contender, Some(token), mark)
+    ) -> Request<ReleaseReply> {
+        self.release(waiter, Some(token), mark)
     }
 
     /// Renews leases. Returns one result for each, in the same order. An outer error applies to all
     /// of them.
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>>;
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>>;
 
     /// Returns the number of the shard that has this name.
     ///
@@ -205,7 +116,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Returns the state of a name.
     fn inspect(&self, name: &Name) -> Request<LockInfo>;
 
-    /// Returns all names that have a holder or a contender.
+    /// Returns all names that have a holder or a waiter.
     fn list(&self) -> Request<Vec<LockInfo>>;
 
     /// Returns the guarantees of the deployment, as reported by its servers.
@@ -216,7 +127,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Returns true if [`list`](Backend::list) is cheap enough for contenders to call it.
+    /// Returns true if [`list`](Backend::list) is cheap enough for waiters to call it.
     fn can_list_often(&self) -> Request<bool> {
         Box::pin(std::future::ready(Ok(true)))
     }
@@ -227,71 +138,4 @@ pub(crate) trait Backend: Send + Sync + 'static {
 
     /// Closes the connections. No request follows.
     fn close(&self) -> Request<()>;
-}
-
-/// Returns a backend that connects at its first request.
-pub(crate) fn lazy(
-    target: &Target,
-    settings: &Settings,
-    events: Arc<dyn Events>,
-) -> Arc<dyn Backend> {
-    Arc::new(lazy::Lazy::new(target.clone(), settings.clone(), events))
-}
-
-/// Checks the URL and the settings without I/O.
-#[allow(unused_variables, reason = "used with the features of the servers")]
-pub(crate) fn check(target: &Target, settings: &Settings, events: Arc<dyn Events>) -> Result<()> {
-    match settings.family {
-        #[cfg(feature = "redis")]
-        Family::Redis => redis::Redis::new(target, settings, events).map(drop),
-        #[cfg(feature = "redis")]
-        Family::Quorum => redis::Quorum::new(target, settings, events).map(drop),
-        #[cfg(feature = "mongodb")]
-        Family::MongoDb => mongodb::check(target, settings),
-        #[cfg(feature = "zookeeper")]
-        Family::ZooKeeper => zookeeper::ZooKeeper::new(target, settings, events).map(drop),
-        _ => Ok(()),
-    }
-}
-
-/// Connects to the backend of the URL. The caller limits the time.
-///
-/// The futures of the drivers are large, and callers may have small stacks. So these futures are on
-/// the heap.
-pub(crate) async fn connect(
-    target: &Target,
-    settings: &Settings,
-    events: Arc<dyn Events>,
-) -> Result<Arc<dyn Backend>> {
-    match target.family()? {
-        #[cfg(feature = "memory")]
-        Family::Memory => Ok(Arc::new(memory::Memory::open(target, &events)?)),
-        #[cfg(feature = "file")]
-        Family::File => Ok(Arc::new(file::FileLocks::open(target, events).await?)),
-        #[cfg(feature = "redis")]
-        Family::Redis => {
-            Ok(Arc::new(Box::pin(redis::Redis::connect(target, settings, events)).await?))
-        }
-        #[cfg(feature = "redis")]
-        Family::Quorum => {
-            Ok(Arc::new(Box::pin(redis::Quorum::connect(target, settings, events)).await?))
-        }
-        #[cfg(feature = "mongodb")]
-        Family::MongoDb => {
-            Ok(Arc::new(Box::pin(mongodb::MongoDb::connect(target, settings, events)).await?))
-        }
-        #[cfg(feature = "zookeeper")]
-        Family::ZooKeeper => {
-            Ok(Arc::new(Box::pin(zookeeper::ZooKeeper::connect(target, settings, events)).await?))
-        }
-        #[allow(unreachable_patterns, reason = "reachable in a build without all features")]
-        family => {
-            let feature = format!("{family:?}").to_lowercase();
-            let message = format!(
-                "this build has no backend for {}: URLs; turn on the cargo feature {feature:?} of the crate fencelock",
-                target.scheme
-            );
-            Err(Error::new(crate::ErrorKind::Unsupported, message))
-        }
-    }
 }

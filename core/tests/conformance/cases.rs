@@ -1,4 +1,4 @@
-//! The tests that `tests/conformance/cases` prints.
+//! The tests that `tests/conformance/cases.py` prints.
 
 use std::process::{Command, Stdio};
 
@@ -19,7 +19,7 @@ pub(crate) struct Case {
 
 /// Reads all cases. Panics if a case file doesn't follow the README.
 pub(crate) fn read() -> Vec<Case> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/conformance/cases");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/conformance/cases.py");
     let printed = Command::new(script).arg("rust").stderr(Stdio::inherit()).output();
     let cases: Vec<Object> =
         serde_json::from_slice(&printed.expect("python3").stdout).expect("JSON");

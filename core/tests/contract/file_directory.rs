@@ -114,8 +114,8 @@ async fn g5_a_queue_longer_than_a_page_is_served_in_order_slow() {
     }
     holder.release().await.unwrap();
     let mut last = holder.token();
-    for contender in waiting {
-        let lease = soon("a turn", contender).await.unwrap();
+    for waiter in waiting {
+        let lease = soon("a turn", waiter).await.unwrap();
         assert!(lease.token() > last);
         last = lease.token();
         lease.release().await.unwrap();
@@ -138,7 +138,7 @@ async fn five_thousand_names_need_no_descriptor_each_slow() {
 }
 
 #[test]
-fn idle_contenders_do_not_spin_slow() {
+fn idle_waiters_do_not_spin_slow() {
     // Everything runs on one thread, so the thread's processor time covers all of it.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {

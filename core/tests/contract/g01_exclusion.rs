@@ -12,7 +12,7 @@ on_each_backend!(
     g1_two_tasks_on_one_lock_object_exclude_each_other_slow,
     g1_names_that_differ_in_a_byte_do_not_exclude_each_other,
 );
-between_processes!(g1_a_contender_that_slept_through_its_grant_never_holds_beside_another_slow);
+between_processes!(g1_a_waiter_that_slept_through_its_grant_never_holds_beside_another_slow);
 
 async fn g1_an_unguarded_counter_loses_nothing_in_a_crowd_slow(site: Site) {
     count_in_turns(&site, 4, 4, (site.holders_at_once / 4).max(8)).await;
@@ -50,9 +50,9 @@ async fn count_in_turns(site: &Site, clients: u64, tasks_each: u64, rounds: u64)
     assert_eq!(counter.load(Ordering::SeqCst), clients * tasks_each * rounds);
 }
 
-/// The process of a contender is stopped. The contender is granted the lock and passed over. When
+/// The process of a waiter is stopped. The waiter is granted the lock and passed over. When
 /// it wakes up, it finds an outdated push.
-async fn g1_a_contender_that_slept_through_its_grant_never_holds_beside_another_slow(site: Site) {
+async fn g1_a_waiter_that_slept_through_its_grant_never_holds_beside_another_slow(site: Site) {
     let ttl = ms(1_000);
     let lock = site.lock("a", ms(30_000)).await;
     let first = lock.acquire().await.unwrap();

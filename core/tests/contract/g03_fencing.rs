@@ -18,7 +18,7 @@ async fn g3_tokens_rise_over_release_expiry_hand_off_and_reconnect_slow(site: Si
         tokens.push(released.token());
         let waiting = queue_up(&client, &client.lock("a").unwrap()).await;
         released.release().await.unwrap();
-        let handed_off = soon("the hand-off", waiting).await.unwrap();
+        let handed_off = soon("the handover", waiting).await.unwrap();
         tokens.push(handed_off.token());
         handed_off.release().await.unwrap();
         let fixed = LockOptions::new().ttl(ms(150)).renew(false);

@@ -1,4 +1,4 @@
-//! G4: no contender waits much longer than it must.
+//! G4: no waiter waits much longer than it must.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use crate::site::{Site, between_processes, lock, ms, on_each_backend, queue_up, 
 on_each_backend!(g4_a_release_wakes_the_next_without_waiting_for_its_look_slow);
 between_processes!(
     g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow,
-    g4_dead_contenders_are_passed_over_slow,
+    g4_dead_waiters_are_passed_over_slow,
 );
 
 async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow(site: Site) {
@@ -26,7 +26,7 @@ async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow(site: 
     assert!(blocked > ttl * 9 / 10 || site.url.starts_with("file:"), "{blocked:?}");
 }
 
-async fn g4_dead_contenders_are_passed_over_slow(site: Site) {
+async fn g4_dead_waiters_are_passed_over_slow(site: Site) {
     let ttl = ms(600);
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
@@ -39,7 +39,7 @@ async fn g4_dead_contenders_are_passed_over_slow(site: Site) {
     tokio::time::sleep(site.longest_block(ttl) - ms(1_000)).await;
     let start = Instant::now();
     holder.release().await.unwrap();
-    soon("the lock behind five dead contenders", waiting).await.unwrap().release().await.unwrap();
+    soon("the lock behind five dead waiters", waiting).await.unwrap().release().await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
 }
 
@@ -51,7 +51,7 @@ async fn g4_a_release_wakes_the_next_without_waiting_for_its_look_slow(site: Sit
         let waiting = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
         let start = Instant::now();
         holder.release().await.unwrap();
-        soon("the hand-off", waiting).await.unwrap().release().await.unwrap();
+        soon("the handover", waiting).await.unwrap().release().await.unwrap();
         delays.push(start.elapsed());
     }
     delays.sort();

@@ -1,16 +1,16 @@
-//! G5: contenders are served in the order in which the backend saw them.
+//! G5: waiters are served in the order in which the backend saw them.
 
 use std::sync::{Arc, Mutex};
 
 use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon};
 
 on_each_backend!(
-    g5_contenders_are_served_in_order_across_clients_slow,
-    g5_try_and_timeout_zero_never_overtake_a_live_contender,
+    g5_waiters_are_served_in_order_across_clients_slow,
+    g5_try_and_timeout_zero_never_overtake_a_live_waiter,
     g5_timeout_zero_takes_a_free_lock,
 );
 
-async fn g5_contenders_are_served_in_order_across_clients_slow(site: Site) {
+async fn g5_waiters_are_served_in_order_across_clients_slow(site: Site) {
     let clients = [site.client().await, site.client().await, site.client().await];
     let holder = lock(&clients[0], "a", ms(30_000)).acquire().await.unwrap();
     let served = Arc::new(Mutex::new(Vec::new()));
@@ -35,18 +35,18 @@ async fn g5_contenders_are_served_in_order_across_clients_slow(site: Site) {
     assert_eq!(order, (0..12).collect::<Vec<_>>());
 }
 
-async fn g5_try_and_timeout_zero_never_overtake_a_live_contender(site: Site) {
+async fn g5_try_and_timeout_zero_never_overtake_a_live_waiter(site: Site) {
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let waiting = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
     holder.release().await.unwrap();
-    // From here on the lock belongs to the contender, even if the contender doesn't know it yet.
+    // From here on the lock belongs to the waiter, even if the waiter doesn't know it yet.
     let barging = client.lock("a").unwrap();
     assert!(barging.try_acquire().await.unwrap().is_none());
     let zero = barging.acquire_timeout(ms(0)).await.unwrap_err();
     assert_eq!(zero.kind().code(), "TIMEOUT");
     assert!(client.inspect("a").await.unwrap().queue.is_empty(), "neither of them queues");
-    soon("the hand-off", waiting).await.unwrap().release().await.unwrap();
+    soon("the handover", waiting).await.unwrap().release().await.unwrap();
 }
 
 async fn g5_timeout_zero_takes_a_free_lock(site: Site) {

@@ -66,7 +66,7 @@ async fn g6_inspect_shows_holder_and_queue(site: Site) {
     assert!(info.queue[0].waiting >= ms(20) && info.queue[0].waiting < ms(20_000));
     assert!(info.queue[0].metadata.as_deref().unwrap().contains("lang=rust"));
     holder.release().await.unwrap();
-    let next = soon("the hand-off", task).await.unwrap();
+    let next = soon("the handover", task).await.unwrap();
     assert_eq!(info.queue[0].owner, next.owner());
 }
 

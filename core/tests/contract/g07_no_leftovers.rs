@@ -9,9 +9,9 @@ use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon, until};
 
 on_each_backend!(
     g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow,
-    g7_a_cancelled_contender_is_withdrawn_at_once,
-    g7_an_interrupted_contender_has_withdrawn_when_the_call_returns,
-    g7_a_timed_out_contender_is_withdrawn_when_the_error_comes_slow,
+    g7_a_cancelled_waiter_is_withdrawn_at_once,
+    g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns,
+    g7_a_timed_out_waiter_is_withdrawn_when_the_error_comes_slow,
     g7_a_dropped_lease_is_released,
     g7_a_cancelled_release_goes_on_and_a_second_one_succeeds,
     g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow,
@@ -46,10 +46,9 @@ async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(site: Si
         obtained += u32::from(lease.is_ok());
         drop(lease);
         if round % 30 == 0 {
-            // At this moment, some of the cancelled contenders are getting the lock.
+            // At this moment, some of the cancelled waiters are getting the lock.
             holder.release().await.unwrap();
-            holder =
-                soon("the lock among cancelled contenders", contended.acquire()).await.unwrap();
+            holder = soon("the lock among cancelled waiters", contended.acquire()).await.unwrap();
         }
     }
     assert!(obtained < 300, "nothing was cancelled");
@@ -62,7 +61,7 @@ async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(site: Si
     }
 }
 
-async fn g7_a_cancelled_contender_is_withdrawn_at_once(site: Site) {
+async fn g7_a_cancelled_waiter_is_withdrawn_at_once(site: Site) {
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let cancelled = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
@@ -70,10 +69,10 @@ async fn g7_a_cancelled_contender_is_withdrawn_at_once(site: Site) {
     cancelled.abort();
     until("the withdrawal", || async { client.inspect("a").await.unwrap().queue.len() == 1 }).await;
     holder.release().await.unwrap();
-    soon("the hand-off", behind).await.unwrap().release().await.unwrap();
+    soon("the handover", behind).await.unwrap().release().await.unwrap();
 }
 
-async fn g7_an_interrupted_contender_has_withdrawn_when_the_call_returns(site: Site) {
+async fn g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns(site: Site) {
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let waiting = lock(&client, "a", ms(30_000));
@@ -81,7 +80,7 @@ async fn g7_an_interrupted_contender_has_withdrawn_when_the_call_returns(site: S
     let task = tokio::spawn(async move {
         waiting.acquire_unless(None, async move { drop(interrupted.await) }).await
     });
-    until("the contender", || async { client.inspect("a").await.unwrap().queue.len() == 1 }).await;
+    until("the waiter", || async { client.inspect("a").await.unwrap().queue.len() == 1 }).await;
     interrupt.send(()).unwrap();
     let error = soon("the end of the call", task).await.unwrap().unwrap_err();
     assert_eq!(error.kind().code(), "CANCELLED");
@@ -89,7 +88,7 @@ async fn g7_an_interrupted_contender_has_withdrawn_when_the_call_returns(site: S
     holder.release().await.unwrap();
 }
 
-async fn g7_a_timed_out_contender_is_withdrawn_when_the_error_comes_slow(site: Site) {
+async fn g7_a_timed_out_waiter_is_withdrawn_when_the_error_comes_slow(site: Site) {
     let client = site.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let start = Instant::now();
@@ -128,7 +127,7 @@ async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(site: S
     let elsewhere = lock(&other, "b", ms(30_000)).acquire().await.unwrap();
     let waiting = lock(&client, "b", ms(30_000));
     let waiting = tokio::spawn(async move { waiting.acquire().await });
-    until("the contender", || async { !other.inspect("b").await.unwrap().queue.is_empty() }).await;
+    until("the waiter", || async { !other.inspect("b").await.unwrap().queue.is_empty() }).await;
     let start = Instant::now();
     client.close().await;
     assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());

@@ -130,7 +130,7 @@ async fn g4_100_readers_behind_a_writer_come_in_together_slow(site: Site) {
             lease.release().await.unwrap();
         }));
     }
-    until("100 contenders", || async { clients[0].inspect("a").await.unwrap().queue.len() == 100 })
+    until("100 waiters", || async { clients[0].inspect("a").await.unwrap().queue.len() == 100 })
         .await;
     writer.release().await.unwrap();
     for reader in readers {
@@ -160,7 +160,7 @@ async fn g1_a_name_rests_until_its_min_hold_is_over_slow(site: Site) {
     let attempt = next.try_acquire().await.unwrap();
     assert!(attempt.is_none() || start.elapsed() >= hold);
     drop(attempt);
-    // The first contender looks when the rest ends. No message wakes it.
+    // The first waiter looks when the rest ends. No message wakes it.
     drop(soon("the end of the rest", next.acquire()).await.unwrap());
     assert!(start.elapsed() >= hold, "after {:?}", start.elapsed());
     // After a hold longer than `min_hold`, the name doesn't rest.

@@ -143,7 +143,7 @@ async fn g4_a_dropped_push_connection_delays_by_one_look_at_most_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_contender_and_no_token_slow() {
+async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_waiter_and_no_token_slow() {
     let mut server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(900)).acquire().await.unwrap();
@@ -158,8 +158,7 @@ async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_contender_and_no_to
             })
         })
         .collect();
-    until("three contenders", || async { client.inspect("a").await.unwrap().queue.len() == 3 })
-        .await;
+    until("three waiters", || async { client.inspect("a").await.unwrap().queue.len() == 3 }).await;
     server.restart();
     soon("lost", holder.lost()).await;
     let mut tokens = vec![holder.token()];
@@ -186,7 +185,7 @@ async fn g3_tokens_rise_although_the_server_was_emptied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_contenders_start_again_when_the_server_was_emptied_slow() {
+async fn g4_waiters_start_again_when_the_server_was_emptied_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(600)).acquire().await.unwrap();
@@ -226,11 +225,11 @@ async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
                 && cli::<u64>(&server, &format!("ZCOUNT {key} 0 10000000000000000")) == 0
     };
     let left = || async { keys(&server).iter().all(is_over) };
-    until("no lease and no contender", left).await;
+    until("no lease and no waiter", left).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_queued_contender_outlives_an_outage_slow() {
+async fn g4_a_queued_waiter_outlives_an_outage_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
@@ -377,25 +376,25 @@ async fn an_uncontended_cycle_is_two_commands_and_a_contended_one_two_as_well_sl
     for task in tasks {
         soon("a worker's end", task).await.unwrap();
     }
-    // The first wait of a client subscribes. After that, all its contenders look once.
+    // The first wait of a client subscribes. After that, all its waiters look once.
     let calls = script_calls(&server) - before;
     assert!(calls <= 2 * 320 + 40, "{calls} calls for 320 contended cycles");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_contenders_send_at_most_half_a_command_a_second_slow() {
-    const CONTENDERS: u64 = 50;
+async fn idle_waiters_send_at_most_half_a_command_a_second_slow() {
+    const WAITERS: u64 = 50;
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let tasks: Vec<_> = (0..CONTENDERS)
+    let tasks: Vec<_> = (0..WAITERS)
         .map(|_| {
             let lock = lock(&client, "a", ms(30_000));
             tokio::spawn(async move { drop(lock.acquire().await) })
         })
         .collect();
     until("all of them in the queue", || async {
-        client.inspect("a").await.unwrap().queue.len() as u64 == CONTENDERS
+        client.inspect("a").await.unwrap().queue.len() as u64 == WAITERS
     })
     .await;
     // By then, the looks after the subscription are over.
@@ -404,7 +403,7 @@ async fn idle_contenders_send_at_most_half_a_command_a_second_slow() {
     let start = Instant::now();
     tokio::time::sleep(ms(6_000)).await;
     let rate = (script_calls(&server) - before) as f64 / start.elapsed().as_secs_f64();
-    assert!(rate / CONTENDERS as f64 <= 0.52, "{rate} commands a second");
+    assert!(rate / WAITERS as f64 <= 0.52, "{rate} commands a second");
     drop(holder);
     for task in tasks {
         task.abort();

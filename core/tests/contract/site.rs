@@ -99,7 +99,7 @@ impl Site {
         self.url.starts_with("zookeeper:")
     }
 
-    /// Returns how long a holder that crashed may block other contenders.
+    /// Returns how long a holder that crashed may block other waiters.
     pub(crate) fn longest_block(&self, ttl: Duration) -> Duration {
         if self.keeps_sessions() { ttl * 2 + ms(1_000) } else { ttl + ms(1_000) }
     }
@@ -150,7 +150,7 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut condition: i
     }
 }
 
-/// Starts to wait for the lock. Returns when the contender is in the backend's queue.
+/// Starts to wait for the lock. Returns when the waiter is in the backend's queue.
 pub(crate) async fn queue_up(client: &Client, lock: &Lock) -> tokio::task::JoinHandle<Lease> {
     let queued = |info: fencelock::LockInfo| info.queue.len();
     let before = queued(client.inspect(lock.name()).await.unwrap());

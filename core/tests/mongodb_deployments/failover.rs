@@ -66,7 +66,7 @@ enum Leases {
 
 /// Checks the effects of a fault of the primary.
 ///
-/// No two clients hold a lock, no contender loses its place, and all contenders get their turn. A
+/// No two clients hold a lock, no waiter loses its place, and all waiters get their turn. A
 /// lease may end only if there is no majority for too long.
 async fn outlived(
     mut set: MongoSet,
@@ -91,7 +91,7 @@ async fn outlived(
     })
     .await;
     tokio::task::block_in_place(|| after(&mut set));
-    let next = soon("the hand-off", first).await.unwrap();
+    let next = soon("the handover", first).await.unwrap();
     assert!(next.token() > waited_for.token() && !waited_for.is_held());
     // After this time, a lease is held only if the new primary has renewed it.
     let renewed_by = start + TTL + ms(1_000);

@@ -59,7 +59,7 @@ async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut()
 
 /// Returns a client that tolerates a fault during its first request.
 ///
-/// The contender may already be in the queue while that answer is still under way.
+/// The waiter may already be in the queue while that answer is still under way.
 async fn connect(url: &str) -> Client {
     let options = ClientOptions::new().connect_timeout(PATIENCE);
     Client::connect_with(url, options).await.expect("the set is up")
@@ -69,7 +69,7 @@ fn lock(client: &Client, name: &str, ttl: Duration) -> Lock {
     client.lock_with(name, LockOptions::new().ttl(ttl)).expect("valid options")
 }
 
-/// Starts to wait for the lock. Returns when the contender is in the backend's queue.
+/// Starts to wait for the lock. Returns when the waiter is in the backend's queue.
 async fn queue_up(client: &Client, lock: &Lock) -> tokio::task::JoinHandle<Lease> {
     let waiting = lock.clone();
     let task = tokio::spawn(async move { waiting.acquire().await.expect("a grant") });

@@ -1,7 +1,7 @@
 //! The permissions of users.
 //!
 //! - The smallest role has `find`, `insert` and `update` on the collection.
-//! - With `changeStream`, contenders hear of a handover at once. Without it, they find out by
+//! - With `changeStream`, waiters hear of a handover at once. Without it, they find out by
 //!   reading.
 //! - With `createIndex`, the server deletes documents that weren't used for a day.
 
@@ -49,7 +49,7 @@ async fn use_all(url: &str) -> Duration {
     tokio::time::sleep(ms(500)).await;
     let start = Instant::now();
     lease.release().await.unwrap();
-    let next = soon("the hand-off", waiting).await.unwrap();
+    let next = soon("the handover", waiting).await.unwrap();
     let handed_over = start.elapsed();
     assert_eq!(client.list().await.unwrap().len(), 1);
     assert!(client.force_release("a").await.unwrap());

@@ -37,7 +37,7 @@ async fn locks_work_over_tls_with_an_authority_and_a_client_certificate_of_ones_
     let lease = lock.acquire().await.unwrap();
     let waiting = queue_up(&client, &lock).await;
     lease.release().await.unwrap();
-    soon("the hand-off", waiting).await.unwrap().release().await.unwrap();
+    soon("the handover", waiting).await.unwrap().release().await.unwrap();
 
     for wrong in [
         url(&stranger, &authority, "127.0.0.1"),

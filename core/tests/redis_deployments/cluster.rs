@@ -153,7 +153,7 @@ async fn g1_g4_a_slot_moves_while_it_is_held_and_waited_for() {
     holder.renew().await.unwrap();
     assert_eq!(waiting.inspect(&name).await.unwrap().queue.len(), 2);
     // The move took longer than a sign of life lasts. If the lock were released before their next
-    // look, the contenders would be passed over.
+    // look, the waiters would be passed over.
     until("signs of life after the move", || {
         let queues: Vec<String> = cluster.ask(1, &["KEYS", "*~fl1:q:*"]);
         let (seconds, _): (u64, u64) = cluster.ask(1, &["TIME"]);
@@ -442,9 +442,9 @@ async fn g10_the_smallest_user_of_a_cluster() {
     }
 }
 
-/// Half of the contenders belong to a process that is killed.
+/// Half of the waiters belong to a process that is killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_g7_dead_contenders_are_passed_over_and_no_helper_key_stays() {
+async fn g4_g7_dead_waiters_are_passed_over_and_no_helper_key_stays() {
     let cluster = RedisCluster::start();
     let client = client(&cluster).await;
     let name = name_at(&cluster, 1);

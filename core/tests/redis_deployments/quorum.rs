@@ -192,9 +192,9 @@ async fn g10_the_smallest_user_of_a_quorum() {
     }
 }
 
-/// The contender's place is older than the token that the servers forgot.
+/// The waiter's place is older than the token that the servers forgot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g3_an_old_contender_gets_no_old_token_from_servers_without_their_data() {
+async fn g3_an_old_waiter_gets_no_old_token_from_servers_without_their_data() {
     let mut quorum = Quorum::start(3);
     let links = Links::new();
     let (old, other) = (quorum.client_by(&links, 3).await, quorum.client().await);

@@ -75,7 +75,7 @@ async fn g1_a_handover_counts_only_after_a_look_that_the_replicas_acknowledged()
         let lock = lock.clone();
         async move { lock.acquire().await }
     });
-    until("the contender", || async { !client.inspect("a").await.unwrap().queue.is_empty() }).await;
+    until("the waiter", || async { !client.inspect("a").await.unwrap().queue.is_empty() }).await;
     pair.cut();
     holder.release().await.unwrap();
     let error = soon("the end of the wait", waiting).await.unwrap().unwrap_err();
@@ -84,7 +84,7 @@ async fn g1_a_handover_counts_only_after_a_look_that_the_replicas_acknowledged()
         .await;
 }
 
-/// One contender waits for replicas that don't answer. Renewals and releases of other locks must
+/// One waiter waits for replicas that don't answer. Renewals and releases of other locks must
 /// continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_release_does_not_wait_behind_the_grants_of_others() {

@@ -37,7 +37,7 @@ async fn goes_on(lease: &Lease) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_g4_holders_and_contenders_survive_the_death_of_the_primary() {
+async fn g1_g4_holders_and_waiters_survive_the_death_of_the_primary() {
     let mut service = RedisService::start(2);
     let client = Client::connect(&service.url()).await.unwrap();
     let old = service.primary();
@@ -59,7 +59,7 @@ async fn g1_g4_holders_and_contenders_survive_the_death_of_the_primary() {
     assert!(unlucky.is_lost());
     let next = soon("the name is free", lock(&client, "unlucky", LONG).acquire()).await.unwrap();
     assert!(next.token() > unlucky.token());
-    // The contender is still first in line, on a server that it has never used before.
+    // The waiter is still first in line, on a server that it has never used before.
     holder.release().await.unwrap();
     let lease = soon("the handover by the new primary", waiting).await.unwrap();
     assert!(lease.token() > holder.token());

@@ -48,7 +48,7 @@ impl OtherProcess {
         assert_eq!(self.ask("acquire", ttl, name), "OK");
     }
 
-    /// Begins to wait for the lock. Returns when the contender is in the queue.
+    /// Begins to wait for the lock. Returns when the waiter is in the queue.
     pub(crate) fn queue_up(&mut self, name: &str, ttl: Duration) {
         assert_eq!(self.ask("queue", ttl, name), "OK");
     }
@@ -179,9 +179,9 @@ fn serve(url: &str) {
             "queue" => {
                 let waiting = || client.inspect(name).unwrap().queue.len();
                 let before = waiting();
-                let contender = std::thread::spawn(acquire);
+                let waiter = std::thread::spawn(acquire);
                 while waiting() == before {
-                    assert!(!contender.is_finished(), "it didn't have to wait");
+                    assert!(!waiter.is_finished(), "it didn't have to wait");
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 "OK".to_owned()

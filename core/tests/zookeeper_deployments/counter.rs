@@ -1,4 +1,4 @@
-//! The counter that numbers contenders ends at 2^31 - 1. No test can wait for that, so these tests
+//! The counter that numbers waiters ends at 2^31 - 1. No test can wait for that, so these tests
 //! set it.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::zookeeper_server::ZooKeeperServer;
 
 const NODE: &str = "/fencelock/a";
 
-/// Returns a server on which the lock `a` has had this many contenders, and the last token.
+/// Returns a server on which the lock `a` has had this many waiters, and the last token.
 async fn used(count: u32) -> (ZooKeeperServer, u64) {
     let mut server = tokio::task::spawn_blocking(ZooKeeperServer::start).await.unwrap();
     let client = Client::connect(&server.url()).await.unwrap();
@@ -33,7 +33,7 @@ async fn g1_g3_one_holds_at_a_time_and_tokens_rise_when_the_counter_of_a_lock_en
     let (server, token) = used(i32::MAX as u32 - 10).await;
     let is_held = Arc::new(AtomicBool::new(false));
     let last = Arc::new(AtomicU64::new(token));
-    let contenders = (0..6).map(|_| {
+    let waiters = (0..6).map(|_| {
         let (url, is_held, last) = (server.url(), is_held.clone(), last.clone());
         tokio::spawn(async move {
             let client = Client::connect(&url).await.unwrap();
@@ -49,13 +49,13 @@ async fn g1_g3_one_holds_at_a_time_and_tokens_rise_when_the_counter_of_a_lock_en
             }
         })
     });
-    for ended in soon("all leases", join_all(contenders)).await {
+    for ended in soon("all leases", join_all(waiters)).await {
         ended.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_contenders_that_came_before_the_end_of_the_counter_are_served_first() {
+async fn g5_waiters_that_came_before_the_end_of_the_counter_are_served_first() {
     let (server, _) = used(1_999_999_998).await;
     let client = Client::connect(&server.url()).await.unwrap();
     let lock = lock(&client, "a", ms(30_000));

@@ -94,7 +94,7 @@ async fn g1_a_holder_whose_server_is_frozen_is_lost_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_lease_and_a_contender_outlive_the_death_of_the_leader() {
+async fn g2_a_lease_and_a_waiter_outlive_the_death_of_the_leader() {
     let mut ensemble = ensemble().await;
     let leader = ensemble.leader();
     let client = Client::connect(&ensemble.url()).await.unwrap();

@@ -97,7 +97,7 @@ async fn the_smallest_rights_on_the_root_are_enough_and_each_is_needed() {
     let waiting = queue_up(&ours, &name).await;
     assert_eq!(ours.inspect("a").await.unwrap().queue.len(), 1);
     lease.release().await.unwrap();
-    let next = soon("the hand-off", waiting).await.unwrap();
+    let next = soon("the handover", waiting).await.unwrap();
     assert_eq!(ours.list().await.unwrap().len(), 1);
     for stranger in ["", "bob:secret@"] {
         let theirs = client(stranger, &chroot).await;

@@ -70,7 +70,7 @@ async fn locks_work_over_tls_with_an_authority_and_a_client_certificate_of_ones_
     let holder = soon("a lease", lock.acquire()).await.unwrap();
     let waiting = queue_up(&client, &lock).await;
     holder.release().await.unwrap();
-    let lease = soon("the hand-off", waiting).await.unwrap();
+    let lease = soon("the handover", waiting).await.unwrap();
     // A plaintext client sees the same lock.
     let plain = Client::connect(&server.url()).await.unwrap();
     assert_eq!(plain.inspect("a").await.unwrap().owner, Some(lease.owner()));

@@ -60,14 +60,14 @@ pub(crate) fn run(mut arguments: Arguments) -> Result<(), Failure> {
 /// workers out until the commit.
 fn buy(shop: &mut Shop, lease: Option<&Lease>) -> Result<bool, Failure> {
     let transaction = shop.begin()?;
-    raise_fence(&transaction, lease)?;
+    fence_sql(&transaction, lease)?;
     let stock = stock(&transaction)?;
     transaction.commit()?;
 
     misfortune()?;
 
     let transaction = shop.begin()?;
-    raise_fence(&transaction, lease)?;
+    fence_sql(&transaction, lease)?;
     if stock > 0 {
         sell(&transaction, stock - 1)?;
     }
@@ -77,11 +77,11 @@ fn buy(shop: &mut Shop, lease: Option<&Lease>) -> Result<bool, Failure> {
 
 /// Runs the first statement of each transaction under a lock. It fails if the database has seen a
 /// newer holder.
-fn raise_fence(transaction: &Connection, lease: Option<&Lease>) -> Result<(), Failure> {
+fn fence_sql(transaction: &Connection, lease: Option<&Lease>) -> Result<(), Failure> {
     if let Some(lease) = lease {
         let token = lease.token().get() as i64;
         let values = named_params! { ":name": lease.name(), ":token": token };
-        transaction.execute(&Database::Sqlite.raise_fence(None), values)?;
+        transaction.execute(&Database::Sqlite.fence_sql(None), values)?;
     }
     Ok(())
 }

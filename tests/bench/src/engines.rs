@@ -16,7 +16,7 @@ use fencelock_test_support::redis_server::connection;
 use crate::mongo::Profile;
 use crate::report::{Pair, Report, Target, number};
 use crate::uncontended::turn_of_ours;
-use crate::waiting::{CONTENDERS, Held, per_contender};
+use crate::waiting::{Held, WAITERS, per_waiter};
 use crate::{url_of, zoo};
 
 const NAME: &str = "bench/engines";
@@ -35,7 +35,7 @@ struct Engine {
     /// Times next to those of Redis.
     cycles: Pair,
     handovers: Pair,
-    /// Requests and milliseconds of processor time per second of an idle contender.
+    /// Requests and milliseconds of processor time per second of an idle waiter.
     idle: Option<(f64, f64)>,
 }
 
@@ -46,7 +46,7 @@ impl Engine {
             agents.push(racer::agent(&url, BATON).await?);
         }
         let lock = Client::connect(&url).await?.lock(NAME)?;
-        let tasks = CONTENDERS as u32 / processes;
+        let tasks = WAITERS as u32 / processes;
         let (cycles, handovers, idle) = Default::default();
         Ok(Engine { title, url, lock, agents, tasks, turn, cycles, handovers, idle })
     }
@@ -59,14 +59,14 @@ pub(crate) async fn measure(rounds: u32, quick: bool, report: &mut Report) -> Re
     report.section("engines", "The backends next to each other");
     let folder = tempfile::tempdir()?;
     let file = format!("file://{}", folder.path().join("locks").display());
-    let contenders = CONTENDERS as u32;
+    let waiters = WAITERS as u32;
     let mut engines = vec![
         // A memory backend only works within one process.
         Engine::new("`memory:`", "memory:".into(), 1, 300).await?,
-        Engine::new("`file:`", file, contenders, 300).await?,
-        Engine::new("Redis", url_of("redis")?, contenders, 300).await?,
-        Engine::new("MongoDB, set of three", url_of("mongodb")?, contenders, 20).await?,
-        Engine::new("ZooKeeper, ensemble of three", url_of("zookeeper")?, contenders, 60).await?,
+        Engine::new("`file:`", file, waiters, 300).await?,
+        Engine::new("Redis", url_of("redis")?, waiters, 300).await?,
+        Engine::new("MongoDB, set of three", url_of("mongodb")?, waiters, 20).await?,
+        Engine::new("ZooKeeper, ensemble of three", url_of("zookeeper")?, waiters, 60).await?,
     ];
     for round in 0..=rounds {
         let (mut cycles, mut batons) = (Vec::new(), Vec::new());
@@ -91,7 +91,7 @@ pub(crate) async fn measure(rounds: u32, quick: bool, report: &mut Report) -> Re
         let (cycles, handovers) = (&mut engine.cycles, &mut engine.handovers);
         let row = format!("{title}, acquire + release / Redis");
         report.row(&row, cycles.words("µs"), Target::None, cycles.ratio());
-        let row = format!("{title}, handover, {CONTENDERS} contenders / Redis");
+        let row = format!("{title}, handover, {WAITERS} waiters / Redis");
         report.row(&row, handovers.words("µs"), Target::None, handovers.ratio());
     }
     let samples: Vec<_> = engines
@@ -104,7 +104,7 @@ pub(crate) async fn measure(rounds: u32, quick: bool, report: &mut Report) -> Re
     report.keep("µs per cycle, or from release called to next acquire returned", &samples)
 }
 
-/// Measures the cost of waiting contenders on all backends at once.
+/// Measures the cost of waiting waiters on all backends at once.
 async fn idle(engines: &mut [Engine], seconds: u64) -> Result<()> {
     // `memory:` has no server, so it sends no requests.
     let served = &mut engines[1..];
@@ -116,7 +116,7 @@ async fn idle(engines: &mut [Engine], seconds: u64) -> Result<()> {
     let known = zoo::requests(&zookeeper)?;
     let mut waiting = Vec::new();
     for held in held {
-        waiting.push(held.contenders().await?);
+        waiting.push(held.waiters().await?);
     }
     // Waits for the requests that follow the first look.
     tokio::time::sleep(ms(1000)).await;
@@ -140,8 +140,8 @@ async fn idle(engines: &mut [Engine], seconds: u64) -> Result<()> {
         .filter_map(|(session, count)| Some(sessions_after.get(session)? - count))
         .sum();
     for (i, requests) in [0, of_redis, of_mongodb, of_zookeeper].into_iter().enumerate() {
-        let cpu = (after[i] - before[i]) * 1e3 / seconds as f64 / CONTENDERS as f64;
-        served[i].idle = Some((per_contender(requests, seconds), cpu));
+        let cpu = (after[i] - before[i]) * 1e3 / seconds as f64 / WAITERS as f64;
+        served[i].idle = Some((per_waiter(requests, seconds), cpu));
     }
     for waiting in waiting {
         waiting.end().await?;
@@ -153,7 +153,7 @@ async fn idle(engines: &mut [Engine], seconds: u64) -> Result<()> {
 fn table(engines: &mut [Engine]) -> Result<String> {
     let mut text = format!(
         "Ratios to Redis, medians; the figures in brackets are of this machine, with all servers \
-         on it. {CONTENDERS} contenders, each in a process of its own (`memory:` in one); idle: \
+         on it. {WAITERS} waiters, each in a process of its own (`memory:` in one); idle: \
          requests per second of each that waits, at the default ttl, all included.\n\n\
          | backend | acquire + release | handover | idle |\n|---|--:|--:|--:|\n"
     );
@@ -175,7 +175,7 @@ fn table(engines: &mut [Engine]) -> Result<String> {
         Some(format!("{} {cpu}", engine.title))
     });
     let cpu = cpu.collect::<Vec<_>>().join("; ");
-    writeln!(text, "\nProcessor time of a contender that waits, ms per second: {cpu}.")?;
+    writeln!(text, "\nProcessor time of a waiter that waits, ms per second: {cpu}.")?;
     Ok(text)
 }
 

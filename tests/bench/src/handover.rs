@@ -15,19 +15,19 @@ use fencelock_test_support::samples::Samples;
 use crate::hop::PingPong;
 use crate::report::{Report, Target};
 
-/// Number of processes, and of contenders in each.
+/// Number of processes, and of waiters in each.
 const FIELDS: &[(u32, u32)] = &[(2, 1), (8, 1), (8, 8)];
 pub(crate) const TURN_MS: u64 = 300;
 /// Largest number of handovers in the chains of one turn.
 const CHAINS: u32 = 128;
 
-/// The contenders for one name, and N counters of their cost.
+/// The waiters for one name, and N counters of their cost.
 pub(crate) struct Field<const N: usize> {
     processes: u32,
     tasks: u32,
     agents: Vec<Agent>,
     pub(crate) all: Samples,
-    /// Times from chains. Each contender takes one lease and doesn't ask again, so only the
+    /// Times from chains. Each waiter takes one lease and doesn't ask again, so only the
     /// handover counts.
     chain: Samples,
     medians: Vec<f64>,
@@ -61,7 +61,7 @@ impl<const N: usize> Field<N> {
         })
     }
 
-    pub(crate) fn contenders(&self) -> u32 {
+    pub(crate) fn waiters(&self) -> u32 {
         self.processes * self.tasks
     }
 }
@@ -70,7 +70,7 @@ fn name(processes: u32, tasks: u32) -> String {
     format!("bench/baton-{processes}-{tasks}")
 }
 
-/// Queues all contenders behind a lease, and then releases that lease.
+/// Queues all waiters behind a lease, and then releases that lease.
 async fn chain_of<const N: usize>(
     field: &mut Field<N>,
     client: &Client,
@@ -80,7 +80,7 @@ async fn chain_of<const N: usize>(
     for agent in &mut field.agents {
         racer::start(agent, field.tasks, None).await?;
     }
-    let everybody = field.contenders() as usize;
+    let everybody = field.waiters() as usize;
     while client.inspect(lock.name()).await?.queue.len() < everybody {
         tokio::time::sleep(ms(1)).await;
     }
@@ -88,7 +88,7 @@ async fn chain_of<const N: usize>(
     racer::finish(&mut field.agents).await
 }
 
-/// The results of races with 2, 8 and 64 contenders.
+/// The results of races with 2, 8 and 64 waiters.
 pub(crate) struct Races<const N: usize> {
     pub(crate) fields: Vec<Field<N>>,
     bare: Samples,
@@ -119,7 +119,7 @@ pub(crate) async fn race<const N: usize>(
             let mut times = handovers(&mut records);
             let mut chain = Samples::default();
             let end = Instant::now() + ms(TURN_MS);
-            for _ in 0..CHAINS / field.contenders() {
+            for _ in 0..CHAINS / field.waiters() {
                 if !chain.is_empty() && Instant::now() > end {
                     break;
                 }
@@ -148,7 +148,7 @@ pub(crate) async fn race<const N: usize>(
 }
 
 impl<const N: usize> Races<N> {
-    /// Reports two rows for each number of contenders, one row for all, and the samples.
+    /// Reports two rows for each number of waiters, one row for all, and the samples.
     pub(crate) fn report(
         &mut self,
         engine: &str,
@@ -157,35 +157,31 @@ impl<const N: usize> Races<N> {
         report: &mut Report,
     ) -> Result<()> {
         for field in &mut self.fields {
-            let contenders = field.contenders();
+            let waiters = field.waiters();
             let figures = format!(
                 "p50 {:.0}, p99 {:.0} against {:.0} µs",
                 field.all.median(),
                 field.all.quantile(0.99),
                 self.bare.median()
             );
-            let title = format!("{engine}handover, {contenders} contenders / {bare}");
+            let title = format!("{engine}handover, {waiters} waiters / {bare}");
             report.row(&title, figures, target, field.ratios.median());
             let figures = format!("p50 {:.0} µs", field.chain.median());
-            let title = format!("{engine}the same, {contenders} in a row that do not ask again");
+            let title = format!("{engine}the same, {waiters} in a row that do not ask again");
             report.row(&title, figures, target, field.chain_ratios.median());
         }
         let medians = self.fields.iter_mut().map(|f| format!("{:.0}", f.all.median()));
         let figures = format!("p50 {} µs", medians.collect::<Vec<_>>().join(" / "));
-        let title = format!("{engine}handover, 64 contenders / 2");
+        let title = format!("{engine}handover, 64 waiters / 2");
         report.row(&title, figures, flat, self.flatness.median());
-        let mut samples: Vec<_> = self
-            .fields
-            .iter()
-            .map(|f| (format!("{} contenders", f.contenders()), &f.all))
-            .collect();
-        samples
-            .extend(self.fields.iter().map(|f| (format!("{} in a row", f.contenders()), &f.chain)));
+        let mut samples: Vec<_> =
+            self.fields.iter().map(|f| (format!("{} waiters", f.waiters()), &f.all)).collect();
+        samples.extend(self.fields.iter().map(|f| (format!("{} in a row", f.waiters()), &f.chain)));
         samples.push((bare.to_owned(), &self.bare));
         report.keep("µs, release called to next acquire returned", &samples)
     }
 
-    /// Reports one of the counters, with a row for each number of contenders.
+    /// Reports one of the counters, with a row for each number of waiters.
     pub(crate) fn report_spent(
         &self,
         counter: usize,
@@ -196,7 +192,7 @@ impl<const N: usize> Races<N> {
         for field in &self.fields {
             let spent = field.spent[counter];
             let figures = format!("{spent} {unit}, {} leases", field.leases);
-            let title = format!("{what}, {} contenders", field.contenders());
+            let title = format!("{what}, {} waiters", field.waiters());
             report.row(&title, figures, target, spent as f64 / field.leases as f64);
         }
     }

@@ -133,5 +133,5 @@ fn c(url: &str) -> Result<Agent> {
 
 fn built(variable: &str) -> Result<String> {
     std::env::var(variable)
-        .with_context(|| format!("{variable} is not set; run this by tests/bench/run"))
+        .with_context(|| format!("{variable} is not set; run this by tests/bench/run.sh"))
 }

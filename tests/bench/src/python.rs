@@ -24,7 +24,7 @@ pub(crate) const PEERS: [(&str, &str); 3] = [
 /// Starts a Python process that has all the locks.
 pub(crate) fn agent(url: &str) -> Result<Agent> {
     let python = std::env::var("FENCELOCK_BENCH_PYTHON")
-        .context("FENCELOCK_BENCH_PYTHON is not set; run this by tests/bench/run")?;
+        .context("FENCELOCK_BENCH_PYTHON is not set; run this by tests/bench/run.sh")?;
     let mut command = Command::new(python);
     command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/peers.py"), url]);
     Agent::start_command(command)

@@ -16,7 +16,7 @@ use crate::report::{Report, Target};
 /// Delay in milliseconds in each direction.
 const DELAY: u64 = 5;
 const TRIP: f64 = 2.0 * DELAY as f64 * 1e3;
-const CONTENDERS: usize = 8;
+const WAITERS: usize = 8;
 const TURN_MS: u64 = 400;
 /// redlock's default retry delay, and one that suits links like these.
 const RETRY_MS: [&str; 2] = ["200", "10"];
@@ -40,7 +40,7 @@ impl Side {
 
     async fn ours(title: &str, url: &str) -> Result<Self> {
         let mut agents = Vec::new();
-        for _ in 0..CONTENDERS {
+        for _ in 0..WAITERS {
             agents.push(racer::agent(url, "bench/quorum").await?);
         }
         Ok(Side::new(title, agents))
@@ -48,7 +48,7 @@ impl Side {
 
     async fn redlock(retry: &str, urls: &[String]) -> Result<Self> {
         let mut agents = Vec::new();
-        for _ in 0..CONTENDERS {
+        for _ in 0..WAITERS {
             let mut command = Command::new("node");
             command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/redlock.mjs")).arg(retry).args(urls);
             let mut agent = Agent::start_command(command)?;
@@ -98,7 +98,7 @@ pub(crate) async fn measure(rounds: u32, report: &mut Report) -> Result<()> {
         let row = format!("{}: acquire when free, in round trips", side.title);
         report.row(&row, figures, target, side.free.median() / TRIP);
         let (median, late) = (side.handovers.median() / 1e3, side.handovers.quantile(0.99) / 1e3);
-        let row = format!("{}: handover, {CONTENDERS} contenders, in round trips", side.title);
+        let row = format!("{}: handover, {WAITERS} waiters, in round trips", side.title);
         report.row(
             &row,
             format!("p50 {median:.1}, p99 {late:.1} ms"),

@@ -1,4 +1,4 @@
-//! The cost of a lock for the server: the calls of an uncontended cycle and of waiting contenders.
+//! The cost of a lock for the server: the calls of an uncontended cycle and of waiting waiters.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use fencelock_test_support::redis_server::{RedisServer, SCRIPTS, calls};
 use crate::report::{Report, Target};
 
 const CYCLES: u64 = 1000;
-const CONTENDERS: usize = 8;
+const WAITERS: usize = 8;
 
 pub(crate) async fn measure(quick: bool, report: &mut Report) -> Result<()> {
     report.section("server-calls", "What a lock costs the server");
@@ -34,13 +34,13 @@ pub(crate) async fn measure(quick: bool, report: &mut Report) -> Result<()> {
     let patient = LockOptions::new().ttl(Duration::from_secs(60));
     let lease = client.lock_with("held", patient)?.acquire().await?;
     let waiting = Client::connect(&server.url()).await?;
-    let tasks: Vec<_> = (0..CONTENDERS)
+    let tasks: Vec<_> = (0..WAITERS)
         .map(|_| {
             let lock = waiting.lock("held");
             tokio::spawn(async move { anyhow::Ok(lock?.acquire().await?) })
         })
         .collect();
-    while client.inspect("held").await?.queue.len() < CONTENDERS {
+    while client.inspect("held").await?.queue.len() < WAITERS {
         tokio::time::sleep(ms(5)).await;
     }
     // Waits until the subscription and the look after it are over.
@@ -51,9 +51,9 @@ pub(crate) async fn measure(quick: bool, report: &mut Report) -> Result<()> {
     let mark = format!("mark-{}", now());
     let _: String = redis::cmd("ECHO").arg(&mark).query_async(&mut connection).await?;
     let seen = monitor.take_until(&mark)?.into_iter().filter(|c| !c.in_script).count();
-    let per = seen as f64 / seconds as f64 / CONTENDERS as f64;
-    let figures = format!("{seen} of {CONTENDERS} contenders in {seconds} s");
-    let row = "commands per second of an idle contender, ttl 30 s";
+    let per = seen as f64 / seconds as f64 / WAITERS as f64;
+    let figures = format!("{seen} of {WAITERS} waiters in {seconds} s");
+    let row = "commands per second of an idle waiter, ttl 30 s";
     report.row(row, figures, Target::AtMost(0.5), per);
     for task in tasks {
         task.abort();

@@ -1,4 +1,4 @@
-//! Contenders that wait for a lock that stays held.
+//! Waiters that wait for a lock that stays held.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use fencelock_test_support::agent::Agent;
 use fencelock_test_support::clock::ms;
 use fencelock_test_support::racer;
 
-pub(crate) const CONTENDERS: usize = 8;
+pub(crate) const WAITERS: usize = 8;
 
 /// A lock that its holder keeps for a long time.
 pub(crate) struct Held {
@@ -27,26 +27,26 @@ impl Held {
         Ok(Held { client, lease, url: url.to_owned() })
     }
 
-    /// Starts the contenders in one other process, through one client, with the default ttl.
-    pub(crate) async fn contenders(self) -> Result<Waiting> {
+    /// Starts the waiters in one other process, through one client, with the default ttl.
+    pub(crate) async fn waiters(self) -> Result<Waiting> {
         let name = self.lease.name();
         let mut agent = racer::agent(&self.url, name).await?;
-        racer::start(&mut agent, CONTENDERS as u32, None).await?;
-        while self.client.inspect(name).await?.queue.len() < CONTENDERS {
+        racer::start(&mut agent, WAITERS as u32, None).await?;
+        while self.client.inspect(name).await?.queue.len() < WAITERS {
             tokio::time::sleep(ms(5)).await;
         }
         Ok(Waiting { held: self, agent })
     }
 }
 
-/// The waiting contenders and the lock that they wait for.
+/// The waiting waiters and the lock that they wait for.
 pub(crate) struct Waiting {
     held: Held,
     agent: Agent,
 }
 
 impl Waiting {
-    /// Returns the process id of the contenders.
+    /// Returns the process id of the waiters.
     pub(crate) fn pid(&self) -> u32 {
         self.agent.pid()
     }
@@ -59,7 +59,7 @@ impl Waiting {
     }
 }
 
-/// Converts the events of all contenders into a rate for each.
-pub(crate) fn per_contender(events: u64, seconds: u64) -> f64 {
-    events as f64 / seconds as f64 / CONTENDERS as f64
+/// Converts the events of all waiters into a rate for each.
+pub(crate) fn per_waiter(events: u64, seconds: u64) -> f64 {
+    events as f64 / seconds as f64 / WAITERS as f64
 }

@@ -19,7 +19,7 @@ pub(crate) enum Role {
     /// Takes the lock when told, and then checks it all the time
     Holder { url: String, name: String, ttl_ms: u64 },
     /// Waits for the lock when told, holds it for a while, and reports the times
-    Contender {
+    Waiter {
         url: String,
         name: String,
         ttl_ms: u64,
@@ -88,7 +88,7 @@ pub(crate) enum News {
 
 pub(crate) fn run(role: Role) -> Result<()> {
     let mut builder = match &role {
-        Role::Contender { threads: true, .. } | Role::Holder { .. } | Role::Worker { .. } => {
+        Role::Waiter { threads: true, .. } | Role::Holder { .. } | Role::Worker { .. } => {
             tokio::runtime::Builder::new_multi_thread()
         }
         _ => tokio::runtime::Builder::new_current_thread(),
@@ -103,8 +103,8 @@ pub(crate) fn run(role: Role) -> Result<()> {
                 })
                 .await?
             }
-            Role::Contender { url, name, ttl_ms, hold_ms, .. } => {
-                contender(&url, &name, Duration::from_millis(ttl_ms), hold_ms).await
+            Role::Waiter { url, name, ttl_ms, hold_ms, .. } => {
+                waiter(&url, &name, Duration::from_millis(ttl_ms), hold_ms).await
             }
             Role::Taker { url, ttl_ms, hold_ms } => {
                 taker(&url, Duration::from_millis(ttl_ms), hold_ms).await
@@ -163,7 +163,7 @@ fn holder(handle: &tokio::runtime::Handle, url: &str, name: &str, ttl: Duration)
     Ok(())
 }
 
-async fn contender(url: &str, name: &str, ttl: Duration, hold_ms: u64) -> Result<()> {
+async fn waiter(url: &str, name: &str, ttl: Duration, hold_ms: u64) -> Result<()> {
     let mut parent = Parent::new();
     let lock = lock(url, name, ttl).await?;
     Parent::tell(&News::Ready)?;

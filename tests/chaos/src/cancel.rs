@@ -92,7 +92,7 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Returns all keys except token records and queues without contenders. Such queues remember owner
+/// Returns all keys except token records and queues without waiters. Such queues remember owner
 /// ids that have ended.
 pub(crate) async fn leftovers(connection: &mut MultiplexedConnection) -> Result<Vec<String>> {
     let mut found = Vec::new();

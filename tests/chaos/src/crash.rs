@@ -108,7 +108,7 @@ fn judge(ledger: &Ledger, kills: &[Kill], site: &Site) -> Outcome {
         });
     }
     outcome.figure(
-        format!("longest block after a kill: holder / contender / {}", site.together),
+        format!("longest block after a kill: holder / waiter / {}", site.together),
         format!(
             "{:.0} / {:.0} / {:.0} ms (ttl {:.0} ms)",
             longest[0],

@@ -1,4 +1,4 @@
-//! Many contenders in several processes pass one lock on. This checks their order, cost and speed.
+//! Many waiters in several processes pass one lock on. This checks their order, cost and speed.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::outcome::Outcome;
 pub(crate) struct Options {
     #[arg(long, default_value_t = 8)]
     processes: u32,
-    /// Contenders in each process
+    /// Waiters in each process
     #[arg(long, default_value_t = 8)]
     tasks: u32,
     /// Length of the race in milliseconds
@@ -38,32 +38,32 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
         agents.push(racer::agent(&server.url(), NAME).await?);
     }
     let mut outcome = Outcome::default();
-    let contenders = options.processes * options.tasks;
-    outcome.figure("contenders", format!("{contenders} in {} processes", options.processes));
+    let waiters = options.processes * options.tasks;
+    outcome.figure("waiters", format!("{waiters} in {} processes", options.processes));
 
-    staged(&server, &mut agents, contenders, &mut outcome).await?;
+    staged(&server, &mut agents, waiters, &mut outcome).await?;
     race(&mut agents, &options, &mut connection, &mut outcome).await?;
     watched(&server, &mut agents, &options, &mut connection, &mut outcome).await?;
     Ok(outcome)
 }
 
-/// Queues contenders behind a holder, and checks that they are served in the order of the queue.
+/// Queues waiters behind a holder, and checks that they are served in the order of the queue.
 async fn staged(
     server: &RedisServer,
     agents: &mut [Agent],
-    contenders: u32,
+    waiters: u32,
     outcome: &mut Outcome,
 ) -> Result<()> {
     let client = Client::connect(&server.url()).await?;
     let lock = client.lock_with(NAME, LockOptions::new().ttl(Duration::from_secs(30)))?;
     for _ in 0..3 {
         let lease = lock.acquire().await?;
-        // Each contender takes one lease. The next process starts its contenders when those of the
+        // Each waiter takes one lease. The next process starts its waiters when those of the
         // process before it are in the queue.
         let processes = agents.len();
         for (i, agent) in agents.iter_mut().enumerate() {
-            racer::start(agent, contenders / processes as u32, None).await?;
-            let waiting = (i + 1) * contenders as usize / processes;
+            racer::start(agent, waiters / processes as u32, None).await?;
+            let waiting = (i + 1) * waiters as usize / processes;
             while client.inspect(NAME).await?.queue.len() < waiting {
                 tokio::time::sleep(ms(2)).await;
             }
@@ -80,7 +80,7 @@ async fn staged(
     Ok(())
 }
 
-/// Lets all contenders race for the lock again and again.
+/// Lets all waiters race for the lock again and again.
 async fn race(
     agents: &mut [Agent],
     options: &Options,
@@ -105,7 +105,7 @@ async fn race(
     );
     let mut waits: Samples = records.iter().map(|r| (r.acquired - r.asked) as f64 / 1e6).collect();
     outcome.figure(
-        "wait of one contender, min / p50 / max",
+        "wait of one waiter, min / p50 / max",
         format!("{:.1} / {:.1} / {:.1} ms", waits.min(), waits.median(), waits.max()),
     );
     outcome.promise(per <= 3.0, || format!("{per:.2} commands per hand-over, more than 3"));

@@ -1,4 +1,4 @@
-//! A holder that is cut off, and the contender behind it. The holder must find out before the next
+//! A holder that is cut off, and the waiter behind it. The holder must find out before the next
 //! grant.
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::outcome::Outcome;
 /// Far longer than any session here lasts.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// A holder and a contender that waits behind it.
+/// A holder and a waiter that waits behind it.
 pub(crate) struct Pair {
     token: u64,
     lost: JoinHandle<u64>,
@@ -32,7 +32,7 @@ pub(crate) struct Leads {
 }
 
 impl Pair {
-    /// Takes the lock, and lets the next contender wait for it.
+    /// Takes the lock, and lets the next waiter wait for it.
     pub(crate) async fn start(holder: &Lock, next: &Lock) -> Result<Self> {
         let lease = timeout(PATIENCE, holder.acquire()).await.context("the first acquire")??;
         let token = lease.token().get();

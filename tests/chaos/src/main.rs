@@ -36,9 +36,9 @@ mod agents;
 mod cancel;
 mod crash;
 mod failover_loses_grant;
-mod frozen_contender;
 mod frozen_holder;
 mod frozen_server;
+mod frozen_waiter;
 mod handover;
 mod lead;
 mod lost_replies;
@@ -83,9 +83,9 @@ enum Scenario {
     FrozenServer(frozen_server::Options),
     /// A holder is stopped: its first check afterwards says lost
     FrozenHolder(frozen_holder::Options),
-    /// A contender is stopped, granted, passed over and woken: never two holders
-    FrozenContender(frozen_contender::Options),
-    /// Many contenders in several processes: order, cost and speed of a handover
+    /// A waiter is stopped, granted, passed over and woken: never two holders
+    FrozenWaiter(frozen_waiter::Options),
+    /// Many waiters in several processes: order, cost and speed of a handover
     Handover(handover::Options),
     /// Many leases over a slow link: none is lost
     ManyLeases(many_leases::Options),
@@ -107,7 +107,7 @@ enum Scenario {
     MongoFaults(mongo_faults::Options),
     /// MongoDB: many processes take one name for the first time ever, at once
     MongoFirstUse(mongo_first_use::Options),
-    /// MongoDB: contenders that only wait hardly write
+    /// MongoDB: waiters that only wait hardly write
     MongoIdle(mongo_idle::Options),
     /// MongoDB: an old primary that is cut off from the others grants nothing
     MongoIsolatedPrimary(mongo_isolated_primary::Options),
@@ -121,7 +121,7 @@ enum Scenario {
     ZkCutFollower(zk_cut_follower::Options),
     /// ZooKeeper: a session expires while its client holds the lock or waits for it
     ZkExpiredSession(zk_expired_session::Options),
-    /// ZooKeeper: contenders that only wait write nothing but the beats of their session
+    /// ZooKeeper: waiters that only wait write nothing but the beats of their session
     ZkIdle(zk_idle::Options),
     /// ZooKeeper: the leader is killed under contending processes
     ZkKillLeader(zk_kill_leader::Options),
@@ -136,7 +136,7 @@ enum Scenario {
 const ALL: &[&str] = &[
     "frozen-server",
     "frozen-holder",
-    "frozen-contender",
+    "frozen-waiter",
     "handover",
     "many-leases",
     "cancel",
@@ -169,7 +169,7 @@ impl Scenario {
         let outcome = match self {
             Scenario::FrozenServer(options) => runtime.block_on(frozen_server::run(options)),
             Scenario::FrozenHolder(options) => runtime.block_on(frozen_holder::run(options)),
-            Scenario::FrozenContender(options) => runtime.block_on(frozen_contender::run(options)),
+            Scenario::FrozenWaiter(options) => runtime.block_on(frozen_waiter::run(options)),
             Scenario::Handover(options) => runtime.block_on(handover::run(options)),
             Scenario::ManyLeases(options) => runtime.block_on(many_leases::run(options)),
             Scenario::Cancel(options) => runtime.block_on(cancel::run(options)),

@@ -1,4 +1,4 @@
-//! Many names, one after the other, on `memory:`. A free lock without contenders takes no memory.
+//! Many names, one after the other, on `memory:`. A free lock without waiters takes no memory.
 
 use std::time::Instant;
 

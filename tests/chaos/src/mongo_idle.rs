@@ -1,4 +1,4 @@
-//! The cost of waiting contenders. Each look is a write that a majority has to confirm.
+//! The cost of waiting waiters. Each look is a write that a majority has to confirm.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::workers::waiting;
 #[derive(Clone, clap::Args)]
 pub(crate) struct Options {
     #[arg(long, default_value_t = 20)]
-    contenders: usize,
+    waiters: usize,
     /// Seconds during which the commands are counted
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -29,11 +29,11 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let client = Client::connect(&set.url()).await?;
     let lease = holder.lock_with("idle", LockOptions::new().ttl(TTL))?.acquire().await?;
     let mut waiters = Vec::new();
-    for _ in 0..options.contenders {
+    for _ in 0..options.waiters {
         let lock = client.lock_with("idle", LockOptions::new().ttl(TTL))?;
         waiters.push(tokio::spawn(async move { lock.acquire().await }));
     }
-    while holder.inspect("idle").await?.queue.len() < options.contenders {
+    while holder.inspect("idle").await?.queue.len() < options.waiters {
         tokio::time::sleep(ms(20)).await;
     }
     // The stream opens and the index is made only once, so they must not count.
@@ -48,16 +48,16 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let (end, after) = (now(), count()?);
     let seconds = ms_between(start, end) / 1e3;
     let looks = after[0] - before[0];
-    let rate = looks as f64 / seconds / options.contenders as f64;
+    let rate = looks as f64 / seconds / options.waiters as f64;
     let mut outcome = Outcome::default();
-    outcome.figure("contenders, seconds", format!("{}, {seconds:.1}", options.contenders));
+    outcome.figure("waiters, seconds", format!("{}, {seconds:.1}", options.waiters));
     outcome.figure("findAndModify on the primary", looks.to_string());
-    outcome.figure("writes of one contender", format!("{rate:.4} /s (at most 0.1)"));
+    outcome.figure("writes of one waiter", format!("{rate:.4} /s (at most 0.1)"));
     outcome.figure(
         "getMore (also those of the secondaries), aggregate",
         format!("{}, {}", after[1] - before[1], after[2] - before[2]),
     );
-    outcome.promise(rate <= 0.1, || format!("{rate:.3} writes a second and contender"));
+    outcome.promise(rate <= 0.1, || format!("{rate:.3} writes a second and waiter"));
     outcome.promise(looks > 0, || "no signs of life at all".into());
     outcome.promise(lease.is_held(), || "the holder lost its lease".into());
     for waiter in waiters {

@@ -40,7 +40,7 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     }
     let mut outcome = Outcome::default();
     outcome.figure("primary killed", options.kills.to_string());
-    // The last lease from the dead primary must end, and a contender notices within a look period.
+    // The last lease from the dead primary must end, and a waiter notices within a look period.
     progress.judge(TTL + TTL / 3 + ms(1_000), &mut outcome);
     workers.finish(&mut outcome).await?;
     outcome.publish("MongoDB: the primary is killed", options.kills, 0);

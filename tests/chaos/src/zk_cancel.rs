@@ -28,7 +28,7 @@ const DELAY_MS: u64 = 3;
 const LONG_DELAY_MS: u64 = 80;
 const TTL: Duration = ms(10_000);
 const NAMES: u32 = 10;
-/// A child that is not a contender.
+/// A child that is not a waiter.
 const EYE: &str = "eye";
 
 pub(crate) async fn run(options: Options) -> Result<Outcome> {
@@ -138,7 +138,7 @@ async fn none_left(eye: &zk::Client, when: &str, outcome: &mut Outcome) -> Resul
     Ok(())
 }
 
-/// Returns the contenders of all locks.
+/// Returns the waiters of all locks.
 async fn children(eye: &zk::Client) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for i in 0..NAMES {

@@ -1,5 +1,5 @@
 //! A session expires because no data of its client gets through. A holder must find out before the
-//! next grant. A contender must queue again or fail.
+//! next grant. A waiter must queue again or fail.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 #[derive(Default)]
 struct Tally {
     leads: Leads,
-    /// Times from the repair of the link until the contender was queued again, in ms.
+    /// Times from the repair of the link until the waiter was queued again, in ms.
     queued_again: Vec<f64>,
     failed_clearly: u32,
     outcome: Outcome,
@@ -104,7 +104,7 @@ async fn lane(url: String, port: u16, name: String, times: u32) -> Result<Tally>
                 tally.failed_clearly += 1;
                 let code = failed?.err().map(|error| error.kind().code());
                 tally.outcome.promise(code == Some("UNAVAILABLE"), || {
-                    format!("the contender got {code:?} while another held")
+                    format!("the waiter got {code:?} while another held")
                 });
                 lease.release().await?;
                 continue;
@@ -140,7 +140,7 @@ async fn queue(client: &Client, name: &str, length: usize) -> Result<()> {
     let start = now();
     while client.inspect(name).await?.queue.len() != length {
         if ms_between(start, now()) > PATIENCE.as_millis() as f64 {
-            bail!("the queue of {name} never had {length} contenders");
+            bail!("the queue of {name} never had {length} waiters");
         }
         tokio::time::sleep(ms(5)).await;
     }

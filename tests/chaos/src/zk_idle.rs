@@ -1,4 +1,4 @@
-//! The cost of waiting contenders. They write nothing but the beats that keep their session alive,
+//! The cost of waiting waiters. They write nothing but the beats that keep their session alive,
 //! however many they are.
 
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::zookeeper_ensemble::ZooKeeperEnsemble;
 #[derive(Clone, clap::Args)]
 pub(crate) struct Options {
     #[arg(long, default_value_t = 20)]
-    contenders: usize,
+    waiters: usize,
     /// Seconds during which the transactions are counted
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -29,11 +29,11 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let client = Client::connect(&ensemble.url()).await?;
     let lease = holder.lock_with("idle", LockOptions::new().ttl(TTL))?.acquire().await?;
     let mut waiters = Vec::new();
-    for _ in 0..options.contenders {
+    for _ in 0..options.waiters {
         let lock = client.lock_with("idle", LockOptions::new().ttl(TTL))?;
         waiters.push(tokio::spawn(async move { lock.acquire().await }));
     }
-    while holder.inspect("idle").await?.queue.len() < options.contenders {
+    while holder.inspect("idle").await?.queue.len() < options.waiters {
         tokio::time::sleep(ms(20)).await;
     }
     tokio::time::sleep(ms(1_000)).await;
@@ -52,7 +52,7 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     // fall on the edge.
     let beats = 2.0 * (seconds / (TTL.as_secs_f64() / 4.0) + 1.0);
     let mut outcome = Outcome::default();
-    outcome.figure("contenders, seconds", format!("{}, {seconds:.1}", options.contenders));
+    outcome.figure("waiters, seconds", format!("{}, {seconds:.1}", options.waiters));
     outcome.figure("transactions, beats of two sessions", format!("{writes}, {beats:.1}"));
     outcome.promise(writes as f64 <= beats, || format!("{writes} writes, but {beats:.1} beats"));
     outcome.promise(writes > 0, || "no beats at all".into());

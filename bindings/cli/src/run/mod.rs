@@ -42,7 +42,7 @@ async fn acquire_and_run(
     };
     // A signal may have arrived with the grant, and there is no command yet that could get it.
     if let Some(signal) = signals.arrived().await.into_iter().find_map(Arrival::ends_us) {
-        lease.leave_no_rest();
+        lease.skip_min_hold();
         let _ = lease.release().await;
         return Ok(End::Signal(signal));
     }
@@ -51,7 +51,7 @@ async fn acquire_and_run(
     let mut child = match Child::start(options.words()?, &lease) {
         Ok(child) => child,
         Err(failure) => {
-            lease.leave_no_rest();
+            lease.skip_min_hold();
             let _ = lease.release().await;
             return Err(failure);
         }

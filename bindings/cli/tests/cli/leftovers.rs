@@ -16,7 +16,7 @@ on_each_backend! {
             site.wait_for_queue(&name, 1);
             waiting.signal(which);
             waiting.wait().assert_silent(128 + which.as_raw());
-            // The queue is empty at once, not only after the backend finds the contender dead.
+            // The queue is empty at once, not only after the backend finds the waiter dead.
             assert_eq!(site.inspect(&name)["queue"].as_array().unwrap().len(), 0, "{which:?}");
         }
         assert_eq!(holder.end().code(), 0);

@@ -110,7 +110,7 @@ impl Site {
         serde_json::from_str(&ended.output).unwrap()
     }
 
-    /// Waits until the lock has this number of contenders.
+    /// Waits until the lock has this number of waiters.
     pub(crate) fn wait_for_queue(&self, name: &str, count: usize) {
         until(|| self.inspect(name)["queue"].as_array().unwrap().len() == count);
     }

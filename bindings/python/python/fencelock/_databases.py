@@ -211,7 +211,7 @@ class Asyncpg:
 
 
 class Pool:
-    """A pool of connections. Contenders for the lock don't occupy connections."""
+    """A pool of connections. Waiters for the lock don't occupy connections."""
 
     def __init__(self, lend: Callable[[], Any], of: type[Psycopg] | type[Asyncpg], is_async: bool):
         self._lend = lend

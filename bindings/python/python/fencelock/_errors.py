@@ -24,7 +24,7 @@ class LockTimeout(FencelockError, TimeoutError):
     """The holder at that time; None if the lock was just free, or the backend didn't answer in
     time."""
     ahead: int | None = None
-    """The number of contenders ahead of this one in the queue."""
+    """The number of waiters ahead of this one in the queue."""
 
 
 class LockLost(FencelockError):

@@ -22,14 +22,14 @@ RawInfo: TypeAlias = tuple[
 
 @dataclass(frozen=True, slots=True)
 class WaiterInfo:
-    """One contender of a queue."""
+    """One waiter of a queue."""
 
     owner: str
     """The owner id, 32 hexadecimal digits."""
     waiting_ms: int
     """Milliseconds since the wait began."""
     metadata: str | None
-    """The ``metadata`` of the contender's lock."""
+    """The ``metadata`` of the waiter's lock."""
     unit: str | None = None
     """The unit of work that waits: a thread, greenlet or task of a process."""
     trace: str | None = None
@@ -84,7 +84,7 @@ class LockInfo:
     metadata: str | None
     """The ``metadata`` of the holder's lock."""
     queue: tuple[WaiterInfo, ...]
-    """The contenders, in the order of service."""
+    """The waiters, in the order of service."""
     holders: tuple[HolderInfo, ...] = ()
     """All leases of the name, the oldest first."""
 
@@ -136,7 +136,7 @@ class Stats:
     group: str
     """The option ``group`` of the locks, or their names up to the last ``/``."""
     waiting: int
-    """The number of contenders that wait now."""
+    """The number of waiters that wait now."""
     held: int
     """The number of leases held now."""
     expired: int

@@ -163,7 +163,7 @@ class Lease:
         return transaction(OfLease, self, _databases.found(target))
 
     def release(self) -> None:
-        """Releases the lock and hands it to the next contender.
+        """Releases the lock and hands it to the next waiter.
 
         ``held`` is False from the call on. You may call it again: after a success it does nothing,
         after an error it asks the backend again.

@@ -90,7 +90,7 @@ class Lock(Block):
         return self._native
 
     def try_acquire(self) -> Lease | None:
-        """Acquires the lock if it is free and has no contenders, else returns None.
+        """Acquires the lock if it is free and has no waiters, else returns None.
 
         It makes one request and never queues. Raises the errors of ``acquire``, except LockTimeout.
         """

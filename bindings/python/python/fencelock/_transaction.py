@@ -195,7 +195,7 @@ async def steps(holder: Holder, target: Target) -> AsyncIterator[Any]:
         in_body = False
         try:
             async with target.begin() as begun:
-                await raise_fence(begun, holder.name, lease.token, left(end))
+                await fence_sql(begun, holder.name, lease.token, left(end))
                 check_begun(begun)
                 in_body = True
                 yield begun.value
@@ -229,8 +229,8 @@ async def steps(holder: Holder, target: Target) -> AsyncIterator[Any]:
         pause = min(2 * pause, 0.5)
 
 
-async def raise_fence(begun: Transaction, name: str, token: int, limit: float | None) -> None:
-    sql = _native.raise_fence(begun.database, limit)
+async def fence_sql(begun: Transaction, name: str, token: int, limit: float | None) -> None:
+    sql = _native.fence_sql(begun.database, limit)
     await settled(begun.execute(sql, {"name": key(begun, name), "token": token}))
     await mark(begun)
 

@@ -13,8 +13,8 @@ use tokio::task::AbortHandle;
 
 use super::directory::{Files, PRIVATE_FILE};
 use crate::backend::Events;
-use crate::owner::{ClientId, OwnerId};
-use crate::platform::make_pipe;
+use crate::protocol::owner::{ClientId, OwnerId};
+use crate::runtime::unix::make_pipe;
 use crate::token::Token;
 
 const WAKE: &str = "wake-";

@@ -28,17 +28,17 @@ use self::client::Present;
 use self::directory::{Directory, Files};
 use self::stamp::{BootClock, Stamp};
 use self::text::Kept;
-use super::table::{Entry, Owner, Surroundings};
-use super::{Backend, Contender, Look, Mode, Renewal, Renewed, Request, Verdict};
+use super::{AcquireReply, Backend, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request};
 use crate::backend::Events;
-use crate::clock::{Instant, unix_micros};
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
-use crate::guarantees::{Guarantee, Safety};
-use crate::info::LockInfo;
 use crate::name::Name;
-use crate::owner::ClientId;
+use crate::protocol::owner::ClientId;
+use crate::protocol::table::{Entry, Owner, TableEnv};
+use crate::runtime::clock::{Instant, unix_micros};
 use crate::token::Token;
-use crate::url::Target;
 
 mod client;
 mod directory;
@@ -71,15 +71,13 @@ impl FileLocks {
     /// A cancelled step never runs later, so a release needn't leave a mark for late requests.
     fn end(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         rest: Duration,
-    ) -> Request<Verdict> {
-        let contender = contender.clone();
+    ) -> Request<ReleaseReply> {
+        let waiter = waiter.clone();
         self.run(move |step| {
-            step.at(&contender.name, |entry, around| {
-                entry.release(contender.owner, token, rest, around)
-            })
+            step.at(&waiter.name, |entry, around| entry.release(waiter.owner, token, rest, around))
         })
     }
 
@@ -132,38 +130,38 @@ fn path_of(target: &Target) -> Result<String> {
 }
 
 impl Backend for FileLocks {
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
-        let contender = contender.clone();
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+        let waiter = waiter.clone();
         self.run(move |step| {
-            let me = Owner::new(&contender, step.me.id());
-            step.at(&contender.name, |entry, around| entry.contend(me, mode, around))
+            let me = Owner::new(&waiter, step.me.id());
+            step.at(&waiter.name, |entry, around| entry.acquire(me, mode, around))
         })
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         _mark: bool,
-    ) -> Request<Verdict> {
-        self.end(contender, token, Duration::ZERO)
+    ) -> Request<ReleaseReply> {
+        self.end(waiter, token, Duration::ZERO)
     }
 
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         _mark: bool,
         left: Duration,
-    ) -> Request<Verdict> {
-        self.end(contender, Some(token), left)
+    ) -> Request<ReleaseReply> {
+        self.end(waiter, Some(token), left)
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         self.run(move |step| {
-            let renewed = leases.iter().map(|Renewal { contender, ttl, .. }| {
-                step.at(&contender.name, |entry, around| entry.renew(contender.owner, *ttl, around))
+            let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
+                step.at(&waiter.name, |entry, around| entry.renew(waiter.owner, *ttl, around))
                     .map_err(|error| shared.directory.fault(error))
             });
             Ok(renewed.collect())
@@ -263,7 +261,7 @@ impl Step<'_> {
             None => Ok(None),
             Some(Kept::Entry(name, entry)) => Ok(Some((name, entry))),
             Some(Kept::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
-            Some(Kept::NotOurs) => Err(io::ErrorKind::InvalidData.into()),
+            Some(Kept::Lost) => Err(io::ErrorKind::InvalidData.into()),
         }
     }
 }
@@ -282,7 +280,7 @@ struct Around<'a> {
     notices: Vec<(ClientId, String)>,
 }
 
-impl Surroundings for Around<'_> {
+impl TableEnv for Around<'_> {
     fn now(&self) -> Instant {
         self.now
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use hmac_sha256::Hash;
 
-use crate::backend::table::Entry;
-use crate::clock::{Instant, unix_micros};
+use crate::protocol::table::Entry;
+use crate::runtime::clock::{Instant, unix_micros};
 
 /// Identifies a boot. Zero stands for an unknown one.
 type BootId = u64;
@@ -86,7 +86,7 @@ impl Stamp {
 mod tests {
     use super::super::text::{self, Kept};
     use super::*;
-    use crate::owner::{ClientId, OwnerId};
+    use crate::protocol::owner::{ClientId, OwnerId};
 
     const SECOND: u64 = 1_000_000_000;
 

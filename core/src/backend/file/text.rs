@@ -1,7 +1,7 @@
 //! The content of the file of one name: one line of text with fields separated by spaces.
 //!
 //! The line begins with `fencelock 1 <name>`. Eight fields follow for each holder and each
-//! contender: token (0 for a contender), since, until, owner id, client id, ttl, limit, metadata.
+//! waiter: token (0 for a waiter), since, until, owner id, client id, ttl, limit, metadata.
 //!
 //! A line with a released lease ends with a [`Stamp`]: `<boot id>/<uptime>/<microseconds since 1970>`.
 //!
@@ -13,8 +13,8 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::stamp::Stamp;
-use crate::backend::table::{Entry, Holder, Owner, Waiting};
-use crate::clock::Instant;
+use crate::protocol::table::{Entry, Holder, Owner, Waiting};
+use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The version of the layout. A file with a newer one is rejected, not misread.
@@ -25,7 +25,7 @@ const NOT_PLAIN: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 pub(super) enum Kept {
     Entry(String, Entry),
     NewerLayout,
-    NotOurs,
+    Lost,
 }
 
 pub(super) fn write(name: &str, entry: &Entry, now: Stamp) -> String {
@@ -50,10 +50,10 @@ pub(super) fn read(line: &str, now: Stamp) -> Kept {
     match fields.as_slice() {
         ["fencelock", LAYOUT, name, rest @ ..] => {
             let read = || Some((plain(name)?, entry(rest, now)?));
-            read().map_or(Kept::NotOurs, |(name, entry)| Kept::Entry(name, entry))
+            read().map_or(Kept::Lost, |(name, entry)| Kept::Entry(name, entry))
         }
         ["fencelock", layout, ..] if layout.parse::<u32>().is_ok() => Kept::NewerLayout,
-        _ => Kept::NotOurs,
+        _ => Kept::Lost,
     }
 }
 

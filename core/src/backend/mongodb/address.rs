@@ -5,9 +5,9 @@ use std::time::Duration;
 use mongodb::options::{ClientOptions, ConnectionString};
 
 use super::fault::Server;
+use crate::config::settings::Settings;
+use crate::config::url::Target;
 use crate::error::{Error, Result};
-use crate::settings::Settings;
-use crate::url::Target;
 
 /// The maximum number of connections of a client. With the driver's default of 10, a few dozen
 /// simultaneous acquires wait for each other.
@@ -175,8 +175,8 @@ fn is_unused(option: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{ClientOptions as DriverOptions, *};
+    use crate::config::settings::BackendKind;
     use crate::options::ClientOptions;
-    use crate::settings::Family;
 
     #[test]
     fn g10_the_collection_is_checked_and_the_error_says_what_is_allowed() {
@@ -207,7 +207,7 @@ mod tests {
 
     #[tokio::test]
     async fn g10_urls_are_checked_without_io_and_show_no_password() {
-        let settings = crate::options::ClientOptions::new().settled(Family::MongoDb).unwrap();
+        let settings = crate::options::ClientOptions::new().settled(BackendKind::MongoDb).unwrap();
         for (url, code) in [
             ("mongodb://user:hunter2@h:notaport/", "INVALID_ARGUMENT"),
             ("mongodb://user:hunter2@/", "INVALID_ARGUMENT"),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     async fn parsed(options: &str) -> DriverOptions {
-        let settings = ClientOptions::new().settled(Family::MongoDb).unwrap();
+        let settings = ClientOptions::new().settled(BackendKind::MongoDb).unwrap();
         let (target, _) = Target::parse(&format!("mongodb://h/?{options}")).unwrap();
         driver_options(&target, &settings).await.unwrap()
     }

@@ -9,9 +9,9 @@
 //! | `h` | the holders: `o<owner>` → client `c`, `ttl`, granted at `a`, metadata `m`, limit `n`, token `t`, until `u`; `k` is `hand` until the holder confirms a handover, else `own`. A released lease that still rests is `r<owner>` |
 //! | `u` | when the first of these leases ends; 1970 if there are none |
 //! | `q` | the queue, in the order of service: `o<owner>` → client `c`, `ttl`, last sign of life `s`, enqueued at `e`, metadata `m`, limit `n`. It is not an array, because removing the head of an array rewrites all entries behind it |
-//! | `d` | when the first contender counts as dead, if only its own limit keeps the queue waiting; else the year 9999 |
-//! | `n` | `client:owner` of the first contender in the queue |
-//! | `w` | ` client:owner:token` of each contender that the last handover let in |
+//! | `d` | when the first waiter counts as dead, if only its own limit keeps the queue waiting; else the year 9999 |
+//! | `n` | `client:owner` of the first waiter in the queue |
+//! | `w` | ` client:owner:token` of each waiter that the last handover let in |
 //! | `x` | the tombstones: owner ids that must not join the queue again, each for two minutes. A token `t` is the receipt for the release of a lease older than `l` |
 //! | `z` | when a step last changed the document |
 //! | `purge` | when the server may delete the document |
@@ -21,10 +21,10 @@ use std::time::Duration;
 use mongodb::bson::{Bson, Document, RawDocumentBuf, rawdoc};
 
 use super::steps;
-use crate::backend::{Contender, Look, Mode, Queued, Verdict};
+use crate::backend::{AcquireReply, LockRequest, Mode, Queued, ReleaseReply};
 use crate::error::{Error, ErrorKind, Result};
-use crate::owner::{ClientId, OwnerId};
-use crate::period::Term;
+use crate::protocol::owner::{ClientId, OwnerId};
+use crate::protocol::timing::Term;
 use crate::token::Token;
 
 /// The version of the layout.
@@ -33,7 +33,7 @@ pub(super) const LAYOUT: i32 = 1;
 /// The result of a look, and the time until the next one is worthwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Looked {
-    pub(super) look: Look,
+    pub(super) look: AcquireReply,
     /// The time until another look may find something new.
     pub(super) left: Duration,
 }
@@ -41,8 +41,8 @@ pub(super) struct Looked {
 /// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ended {
-    pub(super) verdict: Verdict,
-    /// The lock is free and has no contenders.
+    pub(super) verdict: ReleaseReply,
+    /// The lock is free and has no waiters.
     pub(super) uncontended: bool,
 }
 
@@ -68,45 +68,45 @@ pub(super) fn release_fields(token: Option<Token>) -> RawDocumentBuf {
 
 pub(super) fn looked(
     answer: Option<&Document>,
-    contender: &Contender,
+    waiter: &LockRequest,
     client: ClientId,
     mode: Mode,
 ) -> Result<Looked> {
     let without_a_place = match mode {
-        Mode::Try => Look::Busy,
-        Mode::Again => Look::Gone,
+        Mode::Try => AcquireReply::Busy,
+        Mode::Poll => AcquireReply::Gone,
         // A newcomer can't have lost a place. So the queue is full, or the newcomer has a
         // tombstone.
-        Mode::Intro => Look::Full,
+        Mode::Enqueue => AcquireReply::Full,
     };
     let Some(document) = answer else {
         return Ok(Looked { look: without_a_place, left: Duration::ZERO });
     };
-    check(document, contender.name.as_str())?;
-    parse_looked(document, contender, client, without_a_place).ok_or_else(foreign)
+    check(document, waiter.name.as_str())?;
+    parse_looked(document, waiter, client, without_a_place).ok_or_else(foreign)
 }
 
 fn parse_looked(
     document: &Document,
-    contender: &Contender,
+    waiter: &LockRequest,
     client: ClientId,
-    without_a_place: Look,
+    without_a_place: AcquireReply,
 ) -> Option<Looked> {
     let token = u64::try_from(document.get_i64("t").ok()?).ok()?;
     let first = document.get_str("n").ok()?;
     let time = |field| document.get_datetime(field).ok().map(|at| at.timestamp_millis());
     let left = time("u")?.min(time("d")?).saturating_sub(time("z")?);
     let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-    let key = steps::key(contender.owner);
+    let key = steps::key(waiter.owner);
     let look = if let Ok(lease) = document.get_document("h").ok()?.get_document(&key) {
         let token = u64::try_from(lease.get_i64("t").ok()?).ok()?;
-        Look::Granted(Token::new(token)?, Term::FullTtl)
+        AcquireReply::Granted(Token::new(token)?, Term::FullTtl)
     } else if document.get_document("q").ok()?.contains_key(&key) {
-        Look::Queued(Queued {
+        AcquireReply::Queued(Queued {
             // The backend watches the holder's time with reads, because a look is a write.
             remaining: None,
             floor: token + 1,
-            first: first == format!("{client}:{}", contender.owner),
+            first: first == format!("{client}:{}", waiter.owner),
             foreign: false,
         })
     } else {
@@ -119,7 +119,7 @@ fn parse_looked(
 /// decides, so a repeated release gets the same answer.
 pub(super) fn ended(answer: Option<&Document>, name: &str, token: Option<Token>) -> Result<Ended> {
     let Some(document) = answer else {
-        return Ok(Ended { verdict: Verdict::Unknown, uncontended: false });
+        return Ok(Ended { verdict: ReleaseReply::Unknown, uncontended: false });
     };
     check(document, name)?;
     parse_ended(document, token.map_or(0, Token::get)).ok_or_else(foreign)
@@ -133,13 +133,13 @@ fn parse_ended(document: &Document, token: u64) -> Option<Ended> {
     let ends = document.get_datetime("u").ok()?.timestamp_millis();
     let has_receipt = document.get_array("x").is_ok_and(|found| !found.is_empty());
     let verdict = if last == 0 || token > last {
-        Verdict::Unknown
+        ReleaseReply::Unknown
     } else {
         match token.cmp(&lost) {
-            std::cmp::Ordering::Greater => Verdict::Released,
-            std::cmp::Ordering::Equal => Verdict::Lost,
-            std::cmp::Ordering::Less if has_receipt => Verdict::Released,
-            std::cmp::Ordering::Less => Verdict::Unknown,
+            std::cmp::Ordering::Greater => ReleaseReply::Released,
+            std::cmp::Ordering::Equal => ReleaseReply::Lost,
+            std::cmp::Ordering::Less if has_receipt => ReleaseReply::Released,
+            std::cmp::Ordering::Less => ReleaseReply::Unknown,
         }
     };
     let uncontended = ends == 0 && document.get_str("n").is_ok_and(str::is_empty);

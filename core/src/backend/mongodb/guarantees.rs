@@ -5,10 +5,10 @@ use std::time::Duration;
 use mongodb::bson::{Document, rawdoc};
 
 use super::Shared;
-use crate::clock::unix_micros;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;
-use crate::guarantees::{Guarantee, Safety};
-use crate::timeout::Spoken;
+use crate::runtime::clock::unix_micros;
 
 /// The largest safe difference between the members' clocks: a hundredth of the default ttl.
 const MARGIN: Duration = Duration::from_millis(300);
@@ -60,7 +60,7 @@ fn clock(apart: Duration) -> Guarantee {
     }
     let text = format!(
         "The primary's clock differs from this machine's by {}. If the members differ by that much, a failover can end locks early.",
-        Spoken(apart)
+        HumanDuration(apart)
     );
     Guarantee::new("clock", Safety::Risk, text).remedy("chronyc tracking, on each member")
 }

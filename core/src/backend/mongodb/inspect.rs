@@ -8,8 +8,8 @@ use mongodb::bson::{Bson, DateTime, Document, RawDocumentBuf, rawdoc};
 use super::document::{self, LAYOUT};
 use super::fault::Fault;
 use super::{Shared, steps};
+use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
-use crate::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
 use crate::options::shown_limit;
 use crate::token::Token;
@@ -38,7 +38,7 @@ impl Shared {
         }
     }
 
-    /// Returns all locks that have holders or contenders.
+    /// Returns all locks that have holders or waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let command = rawdoc! {
             "aggregate": self.store.collection.as_str(),

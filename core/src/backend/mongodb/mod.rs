@@ -3,9 +3,9 @@
 //! Each name has one document (`document.rs`). Every step is one command on that document
 //! (`steps.rs`). The command decides by the server's time, and counts only when a majority has it.
 //!
-//! A release gives the lock to the next contender in the same step. The contender's client reads
+//! A release gives the lock to the next waiter in the same step. The waiter's client reads
 //! the handover from a change stream (`watch.rs`). The event is the grant itself, because a change
-//! stream shows only changes that a majority has. A look is a write, so contenders look rarely.
+//! stream shows only changes that a majority has. A look is a write, so waiters look rarely.
 //! Reads in between show when a look is worth its write (`peek.rs`).
 //!
 //! Each call is one command. A second command follows only in three cases:
@@ -29,17 +29,19 @@ use self::short::UncontendedCache;
 use self::store::Store;
 use self::waiting::Waiting;
 use self::watch::Watch;
-use crate::backend::{Backend, Contender, Events, Look, Mode, Renewal, Renewed, Request, Verdict};
-use crate::clock::Instant;
+use crate::backend::{
+    AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
+};
+use crate::config::settings::Settings;
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
-use crate::guarantees::Guarantee;
-use crate::info::LockInfo;
 use crate::name::Name;
-use crate::owner::ClientId;
-use crate::period::{Pace, Term};
-use crate::settings::Settings;
+use crate::protocol::owner::ClientId;
+use crate::protocol::timing::{PollSchedule, Term};
+use crate::runtime::clock::Instant;
 use crate::token::Token;
-use crate::url::Target;
 
 mod address;
 mod document;
@@ -187,38 +189,38 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
 }
 
 impl Backend for MongoDb {
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
         let shared = self.shared.clone();
-        let contender = contender.clone();
-        Box::pin(async move { shared.contend(&contender, mode).await })
+        let waiter = waiter.clone();
+        Box::pin(async move { shared.acquire(&waiter, mode).await })
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
-    ) -> Request<Verdict> {
+    ) -> Request<ReleaseReply> {
         let shared = self.shared.clone();
-        let contender = contender.clone();
-        // The contender stops waiting now, not when the request is polled.
-        shared.waiting.leave(contender.owner);
-        Box::pin(async move { shared.release(&contender, token, mark, Duration::ZERO).await })
+        let waiter = waiter.clone();
+        // The waiter stops waiting now, not when the request is polled.
+        shared.waiting.leave(waiter.owner);
+        Box::pin(async move { shared.release(&waiter, token, mark, Duration::ZERO).await })
     }
 
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         mark: bool,
         left: Duration,
-    ) -> Request<Verdict> {
+    ) -> Request<ReleaseReply> {
         let shared = self.shared.clone();
-        let contender = contender.clone();
-        Box::pin(async move { shared.release(&contender, Some(token), mark, left).await })
+        let waiter = waiter.clone();
+        Box::pin(async move { shared.release(&waiter, Some(token), mark, left).await })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         let renewing = shared.renew(leases);
         Box::pin(async move { Ok(renewing.await) })
@@ -257,69 +259,67 @@ impl Backend for MongoDb {
 }
 
 impl Shared {
-    async fn contend(&self, contender: &Contender, mode: Mode) -> Result<Look> {
-        if mode != Mode::Again && contender.limit == 1 && self.uncontended.contains(&contender.name)
-        {
-            let granted = self.short_grant(contender).await;
+    async fn acquire(&self, waiter: &LockRequest, mode: Mode) -> Result<AcquireReply> {
+        if mode != Mode::Poll && waiter.limit == 1 && self.uncontended.contains(&waiter.name) {
+            let granted = self.short_grant(waiter).await;
             match granted.map_err(|fault| self.store.explain(&fault))? {
-                Some(token) => return Ok(Look::Granted(token, Term::FullTtl)),
-                None => self.uncontended.remove(&contender.name),
+                Some(token) => return Ok(AcquireReply::Granted(token, Term::FullTtl)),
+                None => self.uncontended.remove(&waiter.name),
             }
         }
-        let answer =
-            self.look(contender, mode).await.map_err(|fault| self.store.explain(&fault))?;
-        let looked = document::looked(answer.as_ref(), contender, self.client, mode)?;
+        let answer = self.look(waiter, mode).await.map_err(|fault| self.store.explain(&fault))?;
+        let looked = document::looked(answer.as_ref(), waiter, self.client, mode)?;
         match looked.look {
-            Look::Queued(queued) => {
-                self.uncontended.remove(&contender.name);
+            AcquireReply::Queued(queued) => {
+                self.uncontended.remove(&waiter.name);
                 let (floor, first, left) = (queued.floor, queued.first, looked.left);
                 let now = Instant::now();
-                self.waiting.enter(contender.owner, &contender.name, floor, first, left, now);
+                self.waiting.enter(waiter.owner, &waiter.name, floor, first, left, now);
                 self.watch.start();
                 self.index.start(&self.store);
             }
-            Look::Granted(..) => self.waiting.leave(contender.owner),
-            Look::Busy | Look::Gone | Look::Full => {
-                self.uncontended.remove(&contender.name);
-                self.waiting.leave(contender.owner);
+            AcquireReply::Granted(..) => self.waiting.leave(waiter.owner),
+            AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {
+                self.uncontended.remove(&waiter.name);
+                self.waiting.leave(waiter.owner);
             }
         }
         Ok(looked.look)
     }
 
-    async fn look(&self, contender: &Contender, mode: Mode) -> Result<Option<Document>, Fault> {
-        let fields = document::look_fields(contender.owner);
-        let pipeline = || steps::contend(contender, self.client, mode);
-        self.step(contender, pipeline, mode != Mode::Again, fields).await
+    async fn look(&self, waiter: &LockRequest, mode: Mode) -> Result<Option<Document>, Fault> {
+        let fields = document::look_fields(waiter.owner);
+        let pipeline = || steps::contend(waiter, self.client, mode);
+        self.step(waiter, pipeline, mode != Mode::Poll, fields).await
     }
 
     async fn release(
         &self,
-        contender: &Contender,
+        waiter: &LockRequest,
         token: Option<Token>,
         mark: bool,
         rest: Duration,
-    ) -> Result<Verdict> {
+    ) -> Result<ReleaseReply> {
         if let Some(token) = token
             && !mark
             && rest.is_zero()
-            && contender.limit == 1
-            && self.uncontended.contains(&contender.name)
+            && waiter.limit == 1
+            && self.uncontended.contains(&waiter.name)
         {
-            let released = self.short_release(contender, token).await;
+            let released = self.short_release(waiter, token).await;
             if released.map_err(|fault| self.store.explain(&fault))? {
-                return Ok(Verdict::Released);
+                return Ok(ReleaseReply::Released);
             }
-            self.uncontended.remove(&contender.name);
+            self.uncontended.remove(&waiter.name);
         }
-        let pipeline = || steps::release(contender, self.client, mark, rest);
-        let ending = self.step(contender, pipeline, mark, document::release_fields(token)).await;
+        let pipeline = || steps::release(waiter, self.client, mark, rest);
+        let ending = self.step(waiter, pipeline, mark, document::release_fields(token)).await;
         let answer = ending.map_err(|fault| self.store.explain(&fault))?;
-        let ended = document::ended(answer.as_ref(), contender.name.as_str(), token)?;
+        let ended = document::ended(answer.as_ref(), waiter.name.as_str(), token)?;
         if ended.uncontended && token.is_some() {
-            self.uncontended.add(&contender.name);
+            self.uncontended.add(&waiter.name);
         } else {
-            self.uncontended.remove(&contender.name);
+            self.uncontended.remove(&waiter.name);
         }
         Ok(ended.verdict)
     }
@@ -327,15 +327,15 @@ impl Shared {
     /// Sends a full step, and sends it again after a conflict with another first step on the name.
     async fn step(
         &self,
-        contender: &Contender,
+        waiter: &LockRequest,
         pipeline: impl Fn() -> RawArrayBuf,
         upsert: bool,
         fields: RawDocumentBuf,
     ) -> Result<Option<Document>, Fault> {
-        let limit = self.limit(contender.ttl);
+        let limit = self.limit(waiter.ttl);
         let mut conflicts = 0;
         loop {
-            let filter = rawdoc! { "_id": contender.name.as_str() };
+            let filter = rawdoc! { "_id": waiter.name.as_str() };
             let answer = self.store.step(filter, pipeline(), upsert, fields.clone(), limit).await;
             match answer {
                 Err(fault) if fault.is_duplicate_key() && conflicts < MAX_CONFLICTS => {
@@ -348,6 +348,6 @@ impl Shared {
 
     /// Returns how long one request for a lock with this ttl may take.
     fn limit(&self, ttl: Duration) -> Duration {
-        Pace::SPARING.request_limit(ttl, self.request_timeout)
+        PollSchedule::SLOW.request_limit(ttl, self.request_timeout)
     }
 }

@@ -15,9 +15,9 @@ use super::fault::Fault;
 use super::store::Store;
 use super::waiting::{Peeked, Waiting};
 use crate::backend::Events;
-use crate::clock::Instant;
 use crate::name::Name;
-use crate::owner::{ClientId, OwnerId};
+use crate::protocol::owner::{ClientId, OwnerId};
+use crate::runtime::clock::Instant;
 
 /// The shortest and the longest pause between reads while no change stream reports handovers.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
@@ -58,7 +58,7 @@ impl Peeker {
         }
     }
 
-    /// Reads all names with contenders, because the change stream may have missed handovers.
+    /// Reads all names with waiters, because the change stream may have missed handovers.
     pub(super) fn peek_all(&self) {
         self.all_wanted.store(true, Ordering::Release);
         self.changed.notify_one();
@@ -80,7 +80,7 @@ impl Peeker {
                 () = sleep(wait) => pause = (pause * 3 / 2).min(PAUSES.1),
                 () = self.changed.notified() => {
                     pause = PAUSES.0;
-                    // A new contender only changes the schedule, and needs no read yet.
+                    // A new waiter only changes the schedule, and needs no read yet.
                     if !self.all_wanted.load(Ordering::Acquire) {
                         continue;
                     }
@@ -96,7 +96,7 @@ impl Peeker {
         }
     }
 
-    /// Reads these names, and wakes the contenders that must look. Returns true if there are any.
+    /// Reads these names, and wakes the waiters that must look. Returns true if there are any.
     async fn peek(&self, names: &[Name]) -> bool {
         let rows = match timeout(self.limit, self.read(names)).await {
             Ok(Ok(rows)) => rows,

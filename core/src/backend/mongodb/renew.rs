@@ -10,9 +10,9 @@ use mongodb::bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 
 use super::document::LAYOUT;
 use super::{Shared, steps};
-use crate::backend::{Contender, Renewal, Renewed};
+use crate::backend::{LockRequest, RenewReply, Renewal};
 use crate::error::Result;
-use crate::period::Term;
+use crate::protocol::timing::Term;
 use crate::token::Token;
 
 /// The maximum number of leases in one command.
@@ -23,7 +23,7 @@ const UNDER_WAY: usize = 16;
 /// The number of smaller batches that follow a batch with a lost lease.
 const PARTS: usize = 8;
 
-type Renewing = Pin<Box<dyn Future<Output = Vec<Result<Renewed>>> + Send>>;
+type Renewing = Pin<Box<dyn Future<Output = Vec<Result<RenewReply>>> + Send>>;
 
 impl Shared {
     /// Renews the leases, and returns a result for each.
@@ -36,19 +36,23 @@ impl Shared {
                 return self.renew_parts(&leases, BATCH).await;
             }
             let statements: RawArrayBuf = leases.iter().map(statement).collect();
-            let shortest = leases.iter().map(|lease| lease.contender.ttl).min().unwrap_or_default();
+            let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
             match self.store.update(statements, self.limit(shortest)).await {
                 Ok(found) if found >= leases.len() => {
-                    leases.iter().map(|_| Ok(Renewed::Ours(Term::FullTtl))).collect()
+                    leases.iter().map(|_| Ok(RenewReply::Renewed(Term::FullTtl))).collect()
                 }
-                Ok(_) if leases.len() == 1 => vec![Ok(Renewed::NotOurs)],
+                Ok(_) if leases.len() == 1 => vec![Ok(RenewReply::Lost)],
                 Ok(_) => self.renew_parts(&leases, leases.len().div_ceil(PARTS)).await,
                 Err(fault) => leases.iter().map(|_| Err(self.store.explain(&fault))).collect(),
             }
         })
     }
 
-    async fn renew_parts(self: Arc<Self>, leases: &[Renewal], size: usize) -> Vec<Result<Renewed>> {
+    async fn renew_parts(
+        self: Arc<Self>,
+        leases: &[Renewal],
+        size: usize,
+    ) -> Vec<Result<RenewReply>> {
         let parts: Vec<_> = leases.chunks(size).map(<[Renewal]>::to_vec).collect();
         let results = stream::iter(parts).map(|part| self.clone().renew(part)).buffered(UNDER_WAY);
         results.flat_map(stream::iter).collect().await
@@ -57,15 +61,15 @@ impl Shared {
 
 /// Returns the update for one lease. It changes nothing if the lease has ended.
 fn statement(lease: &Renewal) -> RawDocumentBuf {
-    let Renewal { contender, token, ttl } = lease;
-    rawdoc! { "q": of_lease(contender, *token), "u": steps::renew(contender.owner, *ttl) }
+    let Renewal { waiter, token, ttl } = lease;
+    rawdoc! { "q": of_lease(waiter, *token), "u": steps::renew(waiter.owner, *ttl) }
 }
 
 /// Returns the filter for the document that has this lease.
-pub(super) fn of_lease(contender: &Contender, token: Token) -> RawDocumentBuf {
-    let lease = format!("h.{}", steps::key(contender.owner));
+pub(super) fn of_lease(waiter: &LockRequest, token: Token) -> RawDocumentBuf {
+    let lease = format!("h.{}", steps::key(waiter.owner));
     let mut filter = rawdoc! {
-        "_id": contender.name.as_str(),
+        "_id": waiter.name.as_str(),
         "v": LAYOUT,
         "$expr": { "$gt": [format!("${lease}.u"), "$$NOW"] },
     };

@@ -12,7 +12,7 @@ use super::document::LAYOUT;
 use super::fault::Fault;
 use super::renew::of_lease;
 use super::{Shared, document, steps};
-use crate::backend::Contender;
+use crate::backend::LockRequest;
 use crate::error::Result;
 use crate::name::Name;
 use crate::token::Token;
@@ -41,13 +41,13 @@ impl UncontendedCache {
         entry.load(Ordering::Relaxed) == mark
     }
 
-    /// Removes a name because another contender uses it.
+    /// Removes a name because another waiter uses it.
     pub(super) fn remove(&self, name: &Name) {
         let (entry, mark) = self.entry(name);
         entry.store(mark | CONTENDED, Ordering::Relaxed);
     }
 
-    /// Adds a name after a release that left no contender. A name that was removed needs two such
+    /// Adds a name after a release that left no waiter. A name that was removed needs two such
     /// releases.
     pub(super) fn add(&self, name: &Name) {
         let (entry, mark) = self.entry(name);
@@ -63,42 +63,42 @@ impl UncontendedCache {
 }
 
 impl Shared {
-    /// Takes the lock if it is free and its document has no contenders and no tombstones.
-    pub(super) async fn short_grant(&self, contender: &Contender) -> Result<Option<Token>, Fault> {
+    /// Takes the lock if it is free and its document has no waiters and no tombstones.
+    pub(super) async fn short_grant(&self, waiter: &LockRequest) -> Result<Option<Token>, Fault> {
         let filter = rawdoc! {
-            "_id": contender.name.as_str(),
+            "_id": waiter.name.as_str(),
             "v": LAYOUT,
             "h": {},
             "q": {},
             "x": [],
             "t": { "$gt": 0_i64 },
         };
-        let pipeline = steps::short_grant(contender, self.client);
+        let pipeline = steps::short_grant(waiter, self.client);
         let fields = rawdoc! { "v": 1, "t": 1 };
-        let limit = self.limit(contender.ttl);
+        let limit = self.limit(waiter.ttl);
         let Some(found) = self.store.step(filter, pipeline, false, fields, limit).await? else {
             return Ok(None);
         };
         // A collation can match another name. The full step returns that error.
-        if document::check(&found, contender.name.as_str()).is_err() {
+        if document::check(&found, waiter.name.as_str()).is_err() {
             return Ok(None);
         }
         let token = found.get_i64("t").ok().and_then(|token| u64::try_from(token).ok());
         Ok(token.and_then(Token::new))
     }
 
-    /// Releases the lease if it is still held and has no contenders. Returns false if the full step
+    /// Releases the lease if it is still held and has no waiters. Returns false if the full step
     /// is necessary.
     pub(super) async fn short_release(
         &self,
-        contender: &Contender,
+        waiter: &LockRequest,
         token: Token,
     ) -> Result<bool, Fault> {
         let mut statements = RawArrayBuf::new();
-        let mut filter = of_lease(contender, token);
+        let mut filter = of_lease(waiter, token);
         filter.append(cstr!("q"), rawdoc! {});
         statements.push(rawdoc! { "q": filter, "u": steps::short_release() });
-        Ok(self.store.update(statements, self.limit(contender.ttl)).await? == 1)
+        Ok(self.store.update(statements, self.limit(waiter.ttl)).await? == 1)
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g5_the_short_form_is_for_names_without_other_contenders() {
+    fn g5_the_short_form_is_for_names_without_other_waiters() {
         let uncontended = UncontendedCache::new();
         let name = Name::new("n").unwrap();
         assert!(!uncontended.contains(&name));

@@ -1,7 +1,7 @@
 //! The steps of the protocol. Each step is an update pipeline that decides by the server's time.
 //!
 //! Every step begins and ends alike. First, it drops the leases that have run out. Then it does its
-//! own work. At the end, it lets in the first contenders, as far as there is room.
+//! own work. At the end, it lets in the first waiters, as far as there is room.
 //!
 //! Only one stage of a pipeline has parameters, so the other stages are built once. Names with an
 //! underscore are temporary fields. `document.rs` explains the other fields. All operators exist in
@@ -18,11 +18,11 @@ use mongodb::bson::{
 };
 
 use super::document::LAYOUT;
-use crate::backend::{Contender, Mode};
-use crate::owner::{ClientId, OwnerId};
-use crate::process::Constant;
+use crate::backend::{LockRequest, Mode};
+use crate::protocol::owner::{ClientId, OwnerId};
+use crate::runtime::fork::Constant;
 
-/// The maximum number of contenders of a name. Their entries stay far below the server's limit of
+/// The maximum number of waiters of a name. Their entries stay far below the server's limit of
 /// 16 MB.
 pub(super) const LONGEST_QUEUE: i32 = 4096;
 /// The maximum number of leases of a name. Each step reads all of them.
@@ -46,7 +46,7 @@ struct Stages {
 }
 
 impl Stages {
-    /// Returns the stages of a step that does `first`, lets in contenders, and then does `last`.
+    /// Returns the stages of a step that does `first`, lets in waiters, and then does `last`.
     fn new(first: impl IntoIterator<Item = Document>, last: Document) -> Self {
         let body = expire().into_iter().chain(first).chain(admit()).chain([last]).chain(close());
         Stages { open: raw(&open()), body: body.map(|stage| raw(&stage)).collect() }
@@ -63,35 +63,35 @@ impl Stages {
     }
 }
 
-/// Returns the pipeline for one look of a contender.
-pub(super) fn contend(contender: &Contender, client: ClientId, mode: Mode) -> RawArrayBuf {
+/// Returns the pipeline for one look of a waiter.
+pub(super) fn contend(waiter: &LockRequest, client: ClientId, mode: Mode) -> RawArrayBuf {
     static STAGES: Constant<Stages> = Constant::new(|| Stages::new(enter(), settle_queue()));
     STAGES.with(rawdoc! {
-        "_me": contender.owner.to_string(),
-        "_key": key(contender.owner),
+        "_me": waiter.owner.to_string(),
+        "_key": key(waiter.owner),
         "_client": client.to_string(),
-        "_ttl": millis(contender.ttl),
-        "_limit": i64::from(contender.limit),
+        "_ttl": millis(waiter.ttl),
+        "_limit": i64::from(waiter.limit),
         // The user's own text. Even `$where` is only text here.
-        "_meta": { "$literal": contender.about.to_string() },
-        "_again": mode == Mode::Again,
+        "_meta": { "$literal": waiter.about.to_string() },
+        "_again": mode == Mode::Poll,
         "_try": mode == Mode::Try,
         "_upto": 0_i64,
     })
 }
 
-/// Returns the pipeline that releases a lease or withdraws a contender. With a `rest`, the lease
+/// Returns the pipeline that releases a lease or withdraws a waiter. With a `rest`, the lease
 /// still counts for that long.
 pub(super) fn release(
-    contender: &Contender,
+    waiter: &LockRequest,
     client: ClientId,
     mark: bool,
     rest: Duration,
 ) -> RawArrayBuf {
     static STAGES: Constant<Stages> = Constant::new(|| Stages::new(leave(), entomb()));
     STAGES.with(rawdoc! {
-        "_me": contender.owner.to_string(),
-        "_key": key(contender.owner),
+        "_me": waiter.owner.to_string(),
+        "_key": key(waiter.owner),
         "_client": client.to_string(),
         "_mark": mark,
         "_rest": millis(rest),
@@ -107,19 +107,19 @@ pub(super) fn force_release(client: ClientId, upto: i64) -> RawArrayBuf {
 }
 
 /// Returns the short form of a look that takes a free lock. Its filter must match only a free lock
-/// without contenders. The effect is that of the full step.
-pub(super) fn short_grant(contender: &Contender, client: ClientId) -> RawArrayBuf {
-    let until = doc! { "$add": ["$$NOW", millis(contender.ttl)] };
+/// without waiters. The effect is that of the full step.
+pub(super) fn short_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
+    let until = doc! { "$add": ["$$NOW", millis(waiter.ttl)] };
     let mut holders = Document::new();
     holders.insert(
-        key(contender.owner),
+        key(waiter.owner),
         doc! {
             "c": client.to_string(),
-            "ttl": millis(contender.ttl),
+            "ttl": millis(waiter.ttl),
             "a": "$$NOW",
             "k": "own",
-            "m": { "$literal": contender.about.to_string() },
-            "n": i64::from(contender.limit),
+            "m": { "$literal": waiter.about.to_string() },
+            "n": i64::from(waiter.limit),
             "t": next_token(),
             "u": until.clone(),
         },
@@ -134,7 +134,7 @@ pub(super) fn short_grant(contender: &Contender, client: ClientId) -> RawArrayBu
     })
 }
 
-/// Returns the short form of a release. Its filter must match only this lease, without contenders.
+/// Returns the short form of a release. Its filter must match only this lease, without waiters.
 pub(super) fn short_release() -> RawArrayBuf {
     one_stage(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
 }
@@ -200,7 +200,7 @@ fn open() -> Document {
 /// Drops the leases that have run out.
 ///
 /// If a holder never claimed its handover, its client is probably dead. So the client's other
-/// contenders lose their places too. Otherwise, each would cost a claim window. Contenders that
+/// waiters lose their places too. Otherwise, each would cost a claim window. Waiters that
 /// looked since the handover stay, and so do those of the client that makes this step.
 fn expire() -> [Document; 3] {
     let over =
@@ -261,7 +261,7 @@ fn enter() -> [Document; 3] {
             { "$cond": ["$_again", { "$not": "$_queued" }, { "$in": ["$_me", "$x.o"] }] },
         ] } } },
         doc! { "$set": {
-            // The sign of life comes first, so a contender that is late keeps its place.
+            // The sign of life comes first, so a waiter that is late keeps its place.
             "_queue": choose([
                 ("$_queued", change_mine("$_queue", doc! {
                     "s": { "$max": ["$$e.v.s", "$$NOW"] },
@@ -278,8 +278,8 @@ fn enter() -> [Document; 3] {
     ]
 }
 
-/// Lets in the first live contenders, as far as there is room, and drops the dead ones before them.
-/// A contender comes in only if the number of leases stays within its own limit and those of all
+/// Lets in the first live waiters, as far as there is room, and drops the dead ones before them.
+/// A waiter comes in only if the number of leases stays within its own limit and those of all
 /// holders.
 fn admit() -> [Document; 4] {
     let alive = doc! { "$gt": [life_end("$$e.v"), "$$NOW"] };
@@ -304,8 +304,8 @@ fn admit() -> [Document; 4] {
         "m": "$$e.v.m",
         "n": "$$e.v.n",
         "t": { "$add": ["$_token", { "$toLong": "$$i" }] },
-        // After a handover, the claim window starts now, or at the contender's last sign of life if
-        // that is later. The contender may have looked after the `$$NOW` of this step.
+        // After a handover, the claim window starts now, or at the waiter's last sign of life if
+        // that is later. The waiter may have looked after the `$$NOW` of this step.
         "u": { "$cond": [
             is_me,
             { "$add": ["$$NOW", "$$e.v.ttl"] },
@@ -356,7 +356,7 @@ fn admit() -> [Document; 4] {
     ]
 }
 
-/// Returns the new value of `w`, which names the contenders that were handed the lock. Each word
+/// Returns the new value of `w`, which names the waiters that were handed the lock. Each word
 /// ends in the token, so every handover changes the field.
 fn handed_words() -> Document {
     let word = doc! { "$concat": [
@@ -501,11 +501,11 @@ fn least_limit() -> Document {
     doc! { "$min": [MOST_LEASES, { "$min": "$_holders.v.n" }] }
 }
 
-/// Returns when the last sign of life of a contender stops counting.
-fn life_end(contender: &str) -> Document {
+/// Returns when the last sign of life of a waiter stops counting.
+fn life_end(waiter: &str) -> Document {
     doc! { "$add": [
-        format!("{contender}.s"),
-        { "$min": [format!("{contender}.ttl"), SIGN_OF_LIFE_MS] },
+        format!("{waiter}.s"),
+        { "$min": [format!("{waiter}.ttl"), SIGN_OF_LIFE_MS] },
     ] }
 }
 

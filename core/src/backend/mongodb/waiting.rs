@@ -1,19 +1,19 @@
-//! The waiting contenders of this client, and the time at which each name is worth a read.
+//! The waiting waiters of this client, and the time at which each name is worth a read.
 //!
-//! A contender enters when a look puts it in the queue. It leaves when it gets the lock or gives
-//! up. [`Waiting::sweep`] removes contenders that ended without leaving.
+//! A waiter enters when a look puts it in the queue. It leaves when it gets the lock or gives
+//! up. [`Waiting::sweep`] removes waiters that ended without leaving.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock::Instant;
 use crate::name::Name;
-use crate::owner::OwnerId;
+use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::Instant;
 
-/// The time that a lock stays free before other contenders look, because the first one may be dead.
+/// The time that a lock stays free before other waiters look, because the first one may be dead.
 const STALE: Duration = Duration::from_secs(1);
-/// The time before a contender that was sent to look can be sent again.
+/// The time before a waiter that was sent to look can be sent again.
 const LOOKING: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ struct Waiter {
     first: bool,
     /// The time at which a read may find that the holder's lease has ended.
     check_at: Instant,
-    /// The time until which this contender isn't sent to look again.
+    /// The time until which this waiter isn't sent to look again.
     looks_until: Instant,
 }
 
@@ -38,15 +38,15 @@ struct Waiter {
 pub(super) struct Peeked {
     /// The holders that belong to this client.
     pub(super) holders: Vec<OwnerId>,
-    /// The first contender in the queue, if it belongs to this client.
+    /// The first waiter in the queue, if it belongs to this client.
     pub(super) first: Option<OwnerId>,
-    /// The milliseconds until a look may find something new: a lease ends, or the first contender
+    /// The milliseconds until a look may find something new: a lease ends, or the first waiter
     /// counts as dead. Negative if that has already happened.
     pub(super) left: i64,
 }
 
 impl Waiting {
-    /// Adds a contender, right after a look has found it in the queue.
+    /// Adds a waiter, right after a look has found it in the queue.
     pub(super) fn enter(
         &self,
         owner: OwnerId,
@@ -66,7 +66,7 @@ impl Waiting {
         self.places().remove(&owner);
     }
 
-    /// Removes a contender after a pushed handover. A handover from before the contender's last
+    /// Removes a waiter after a pushed handover. A handover from before the waiter's last
     /// answer changes nothing.
     pub(super) fn granted(&self, owner: OwnerId, token: u64) {
         let mut places = self.places();
@@ -75,7 +75,7 @@ impl Waiting {
         }
     }
 
-    /// Notes that this contender is the first in the queue now. If `left` is unknown, a read is due
+    /// Notes that this waiter is the first in the queue now. If `left` is unknown, a read is due
     /// at once.
     pub(super) fn first_now(&self, owner: OwnerId, left: Option<Duration>, now: Instant) {
         if let Some(waiter) = self.places().get_mut(&owner) {
@@ -88,7 +88,7 @@ impl Waiting {
         self.places().is_empty()
     }
 
-    /// Removes the contenders that no longer wait.
+    /// Removes the waiters that no longer wait.
     pub(super) fn sweep(&self, waits: impl Fn(OwnerId) -> bool) {
         self.places().retain(|owner, _| waits(*owner));
     }
@@ -113,7 +113,7 @@ impl Waiting {
         }
     }
 
-    /// Returns the contenders that must look, after these names were read. If the first contender
+    /// Returns the waiters that must look, after these names were read. If the first waiter
     /// doesn't take a free lock, only one of the others looks. Otherwise, each of them would cost a
     /// write.
     pub(super) fn judge(
@@ -132,7 +132,7 @@ impl Waiting {
             let peeked = peeked.get(waiter.name.as_str());
             let left = peeked.map_or(0, |peeked| peeked.left);
             waiter.first = peeked.is_some_and(|peeked| peeked.first == Some(owner));
-            // Without a document, the contender's place is gone too.
+            // Without a document, the waiter's place is gone too.
             let at_once = peeked.is_none_or(|peeked| {
                 peeked.holders.contains(&owner) || (waiter.first && peeked.left <= 0)
             });
@@ -224,7 +224,7 @@ mod tests {
         assert!(judge(&waiting, Some(row.clone()), at(101)).is_empty());
         assert_eq!(waiting.next_check(), at(172));
         assert_eq!(judge(&waiting, Some(Peeked { left: 0, ..row }), at(172)), [first]);
-        // The first contender is dead, so one of the others looks.
+        // The first waiter is dead, so one of the others looks.
         let third = OwnerId::random();
         waiting.leave(first);
         waiting.enter(third, &name("n"), 5, false, ms(0), NOW);

@@ -16,23 +16,23 @@ use tokio::time::{sleep, timeout};
 use super::document;
 use super::fault::Fault;
 use super::peek::Peeker;
-use crate::clock::Instant;
+use crate::runtime::clock::Instant;
 
 /// The time that the server waits for events before it answers `getMore`.
 const AWAIT: Duration = Duration::from_millis(2_500);
 /// The extra time for an answer after [`AWAIT`]. After that, the connection counts as dead.
 const GRACE: Duration = Duration::from_millis(500);
-/// The time that the stream stays open after the last contender has left.
+/// The time that the stream stays open after the last waiter has left.
 const KEPT: Duration = Duration::from_secs(30);
 /// The pause after the first failed attempt to open the stream. It doubles each time.
 const BACKOFF: Duration = Duration::from_millis(20);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause after the server has rejected the stream.
 const AFTER_REFUSAL: Duration = Duration::from_secs(60);
-/// The time between two checks for contenders while the client has no stream.
+/// The time between two checks for waiters while the client has no stream.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// The change stream of a client. It opens for the first waiting contender, and closes some time
+/// The change stream of a client. It opens for the first waiting waiter, and closes some time
 /// after the last one has left.
 pub(super) struct Watch {
     watcher: Arc<Watcher>,
@@ -62,7 +62,7 @@ impl Watch {
         }
     }
 
-    /// Starts the task that listens, unless it runs. Call this after a contender was entered in
+    /// Starts the task that listens, unless it runs. Call this after a waiter was entered in
     /// [`Waiting`](super::waiting::Waiting).
     pub(super) fn start(&self) {
         let mut state = self.watcher.state();
@@ -103,7 +103,7 @@ impl Watcher {
         }
     }
 
-    /// Returns true if the task may end. A contender that begins to wait later starts another one.
+    /// Returns true if the task may end. A waiter that begins to wait later starts another one.
     fn stops(&self) -> bool {
         let mut state = self.state();
         let stops = self.peeker.waiting.is_empty();
@@ -117,7 +117,7 @@ impl Watcher {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a stream open. Returns when the client has had no contenders for some time.
+    /// Keeps a stream open. Returns when the client has had no waiters for some time.
     async fn watch(&self) {
         let mut idle = Idle::default();
         let mut backoff = BACKOFF;
@@ -162,7 +162,7 @@ impl Watcher {
     fn report(&self, fault: &Fault) {
         if !fault.is_of_a_standalone() {
             let error = self.peeker.store.explain(fault);
-            tracing::warn!(%error, "cannot watch the collection; contenders read it in turns instead");
+            tracing::warn!(%error, "cannot watch the collection; waiters read it in turns instead");
         }
     }
 
@@ -193,7 +193,7 @@ impl Watcher {
         let _ = timeout(self.peeker.limit, store.run(command)).await;
     }
 
-    /// Returns the command that opens the stream. Its filter matches only contenders of this
+    /// Returns the command that opens the stream. Its filter matches only waiters of this
     /// client.
     fn opening(&self) -> RawDocumentBuf {
         let client = self.peeker.client;
@@ -228,7 +228,7 @@ impl Watcher {
         }
     }
 
-    /// Reads the stream. Returns true when the client has had no contenders for some time, and
+    /// Reads the stream. Returns true when the client has had no waiters for some time, and
     /// false when the stream has ended.
     async fn listen(&self, mut session: ClientSession, idle: &mut Idle) -> bool {
         loop {
@@ -296,7 +296,7 @@ impl Watcher {
     }
 }
 
-/// Measures the time without contenders.
+/// Measures the time without waiters.
 #[derive(Default)]
 struct Idle {
     since: Option<Instant>,

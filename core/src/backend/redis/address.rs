@@ -3,9 +3,9 @@
 use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
+use crate::config::settings::SentinelUser;
+use crate::config::url::Target;
 use crate::error::{Error, Result};
-use crate::settings::SentinelUser;
-use crate::url::Target;
 
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;

@@ -24,7 +24,7 @@ use super::exchange::{Answer, Exchange};
 use super::fault::{Fault, Redirection};
 use super::link::Link;
 use super::slots::{Address, Layout};
-use crate::owner::OwnerId;
+use crate::protocol::owner::OwnerId;
 
 /// The time limit for one node to answer, if another node can answer instead.
 pub(super) const ANSWER: Duration = Duration::from_millis(500);

@@ -18,7 +18,7 @@ use super::readers::Readers;
 use super::replies;
 use super::sentinel::Sentinels;
 use super::wire::Wire;
-use crate::clock::{Instant, within};
+use crate::runtime::clock::{Instant, within};
 
 /// The maximum number of requests in the write queue. Further requests wait for room, in order.
 const BUFFERED_REQUESTS: usize = 4096;

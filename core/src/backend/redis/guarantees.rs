@@ -6,10 +6,10 @@ use redis::{Cmd, Value, cmd, from_redis_value};
 
 use super::link::Link;
 use super::{Route, Shared};
-use crate::clock::unix_micros;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;
-use crate::guarantees::{Guarantee, Safety};
-use crate::timeout::Spoken;
+use crate::runtime::clock::unix_micros;
 
 /// The difference in microseconds below which two clocks count as equal.
 const NEARLY: u64 = 500_000;
@@ -155,7 +155,7 @@ fn clock(server: u64, here: u64) -> Guarantee {
         return new(Safety::Safe, "The server's clock agrees with this machine's.".into());
     }
     let how = if server > here { "ahead of" } else { "behind" };
-    let apart = Spoken(std::time::Duration::from_micros(apart));
+    let apart = HumanDuration(std::time::Duration::from_micros(apart));
     new(
         Safety::Safe,
         format!("The server's clock is {apart} {how} this machine's. Locks don't mind, unless it jumps forward."),

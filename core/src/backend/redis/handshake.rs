@@ -9,10 +9,10 @@ use super::fault::{Fault, is_missing_right};
 use super::keys::slot;
 use super::link::Link;
 use super::{Route, Shared, scripts};
-use crate::clock::{Instant, within};
 use crate::error::{Error, ErrorKind, Result};
+use crate::runtime::clock::{Instant, within};
 
-/// The oldest supported major version. Older servers lack the commands that remove a contender from
+/// The oldest supported major version. Older servers lack the commands that remove a waiter from
 /// its queue. Their replication also doesn't allow scripts to ask for the time.
 const OLDEST_MAJOR: u32 = 5;
 

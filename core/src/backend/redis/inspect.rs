@@ -9,15 +9,15 @@ use super::link::Link;
 use super::replies::{bytes, newer_layout, remaining_time, unsigned};
 use super::value;
 use super::{BATCH, Shared, scripts};
+use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
-use crate::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
 use crate::options::shown_limit;
 use crate::token::Token;
 
 /// The maximum number of bytes shown of a foreign value. fencelock's own values are shorter.
 const SHOWN_BYTES: usize = 1024;
-/// The maximum number of contenders shown, and of leases.
+/// The maximum number of waiters shown, and of leases.
 const SHOWN: usize = 1000;
 /// With this many keys, a list costs the server a few hundredths of a second.
 const FEW_KEYS: u64 = 100_000;
@@ -59,8 +59,8 @@ impl Shared {
         }
     }
 
-    /// Returns the locks that are held or have contenders. With an empty prefix, any string key
-    /// could be a foreign lock. Then a foreign lock is listed only if it has contenders.
+    /// Returns the locks that are held or have waiters. With an empty prefix, any string key
+    /// could be a foreign lock. Then a foreign lock is listed only if it has waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let names: Vec<Name> = self.names().await?.into_iter().collect();
         let mut infos = Vec::new();
@@ -229,7 +229,7 @@ impl<'a> Known<'a> {
     fn waiters(&self) -> Vec<WaiterInfo> {
         let waiter = |entry: &[Value]| {
             let (value, order) = scored(entry)?;
-            // The owner ids after the line of contenders are skipped.
+            // The owner ids after the line of waiters are skipped.
             let value::Value::Ours { owner, text, .. } = value::Value::of(value) else {
                 return None;
             };

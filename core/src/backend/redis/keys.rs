@@ -7,8 +7,8 @@
 
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::owner::ClientId;
-use crate::process::Constant;
+use crate::protocol::owner::ClientId;
+use crate::runtime::fork::Constant;
 
 pub(super) const SLOTS: u16 = 16_384;
 /// The start of all helper keys. The `1` is the version of the layout.

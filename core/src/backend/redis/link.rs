@@ -11,8 +11,8 @@ use super::connection::Connection;
 use super::dial::{Dialer, Endpoint};
 use super::fault::Fault;
 use super::sentinel::FRESH;
-use crate::clock;
-use crate::engine::Engine;
+use crate::runtime::clock;
+use crate::runtime::engine::Engine;
 
 /// The pause between two attempts to connect. It doubles each time.
 const BACKOFF: Duration = Duration::from_millis(20);

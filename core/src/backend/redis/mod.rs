@@ -1,9 +1,9 @@
 //! Locks in Redis 5.0 or later, or Valkey: one server, a cluster, or a primary that sentinels name.
 //!
 //! The lock is a plain string key. So it works together with every client that uses
-//! `SET key value NX PX` and compares before it deletes. Contenders wait in a queue next to the
-//! lock. The script that releases the lock also gives it to the next contender. One message tells
-//! that contender's client. `lua/common.lua` describes the stored data, and `keys.rs` the key
+//! `SET key value NX PX` and compares before it deletes. Waiters wait in a queue next to the
+//! lock. The script that releases the lock also gives it to the next waiter. One message tells
+//! that waiter's client. `lua/common.lua` describes the stored data, and `keys.rs` the key
 //! names.
 //!
 //! Each call is one request. fencelock repeats it only after an error that came before the script
@@ -28,16 +28,18 @@ use self::scripts::Script;
 use self::sentinel::Sentinels;
 use self::subscription::{Subscription, Trust, Wakeups};
 use self::tls::Tls;
-use crate::backend::{Backend, Contender, Events, Look, Mode, Renewal, Renewed, Request, Verdict};
+use crate::backend::{
+    AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
+};
+use crate::config::settings::Settings;
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
-use crate::guarantees::Guarantee;
-use crate::info::LockInfo;
 use crate::name::Name;
-use crate::owner::ClientId;
-use crate::period::{Pace, Term};
-use crate::settings::Settings;
+use crate::protocol::owner::ClientId;
+use crate::protocol::timing::{PollSchedule, Term};
 use crate::token::Token;
-use crate::url::Target;
 
 mod address;
 mod cluster;
@@ -187,36 +189,36 @@ impl Redis {
 }
 
 impl Backend for Redis {
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
         let shared = self.shared.clone();
-        let contender = contender.clone();
-        Box::pin(async move { shared.contend(&contender, mode).await })
+        let waiter = waiter.clone();
+        Box::pin(async move { shared.acquire(&waiter, mode).await })
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
-    ) -> Request<Verdict> {
+    ) -> Request<ReleaseReply> {
         let shared = self.shared.clone();
-        let contender = contender.clone();
-        Box::pin(async move { shared.release(&contender, token, mark, None).await })
+        let waiter = waiter.clone();
+        Box::pin(async move { shared.release(&waiter, token, mark, None).await })
     }
 
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         mark: bool,
         left: Duration,
-    ) -> Request<Verdict> {
+    ) -> Request<ReleaseReply> {
         let shared = self.shared.clone();
-        let contender = contender.clone();
-        Box::pin(async move { shared.release(&contender, Some(token), mark, Some(left)).await })
+        let waiter = waiter.clone();
+        Box::pin(async move { shared.release(&waiter, Some(token), mark, Some(left)).await })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         let batches: Vec<_> = leases.chunks(BATCH).map(<[Renewal]>::to_vec).collect();
         Box::pin(async move {
@@ -276,45 +278,46 @@ impl Backend for Redis {
 }
 
 impl Shared {
-    async fn contend(&self, contender: &Contender, mode: Mode) -> Result<Look> {
-        let (mut call, slot) = self.call_at(&scripts::CONTEND, contender);
-        call.arg(&self.channels).arg(millis(contender.ttl)).arg(match mode {
-            Mode::Intro => "intro",
-            Mode::Again => "again",
+    async fn acquire(&self, waiter: &LockRequest, mode: Mode) -> Result<AcquireReply> {
+        let (mut call, slot) = self.call_at(&scripts::CONTEND, waiter);
+        call.arg(&self.channels).arg(millis(waiter.ttl)).arg(match mode {
+            Mode::Enqueue => "intro",
+            Mode::Poll => "again",
             Mode::Try => "try",
         });
         call.arg(format!("{:016}", self.highest_token.load(Ordering::Relaxed)));
-        if contender.limit > 1 {
-            call.arg(contender.limit);
+        if waiter.limit > 1 {
+            call.arg(waiter.limit);
         }
-        let asked = self.acknowledgement(contender.ttl);
+        let asked = self.acknowledgement(waiter.ttl);
         let (reply, acknowledged) = self.answer(&scripts::CONTEND, &call, slot, asked).await?;
         let reply = replies::contend(&reply).ok_or_else(|| self.server.unexpected("a look"))?;
         let granted = matches!(
             reply,
-            replies::Contend::Look(Look::Granted(..)) | replies::Contend::GrantedBefore(_)
+            replies::Contend::AcquireReply(AcquireReply::Granted(..))
+                | replies::Contend::GrantedBefore(_)
         );
         if granted && let Err(fault) = acknowledged {
             return Err(self.server.explain(&fault).undo());
         }
         match reply {
-            replies::Contend::Look(look) => {
+            replies::Contend::AcquireReply(look) => {
                 match &look {
-                    Look::Granted(token, _) => self.saw(token.get()),
-                    Look::Queued(queued) => {
+                    AcquireReply::Granted(token, _) => self.saw(token.get()),
+                    AcquireReply::Queued(queued) => {
                         self.saw(queued.floor.saturating_sub(1));
                         self.subscription.start();
                     }
-                    Look::Busy | Look::Gone | Look::Full => {}
+                    AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {}
                 }
                 Ok(look)
             }
             replies::Contend::GrantedBefore(token) => {
                 self.saw(token.get());
-                if mode == Mode::Again {
+                if mode == Mode::Poll {
                     self.subscription.found_a_grant();
                 }
-                Ok(Look::Granted(token, Term::FullTtl))
+                Ok(AcquireReply::Granted(token, Term::FullTtl))
             }
             replies::Contend::NewerLayout => Err(replies::newer_layout()),
         }
@@ -322,14 +325,14 @@ impl Shared {
 
     async fn release(
         &self,
-        contender: &Contender,
+        waiter: &LockRequest,
         token: Option<Token>,
         mark: bool,
         rest: Option<Duration>,
-    ) -> Result<Verdict> {
+    ) -> Result<ReleaseReply> {
         let token = token.map_or(0, Token::get);
         self.saw(token);
-        let (mut call, slot) = self.call_at(&scripts::RELEASE, contender);
+        let (mut call, slot) = self.call_at(&scripts::RELEASE, waiter);
         call.arg(&self.channels).arg(token).arg(u8::from(mark));
         if let Some(rest) = rest {
             call.arg(millis(rest).max(1));
@@ -338,23 +341,23 @@ impl Shared {
         replies::verdict(&reply).ok_or_else(|| self.server.unexpected("a release"))
     }
 
-    async fn renew(&self, leases: &[Renewal]) -> Vec<Result<Renewed>> {
+    async fn renew(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
         let mut batch = self.batch(leases.len());
-        for Renewal { contender, token, ttl } in leases {
+        for Renewal { waiter, token, ttl } in leases {
             self.saw(token.get());
-            let keys = self.prefix.keys(&contender.name);
-            let is_exclusive = contender.limit == 1;
+            let keys = self.prefix.keys(&waiter.name);
+            let is_exclusive = waiter.limit == 1;
             let mut call = scripts::RENEW.call(if is_exclusive { 2 } else { 3 });
             call.arg(&keys.lock).arg(keys.record());
             if !is_exclusive {
                 call.arg(keys.leases());
             }
-            call.arg(value::owner_value(contender, self.client)).arg(millis(*ttl)).arg(token.get());
+            call.arg(value::owner_value(waiter, self.client)).arg(millis(*ttl)).arg(token.get());
             self.add(&mut batch, call, keys.slot);
         }
         // The replicas must have the renewal too. Otherwise, a new primary would end the lease
         // early.
-        let shortest = leases.iter().map(|lease| lease.contender.ttl).min().unwrap_or_default();
+        let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
         let asked = self.acknowledgement(shortest);
         let replies = self.run_all(&scripts::RENEW, &batch, asked).await;
         let renewed = |reply: Result<Value, Fault>| match reply {
@@ -407,14 +410,14 @@ impl Shared {
 
     /// Returns a call with all keys of a name and the owner value, and the slot of the keys. Most
     /// scripts begin with these arguments.
-    fn call_at(&self, script: &Script, contender: &Contender) -> (Cmd, u16) {
-        let keys = self.prefix.keys(&contender.name);
+    fn call_at(&self, script: &Script, waiter: &LockRequest) -> (Cmd, u16) {
+        let keys = self.prefix.keys(&waiter.name);
         let mut call = script.call(4);
         call.arg(&keys.lock)
             .arg(keys.queue())
             .arg(keys.record())
             .arg(keys.leases())
-            .arg(value::owner_value(contender, self.client));
+            .arg(value::owner_value(waiter, self.client));
         (call, keys.slot)
     }
 
@@ -428,7 +431,8 @@ impl Shared {
     fn acknowledgement(&self, ttl: Duration) -> Option<Acknowledgement> {
         (self.replicas > 0).then(|| Acknowledgement {
             replicas: self.replicas,
-            within_ms: millis(Pace::BRISK.request_limit(ttl, self.request_timeout) * 2 / 5).max(1),
+            within_ms: millis(PollSchedule::FAST.request_limit(ttl, self.request_timeout) * 2 / 5)
+                .max(1),
         })
     }
 

@@ -17,9 +17,9 @@ use tokio::time::sleep;
 
 use super::connection::Connection;
 use super::wire::UNWATCHED;
-use crate::engine::blocked::{Reading, Source};
-use crate::engine::event_loop::Watching;
-use crate::engine::{Place, PlaceId, caller_place};
+use crate::runtime::engine::{Place, PlaceId, caller_place};
+use crate::runtime::unix::blocked::{Reading, Source};
+use crate::runtime::unix::event_loop::Watching;
 
 /// A reader ends after this many wake-ups in a row that only brought answers for others.
 const NEEDLESS: u32 = 16;

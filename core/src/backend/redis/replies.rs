@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use redis::Value;
 
-use crate::backend::{Look, Queued, Renewed, Verdict};
+use crate::backend::{AcquireReply, Queued, ReleaseReply, RenewReply};
 use crate::error::{Error, ErrorKind};
-use crate::period::Term;
+use crate::protocol::timing::Term;
 use crate::token::Token;
 
 /// The result of a look.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Contend {
-    Look(Look),
+    AcquireReply(AcquireReply),
     /// An earlier call granted the lock. A message about it should have come before.
     GrantedBefore(Token),
     NewerLayout,
@@ -21,7 +21,7 @@ pub(super) enum Contend {
 pub(super) fn contend(reply: &Value) -> Option<Contend> {
     if let Some(token) = bytes(reply) {
         let token = Token::new(std::str::from_utf8(token).ok()?.parse().ok()?)?;
-        return Some(Contend::Look(Look::Granted(token, Term::FullTtl)));
+        return Some(Contend::AcquireReply(AcquireReply::Granted(token, Term::FullTtl)));
     }
     let Value::Array(fields) = reply else {
         return None;
@@ -31,31 +31,31 @@ pub(super) fn contend(reply: &Value) -> Option<Contend> {
         (b"granted", [token]) => {
             return Some(Contend::GrantedBefore(Token::new(unsigned(token)?)?));
         }
-        (b"queued", [remaining, floor, first, foreign]) => Look::Queued(Queued {
+        (b"queued", [remaining, floor, first, foreign]) => AcquireReply::Queued(Queued {
             remaining: remaining_time(remaining)?,
             floor: unsigned(floor)?,
             first: flag(first)?,
             foreign: flag(foreign)?,
         }),
-        (b"busy", []) => Look::Busy,
-        (b"gone", []) => Look::Gone,
+        (b"busy", []) => AcquireReply::Busy,
+        (b"gone", []) => AcquireReply::Gone,
         (b"newer", []) => return Some(Contend::NewerLayout),
         _ => return None,
     };
-    Some(Contend::Look(look))
+    Some(Contend::AcquireReply(look))
 }
 
-pub(super) fn verdict(reply: &Value) -> Option<Verdict> {
+pub(super) fn verdict(reply: &Value) -> Option<ReleaseReply> {
     match bytes(reply)? {
-        b"released" => Some(Verdict::Released),
-        b"lost" => Some(Verdict::Lost),
-        b"unknown" => Some(Verdict::Unknown),
+        b"released" => Some(ReleaseReply::Released),
+        b"lost" => Some(ReleaseReply::Lost),
+        b"unknown" => Some(ReleaseReply::Unknown),
         _ => None,
     }
 }
 
-pub(super) fn renewed(reply: &Value) -> Option<Renewed> {
-    flag(reply).map(|ours| if ours { Renewed::Ours(Term::FullTtl) } else { Renewed::NotOurs })
+pub(super) fn renewed(reply: &Value) -> Option<RenewReply> {
+    flag(reply).map(|ours| if ours { RenewReply::Renewed(Term::FullTtl) } else { RenewReply::Lost })
 }
 
 pub(super) fn newer_layout() -> Error {
@@ -112,7 +112,10 @@ mod tests {
         let token = Token::new(7).unwrap();
         let text = |text: &str| Value::BulkString(text.into());
         let granted = contend(&text("0000000000000007"));
-        assert_eq!(granted, Some(Contend::Look(Look::Granted(token, Term::FullTtl))));
+        assert_eq!(
+            granted,
+            Some(Contend::AcquireReply(AcquireReply::Granted(token, Term::FullTtl)))
+        );
         assert_eq!(contend(&reply("granted", &[7])), Some(Contend::GrantedBefore(token)));
         for malformed in ["", "0", "-1", "7 H 6", "granted"] {
             assert_eq!(contend(&text(malformed)), None, "{malformed:?}");
@@ -136,7 +139,7 @@ mod tests {
     #[test]
     fn g4_a_holder_without_a_limit_is_told_from_one_whose_time_is_over() {
         let queued = |pttl| match contend(&reply("queued", &[pttl, 9, 1, 0])) {
-            Some(Contend::Look(Look::Queued(queued))) => queued.remaining,
+            Some(Contend::AcquireReply(AcquireReply::Queued(queued))) => queued.remaining,
             other => panic!("{other:?}"),
         };
         assert_eq!(queued(-1), None);

@@ -2,7 +2,7 @@
 
 use redis::{Arg, Cmd};
 
-use crate::process::Constant;
+use crate::runtime::fork::Constant;
 
 /// A script, and the hash that identifies it on the server.
 pub(super) struct Script {

@@ -17,8 +17,8 @@ use tokio::task::JoinHandle;
 use super::dial::{Dialer, Endpoint};
 use super::fault::Fault;
 use super::link::Link;
-use crate::clock::{Instant, within};
-use crate::engine::Engine;
+use crate::runtime::clock::{Instant, within};
+use crate::runtime::engine::Engine;
 
 /// The time limit for the answer of one sentinel.
 const ANSWER: Duration = Duration::from_millis(500);

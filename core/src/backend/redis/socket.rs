@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 use super::fault::Fault;
 use super::tls::{self, Tls};
 use super::wire::{End, Wire};
-use crate::platform;
+use crate::runtime::unix;
 
 /// The silence after which the kernel probes a TCP connection. This costs the server no command,
 /// and finds a dead connection within about ten seconds.
@@ -89,7 +89,7 @@ async fn open_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let keepalive =
         TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
-    platform::set_tcp_user_timeout(&socket, UNACKNOWLEDGED)?;
+    unix::set_tcp_user_timeout(&socket, UNACKNOWLEDGED)?;
     Ok(stream)
 }
 

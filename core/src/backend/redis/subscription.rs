@@ -15,7 +15,7 @@ use super::dial::{Dialer, Endpoint};
 use super::fault::{Fault, Server};
 use super::value::Value;
 use crate::backend::Events;
-use crate::owner::OwnerId;
+use crate::protocol::owner::OwnerId;
 
 /// Receives the messages of a subscription.
 pub(super) trait Listener: Send + Sync {
@@ -36,13 +36,13 @@ const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
 /// The time limit for the server to confirm a subscription that seems dead.
 const CONFIRM: Duration = Duration::from_secs(2);
 
-/// A subscription to the client's channel. It begins when the first contender has to wait, and
+/// A subscription to the client's channel. It begins when the first waiter has to wait, and
 /// lasts as long as the client.
 ///
 /// It sends no pings, so an idle client costs the server no commands. Instead, the kernel probes
 /// the connection. If a look finds a grant without the message about it, fencelock subscribes
 /// again. This tests the whole way to the server and back. Until then, a lost message delays a
-/// contender by one look period.
+/// waiter by one look period.
 pub(super) struct Subscription {
     shared: Arc<Shared>,
     task: Mutex<Option<AbortHandle>>,
@@ -131,7 +131,7 @@ impl Drop for Subscription {
 }
 
 /// A running subscription task. If the task ends, for example with its runtime, the next waiting
-/// contender starts it again.
+/// waiter starts it again.
 struct Running(Arc<Shared>);
 
 impl Drop for Running {
@@ -172,7 +172,7 @@ impl Shared {
         Ok((connection, address))
     }
 
-    /// Logs the fault. Without a subscription, contenders still get the lock, but only when they
+    /// Logs the fault. Without a subscription, waiters still get the lock, but only when they
     /// look.
     fn report(&self, fault: &Fault) {
         let error = self.server.explain(fault);
@@ -206,7 +206,7 @@ impl Shared {
     }
 }
 
-/// Passes the messages of one server, or of a cluster, to the contenders of a client.
+/// Passes the messages of one server, or of a cluster, to the waiters of a client.
 pub(super) struct Wakeups {
     events: Arc<dyn Events>,
     trust: Trust,

@@ -16,9 +16,9 @@ use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, Ro
 use super::address::Deployment;
 use super::fault::Fault;
 use super::wire::End;
+use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
-use crate::process::Constant;
-use crate::settings::TlsFiles;
+use crate::runtime::fork::Constant;
 
 /// The TLS settings of a client. fencelock always checks the server's certificate and its name, and
 /// you can't turn this off. Without the check, an attacker on the network could break every lock.

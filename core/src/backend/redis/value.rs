@@ -1,15 +1,15 @@
-//! Owner values: the text in a lock key, and the member for a contender in the queue.
+//! Owner values: the text in a lock key, and the member for a waiter in the queue.
 //!
 //! `fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[:text for people]`
 //!
 //! A limit other than 1 comes before the text, followed by a tab. The handover script reads the
-//! channel, the claim window and the limit from this value. So a contender needs no other stored
+//! channel, the claim window and the limit from this value. So a waiter needs no other stored
 //! data. `shape` in `lua/common.lua` must agree with [`Value::of`].
 
 use std::fmt::Write;
 
-use crate::backend::Contender;
-use crate::owner::{ClientId, OwnerId};
+use crate::backend::LockRequest;
+use crate::protocol::owner::{ClientId, OwnerId};
 
 /// The maximum number of bytes before the text: `fl1:` + 32 + `:` + 16 + `:` + at most 8 digits (24
 /// h) + `:`.
@@ -19,15 +19,15 @@ const CALLER: usize = 1 + 16 + 1 + 16;
 /// The start of a lock key's value while several leases share the lock.
 const GROUP: &[u8] = b"fl1:limit:";
 
-/// Returns the owner value of a contender.
-pub(super) fn owner_value(contender: &Contender, client: ClientId) -> String {
-    let mut value = String::with_capacity(HEAD + contender.about.text.len() + CALLER);
+/// Returns the owner value of a waiter.
+pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
+    let mut value = String::with_capacity(HEAD + waiter.about.text.len() + CALLER);
     // Writing to a string never fails.
-    let _ = write!(value, "fl1:{}:{client}:{}:", contender.owner, contender.ttl.as_millis());
-    if contender.limit > 1 {
-        let _ = write!(value, "{}\t", contender.limit);
+    let _ = write!(value, "fl1:{}:{client}:{}:", waiter.owner, waiter.ttl.as_millis());
+    if waiter.limit > 1 {
+        let _ = write!(value, "{}\t", waiter.limit);
     }
-    let _ = write!(value, "{}", contender.about);
+    let _ = write!(value, "{}", waiter.about);
     value
 }
 
@@ -97,8 +97,8 @@ mod tests {
     use crate::name::Name;
     use crate::options::NO_LIMIT;
 
-    fn contender(metadata: &str, limit: u32) -> Contender {
-        Contender {
+    fn waiter(metadata: &str, limit: u32) -> LockRequest {
+        LockRequest {
             owner: OwnerId::random(),
             name: Name::new("n").unwrap(),
             ttl: Duration::from_millis(86_400_000),
@@ -118,10 +118,10 @@ mod tests {
             ("7 is no limit", 3),
             ("", NO_LIMIT),
         ] {
-            let contender = contender(text, limit);
-            let value = owner_value(&contender, ClientId::random());
+            let waiter = waiter(text, limit);
+            let value = owner_value(&waiter, ClientId::random());
             assert!(limit > 1 || value.len() <= HEAD + text.len());
-            let (owner, ttl) = (contender.owner, 86_400_000);
+            let (owner, ttl) = (waiter.owner, 86_400_000);
             let expected = Value::Ours { owner, ttl, limit, text: Some(text) };
             assert_eq!(Value::of(value.as_bytes()), expected, "{value}");
         }
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn g1_values_of_another_shape_are_foreign_and_other_layouts_are_newer() {
-        let ours = owner_value(&contender("", 1), ClientId::random());
+        let ours = owner_value(&waiter("", 1), ClientId::random());
         let foreign = [
             "",
             "1",

@@ -1,9 +1,9 @@
 //! The servers in a ZooKeeper URL and the root of the locks, checked before any I/O.
 
 use super::escape::{decode, escape, is_accepted};
+use crate::config::url::Target;
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::url::Target;
 
 const ALLOWED: &str = "allowed is zookeeper://[user:password@]host[:port],host[:port][/chroot]";
 
@@ -139,7 +139,7 @@ impl Root {
         if self.path.is_empty() { "/" } else { &self.path }
     }
 
-    /// Returns the node of a lock. The nodes of its contenders are its children.
+    /// Returns the node of a lock. The nodes of its waiters are its children.
     pub(super) fn directory(&self, name: &Name) -> Result<String> {
         if self.is_top && name.as_str() == "zookeeper" {
             return Err(Error::invalid(

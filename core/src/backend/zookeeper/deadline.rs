@@ -10,8 +10,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::clock::Instant;
-use crate::period::deadline;
+use crate::protocol::timing::deadline;
+use crate::runtime::clock::Instant;
 
 /// The maximum number of marks in one gap. A mark that is left out only makes the deadline earlier.
 const MARKS_PER_GAP: u32 = 16;

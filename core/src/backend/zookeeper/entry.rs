@@ -1,4 +1,4 @@
-//! Creates a contender's node, and the parent nodes if they are missing. If the answer is lost, it
+//! Creates a waiter's node, and the parent nodes if they are missing. If the answer is lost, it
 //! finds the node again.
 
 use std::future::pending;
@@ -11,8 +11,8 @@ use super::layout::{self, Note};
 use super::seat::{Standing, Visit};
 use super::sequence::sequence;
 use super::session::Node;
-use crate::clock::Instant;
 use crate::options::NodeLayout;
+use crate::runtime::clock::Instant;
 
 /// The maximum number of times that the parent nodes are created again. The servers can remove
 /// empty ones at any moment.
@@ -29,7 +29,7 @@ enum Found {
 
 impl Visit<'_> {
     /// Creates the node. Also returns the children that were listed afterwards on the same
-    /// connection. They include every node before the new one. Returns `None` if the contender left
+    /// connection. They include every node before the new one. Returns `None` if the waiter left
     /// before the request was sent.
     pub(super) async fn enter(&self) -> Result<Option<(String, Node, Option<Vec<String>>)>, Fault> {
         let session = self.session();

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::Shared;
 use super::fault::Fault;
+use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;
-use crate::guarantees::{Guarantee, Safety};
 use crate::options::LockOptions;
-use crate::timeout::Spoken;
 
 impl Shared {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
@@ -21,7 +21,7 @@ impl Shared {
 
 fn sessions(asked: Duration, granted: Duration) -> Guarantee {
     let new = |safety, text: String| Guarantee::new("sessions", safety, text);
-    let (ttl, time) = (Spoken(asked), Spoken(granted));
+    let (ttl, time) = (HumanDuration(asked), HumanDuration(granted));
     if granted < asked {
         let text = format!(
             "The ensemble ends sessions after {time}, not after the default ttl of {ttl}. A holder that stands still for that long loses its locks."

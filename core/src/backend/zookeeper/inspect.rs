@@ -12,21 +12,21 @@ use super::keeper::Keeper;
 use super::layout::{Note, limit};
 use super::sequence::{holding, in_order};
 use super::session::Node;
+use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
-use crate::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
 use crate::options::{LockOptions, shown_limit};
 use crate::token::Token;
 
-/// The maximum number of contenders shown for one lock.
+/// The maximum number of waiters shown for one lock.
 const SHOWN: usize = 1000;
 /// The maximum number of locks that are read at the same time.
 const UNDER_WAY: usize = 100;
 /// The name of a temporary node. Its creation time shows the leader's clock.
 const CLOCK: &str = "~fl-clock-";
 
-/// A contender's node and its content.
-struct Contender {
+/// A waiter's node and its content.
+struct ChildNode {
     name: String,
     node: Node,
     note: Option<Note>,
@@ -39,14 +39,14 @@ impl Shared {
         let info = async {
             let keeper = session.keeper().await?;
             catch_up(&keeper, &directory).await?;
-            let contenders = contenders(&keeper, &directory).await?;
-            let now = self.wall_clock(&keeper, &contenders).await;
-            Ok(info(name, contenders, now))
+            let waiters = waiters(&keeper, &directory).await?;
+            let now = self.wall_clock(&keeper, &waiters).await;
+            Ok(info(name, waiters, now))
         };
         info.await.map_err(|fault: Fault| self.ensemble.explain(&fault))
     }
 
-    /// Returns all locks that have holders or contenders.
+    /// Returns all locks that have holders or waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let session = self.sessions.any(LockOptions::default().ttl);
         let infos = async {
@@ -62,12 +62,12 @@ impl Shared {
                     // This is the servers' own node `zookeeper`.
                     Err(_) => return Ok(None),
                 };
-                let contenders = contenders(keeper, &directory).await?;
-                if contenders.is_empty() {
+                let waiters = waiters(keeper, &directory).await?;
+                if waiters.is_empty() {
                     return Ok(None);
                 }
-                let now = self.wall_clock(keeper, &contenders).await;
-                Ok(Some(info(&name, contenders, now)))
+                let now = self.wall_clock(keeper, &waiters).await;
+                Ok(Some(info(&name, waiters, now)))
             };
             let names: Vec<Name> =
                 children.iter().map(String::as_str).filter_map(unescape).collect();
@@ -94,7 +94,7 @@ impl Shared {
             if holders.is_empty() {
                 return Ok(false);
             }
-            let sent = crate::clock::Instant::now();
+            let sent = crate::runtime::clock::Instant::now();
             let paths: Vec<_> = holders.iter().map(|node| format!("{directory}/{node}")).collect();
             // Each call sends its request at once. `join_all` only waits for the answers.
             let deletions: Vec<_> = paths.iter().map(|path| keeper.session.delete(path)).collect();
@@ -119,11 +119,11 @@ impl Shared {
     /// Returns the leader's wall clock in milliseconds. It comes from a node that this session has
     /// created, if necessary just for this. Without permission to create one, the local clock is
     /// used.
-    async fn wall_clock(&self, keeper: &Keeper, contenders: &[Contender]) -> i64 {
-        let is_needed = contenders.len() > 1;
+    async fn wall_clock(&self, keeper: &Keeper, waiters: &[ChildNode]) -> i64 {
+        let is_needed = waiters.len() > 1;
         if is_needed && keeper.wall_clock().is_none() {
             let prefix = self.layout.root.child(CLOCK);
-            let sent = crate::clock::Instant::now();
+            let sent = crate::runtime::clock::Instant::now();
             if let Ok((path, node)) = keeper.session.create(&prefix, b"").await {
                 keeper.created(node, sent);
                 let _ = keeper.session.delete(&path).await;
@@ -142,8 +142,8 @@ async fn catch_up(keeper: &Keeper, path: &str) -> Result<(), Fault> {
     keeper.session.sync(path).await
 }
 
-/// Returns the contenders of a lock, in the order of service. Skips nodes that disappear meanwhile.
-async fn contenders(keeper: &Keeper, directory: &str) -> Result<Vec<Contender>, Fault> {
+/// Returns the waiters of a lock, in the order of service. Skips nodes that disappear meanwhile.
+async fn waiters(keeper: &Keeper, directory: &str) -> Result<Vec<ChildNode>, Fault> {
     let children = match keeper.session.list(directory).await {
         Err(Fault::NoNode) => return Ok(Vec::new()),
         children => children?,
@@ -152,7 +152,7 @@ async fn contenders(keeper: &Keeper, directory: &str) -> Result<Vec<Contender>, 
     let paths: Vec<String> = names.iter().map(|name| format!("{directory}/{name}")).collect();
     // Each call sends its request at once. `join_all` only waits for the answers.
     let reads: Vec<_> = paths.iter().map(|path| keeper.session.read(path)).collect();
-    let mut contenders = Vec::new();
+    let mut waiters = Vec::new();
     for (name, read) in names.into_iter().zip(join_all(reads).await) {
         let (note, node) = match read {
             Ok((data, node)) => (Note::parse(&data), node),
@@ -161,18 +161,18 @@ async fn contenders(keeper: &Keeper, directory: &str) -> Result<Vec<Contender>, 
             Err(Fault::NoAuth) => (None, Node { created: 0, owner: 0, created_at: 0 }),
             Err(fault) => return Err(fault),
         };
-        contenders.push(Contender { name, node, note });
+        waiters.push(ChildNode { name, node, note });
     }
-    Ok(contenders)
+    Ok(waiters)
 }
 
-fn info(name: &Name, mut contenders: Vec<Contender>, now: i64) -> LockInfo {
-    let names: Vec<_> = contenders.iter().map(|contender| contender.name.clone()).collect();
-    let waiting = contenders.split_off(holding(&names));
-    let holders = contenders.into_iter().map(|Contender { name, node, note }| HolderInfo {
+fn info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
+    let names: Vec<_> = waiters.iter().map(|waiter| waiter.name.clone()).collect();
+    let waiting = waiters.split_off(holding(&names));
+    let holders = waiters.into_iter().map(|ChildNode { name, node, note }| HolderInfo {
         state: if note.is_some() { LockState::Held } else { LockState::Foreign },
         token: note.as_ref().and_then(|_| Token::new(u64::try_from(node.created).ok()?)),
-        // ZooKeeper doesn't record the time of the grant. The node is as old as the contender's
+        // ZooKeeper doesn't record the time of the grant. The node is as old as the waiter's
         // wait.
         held: None,
         ttl_left: None,
@@ -181,7 +181,7 @@ fn info(name: &Name, mut contenders: Vec<Contender>, now: i64) -> LockInfo {
         metadata: note.map(|note| note.text),
         ..HolderInfo::default()
     });
-    let queue = waiting.into_iter().map(|Contender { name, node, note }| {
+    let queue = waiting.into_iter().map(|ChildNode { name, node, note }| {
         let age = now.saturating_sub(node.created_at);
         WaiterInfo {
             waiting: Duration::from_millis(u64::try_from(age).unwrap_or_default()),

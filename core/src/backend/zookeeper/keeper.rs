@@ -14,8 +14,8 @@ use super::fault::Fault;
 use super::seat::Seat;
 use super::session::{Line, Node, Session};
 use crate::backend::Events;
-use crate::clock::Instant;
-use crate::owner::OwnerId;
+use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::Instant;
 
 /// The maximum number of nodes that one write checks.
 const CHECKED_AT_ONCE: usize = 200;
@@ -106,7 +106,7 @@ impl Keeper {
         }
     }
 
-    /// Stops keeping the session alive, and notifies all its contenders.
+    /// Stops keeping the session alive, and notifies all its waiters.
     pub(super) fn end(&self) {
         self.over.cancel();
     }
@@ -178,7 +178,7 @@ impl Keeper {
         }
     }
 
-    /// Adds a contender that has a node now.
+    /// Adds a waiter that has a node now.
     pub(super) fn seated(&self, seat: &Arc<Seat>) {
         locked(&self.seats).insert(seat.owner(), seat.clone());
     }
@@ -251,7 +251,7 @@ impl Keeper {
 
     /// Ends a lease because its node was deleted.
     fn vanished(&self, seat: &Seat) {
-        // The contender's own release may have deleted the node after the check began.
+        // The waiter's own release may have deleted the node after the check began.
         if !seat.is_leaving() {
             seat.dismiss();
             self.events.revoked(seat.owner());
@@ -283,7 +283,7 @@ impl Keeper {
         self.reconnects.send_modify(|count| *count += 1);
     }
 
-    /// Returns the contenders' nodes that still exist and belong to this session.
+    /// Returns the waiters' nodes that still exist and belong to this session.
     async fn present(&self, seats: &[Arc<Seat>]) -> Result<HashSet<String>, Fault> {
         let mut present = HashSet::new();
         for path in seats.iter().filter_map(|seat| seat.path()) {

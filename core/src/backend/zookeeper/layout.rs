@@ -1,15 +1,15 @@
-//! The names and contents of contenders' nodes.
+//! The names and contents of waiters' nodes.
 
-use crate::backend::Contender;
+use crate::backend::LockRequest;
 use crate::options::{NO_LIMIT, NodeLayout};
-use crate::owner::OwnerId;
+use crate::protocol::owner::OwnerId;
 
 /// The version of a node's content.
 const VERSION: &str = "fl1";
 /// The number of digits that the server appends to a name.
 const SEQUENCE_DIGITS: usize = 10;
 
-/// Returns the name of a contender's node, without the number that the server appends.
+/// Returns the name of a waiter's node, without the number that the server appends.
 ///
 /// The name contains the limit, so a list of the children shows which of them hold the lock.
 pub(super) fn prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -> String {
@@ -28,7 +28,7 @@ pub(super) fn prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -> String {
     }
 }
 
-/// Returns the limit of a contender by the name of its node. Contenders of other libraries are
+/// Returns the limit of a waiter by the name of its node. Waiters of other libraries are
 /// exclusive, unless they are readers.
 pub(super) fn limit(node: &str) -> u32 {
     let name = node.get(..node.len().saturating_sub(SEQUENCE_DIGITS)).unwrap_or(node);
@@ -49,8 +49,8 @@ pub(super) fn limit(node: &str) -> u32 {
     }
 }
 
-/// The content of a contender's node. It never changes, because a change would wake the next
-/// contender.
+/// The content of a waiter's node. It never changes, because a change would wake the next
+/// waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Note {
     pub(super) owner: OwnerId,
@@ -58,9 +58,9 @@ pub(super) struct Note {
 }
 
 impl Note {
-    pub(super) fn of(contender: &Contender) -> Vec<u8> {
-        let ttl = contender.ttl.as_millis();
-        format!("{VERSION} {} {ttl} {}", contender.owner, contender.about).into_bytes()
+    pub(super) fn of(waiter: &LockRequest) -> Vec<u8> {
+        let ttl = waiter.ttl.as_millis();
+        format!("{VERSION} {} {ttl} {}", waiter.owner, waiter.about).into_bytes()
     }
 
     /// Parses the content of a node. Returns `None` if another program or a later version of
@@ -85,18 +85,15 @@ mod tests {
 
     #[test]
     fn g6_a_note_comes_back_and_foreign_data_is_none() {
-        let contender = Contender {
+        let waiter = LockRequest {
             owner: OwnerId::random(),
             name: Name::new("a").unwrap(),
             ttl: Duration::from_secs(30),
             limit: 1,
             about: "host=a pid=1 lang=rust".into(),
         };
-        let note = Note::parse(&Note::of(&contender)).unwrap();
-        assert_eq!(
-            note,
-            Note { owner: contender.owner, text: "host=a pid=1 lang=rust".to_owned() }
-        );
+        let note = Note::parse(&Note::of(&waiter)).unwrap();
+        assert_eq!(note, Note { owner: waiter.owner, text: "host=a pid=1 lang=rust".to_owned() });
         for foreign in [&b""[..], b"192.168.0.1", b"\xff", b"fl2 x", b"fl1 short 1 x"] {
             assert_eq!(Note::parse(foreign), None);
         }
@@ -111,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn g1_the_limit_of_a_contender_stands_in_the_name_of_its_node() {
+    fn g1_the_limit_of_a_waiter_stands_in_the_name_of_its_node() {
         let owner = OwnerId::random();
         for layout in
             [NodeLayout::Curator, NodeLayout::Kazoo, NodeLayout::CuratorRw, NodeLayout::KazooRw]

@@ -1,11 +1,11 @@
-//! Locks in ZooKeeper 3.6 or later. Each contender has an ephemeral sequential node below a
-//! container with the lock's name. The contenders with the lowest numbers hold the lock.
+//! Locks in ZooKeeper 3.6 or later. Each waiter has an ephemeral sequential node below a
+//! container with the lock's name. The waiters with the lowest numbers hold the lock.
 //!
 //! All locks of one ttl share a *session* with that timeout. A write every quarter of the timeout
 //! keeps the session alive, regardless of the number of leases. `deadline.rs` calculates how long
 //! its leases are certain to last.
 //!
-//! A task ([`seat`]) takes care of each contender's node until the node's end, so a cancelled call
+//! A task ([`seat`]) takes care of each waiter's node until the node's end, so a cancelled call
 //! leaves nothing behind. Only `session.rs` uses the client crate.
 
 use std::collections::HashMap;
@@ -20,17 +20,18 @@ use self::seat::{Layout, Seat, Standing};
 use self::session::Approach;
 use self::sessions::Sessions;
 use crate::backend::{
-    Backend, Contender, Events, Look, Mode, Queued, Renewal, Renewed, Request, Verdict,
+    AcquireReply, Backend, Events, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
+    Request,
 };
+use crate::config::settings::Settings;
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
 use crate::error::Result;
-use crate::guarantees::Guarantee;
-use crate::info::LockInfo;
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::owner::OwnerId;
-use crate::period::Term;
-use crate::settings::Settings;
-use crate::url::Target;
+use crate::protocol::owner::OwnerId;
+use crate::protocol::timing::Term;
 
 mod address;
 mod deadline;
@@ -49,7 +50,7 @@ mod sessions;
 mod tests;
 mod tls;
 
-/// The time that the result of an ended contender is kept. A caller that gave up waiting may ask
+/// The time that the result of an ended waiter is kept. A caller that gave up waiting may ask
 /// again.
 const REMEMBERED: Duration = Duration::from_secs(30);
 
@@ -112,26 +113,26 @@ impl Drop for ZooKeeper {
 }
 
 impl Backend for ZooKeeper {
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
         let shared = self.shared.clone();
-        match shared.seat(contender, mode) {
+        match shared.seat(waiter, mode) {
             Ok(Some(seat)) => Box::pin(async move { shared.look(&seat).await }),
-            Ok(None) => Box::pin(std::future::ready(Ok(Look::Gone))),
+            Ok(None) => Box::pin(std::future::ready(Ok(AcquireReply::Gone))),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         _: Option<crate::Token>,
         _: bool,
-    ) -> Request<Verdict> {
+    ) -> Request<ReleaseReply> {
         let shared = self.shared.clone();
-        let owner = contender.owner;
+        let owner = waiter.owner;
         let seat = shared.seats().get(&owner).cloned();
         let Some(seat) = seat else {
-            return Box::pin(std::future::ready(Ok(Verdict::Unknown)));
+            return Box::pin(std::future::ready(Ok(ReleaseReply::Unknown)));
         };
         seat.leave();
         Box::pin(async move {
@@ -141,10 +142,10 @@ impl Backend for ZooKeeper {
         })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         Box::pin(async move {
-            let renewals = leases.iter().map(|lease| shared.renew(lease.contender.owner));
+            let renewals = leases.iter().map(|lease| shared.renew(lease.waiter.owner));
             Ok(futures_util::future::join_all(renewals).await)
         })
     }
@@ -177,19 +178,19 @@ impl Backend for ZooKeeper {
 }
 
 impl Shared {
-    /// Returns the seat of this contender. Creates it if the look may introduce the contender.
-    fn seat(self: &Arc<Self>, contender: &Arc<Contender>, mode: Mode) -> Result<Option<Arc<Seat>>> {
+    /// Returns the seat of this waiter. Creates it if the look may introduce the waiter.
+    fn seat(self: &Arc<Self>, waiter: &Arc<LockRequest>, mode: Mode) -> Result<Option<Arc<Seat>>> {
         let mut seats = self.seats();
-        if let Some(seat) = seats.get(&contender.owner) {
+        if let Some(seat) = seats.get(&waiter.owner) {
             return Ok(Some(seat.clone()));
         }
-        if mode == Mode::Again {
+        if mode == Mode::Poll {
             return Ok(None);
         }
-        let directory = self.layout.root.directory(&contender.name)?;
-        let seat = Arc::new(Seat::new(contender.clone(), directory));
-        seats.insert(contender.owner, seat.clone());
-        self.sessions.runtime().spawn(self.clone().occupy(seat.clone(), contender.ttl, mode));
+        let directory = self.layout.root.directory(&waiter.name)?;
+        let seat = Arc::new(Seat::new(waiter.clone(), directory));
+        seats.insert(waiter.owner, seat.clone());
+        self.sessions.runtime().spawn(self.clone().occupy(seat.clone(), waiter.ttl, mode));
         Ok(Some(seat))
     }
 
@@ -209,7 +210,7 @@ impl Shared {
     }
 
     /// Returns the answer to a look from the state of the seat. Other tasks send the requests.
-    async fn look(&self, seat: &Arc<Seat>) -> Result<Look> {
+    async fn look(&self, seat: &Arc<Seat>) -> Result<AcquireReply> {
         let mut standing = seat.standing();
         loop {
             let now = standing.borrow_and_update().clone();
@@ -227,7 +228,12 @@ impl Shared {
                         }
                         continue;
                     }
-                    Look::Queued(Queued { remaining: None, floor: 1, first: false, foreign: false })
+                    AcquireReply::Queued(Queued {
+                        remaining: None,
+                        floor: 1,
+                        first: false,
+                        foreign: false,
+                    })
                 }
                 (Standing::Granted(token), Some(keeper)) => {
                     let deadline = tokio::select! {
@@ -236,7 +242,7 @@ impl Shared {
                     };
                     match deadline {
                         Ok(deadline) if seat.is_granted() => {
-                            return Ok(Look::Granted(token, Term::Until(deadline)));
+                            return Ok(AcquireReply::Granted(token, Term::Until(deadline)));
                         }
                         _ => {
                             let _ = standing.changed().await;
@@ -244,9 +250,9 @@ impl Shared {
                         }
                     }
                 }
-                (Standing::Busy, _) => Look::Busy,
-                (Standing::Full, _) => Look::Full,
-                (Standing::Gone, _) => Look::Gone,
+                (Standing::Busy, _) => AcquireReply::Busy,
+                (Standing::Full, _) => AcquireReply::Full,
+                (Standing::Gone, _) => AcquireReply::Gone,
                 (Standing::Refused(fault), _) => {
                     self.dismiss(seat);
                     return Err(self.ensemble.explain(&fault));
@@ -256,7 +262,7 @@ impl Shared {
                     continue;
                 }
             };
-            if matches!(look, Look::Busy | Look::Gone | Look::Full) {
+            if matches!(look, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full) {
                 self.dismiss(seat);
             }
             return Ok(look);
@@ -271,24 +277,24 @@ impl Shared {
 
     fn forget(&self, seat: &Arc<Seat>) {
         let mut seats = self.seats();
-        // After `Look::Full`, a new seat can have the same owner id.
+        // After `AcquireReply::Full`, a new seat can have the same owner id.
         if seats.get(&seat.owner()).is_some_and(|known| Arc::ptr_eq(known, seat)) {
             seats.remove(&seat.owner());
         }
     }
 
     /// Sends a write in the lease's session now, and returns the new deadline.
-    async fn renew(&self, owner: OwnerId) -> Result<Renewed> {
+    async fn renew(&self, owner: OwnerId) -> Result<RenewReply> {
         let seat = self.seats().get(&owner).cloned();
         let Some((seat, keeper)) = seat.and_then(|seat| Some((seat.clone(), seat.keeper()?)))
         else {
-            return Ok(Renewed::NotOurs);
+            return Ok(RenewReply::Lost);
         };
         match keeper.fresh_beat().await {
             Ok(()) if seat.is_granted() && !seat.is_leaving() => {
-                Ok(Renewed::Ours(Term::Until(keeper.deadline())))
+                Ok(RenewReply::Renewed(Term::Until(keeper.deadline())))
             }
-            Ok(()) | Err(Fault::Ended) => Ok(Renewed::NotOurs),
+            Ok(()) | Err(Fault::Ended) => Ok(RenewReply::Lost),
             Err(fault) => Err(self.ensemble.explain(&fault)),
         }
     }

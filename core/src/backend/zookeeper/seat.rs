@@ -1,4 +1,4 @@
-//! A contender's node, from the request that creates it to the request that deletes it. A task of
+//! A waiter's node, from the request that creates it to the request that deletes it. A task of
 //! the client takes care of the node, even if the caller has stopped waiting.
 
 use std::future::pending;
@@ -17,31 +17,31 @@ use super::keeper::Keeper;
 use super::layout::Note;
 use super::sequence::{Rank, rank};
 use super::session::Session;
-use crate::backend::{Contender, Events, Mode, Verdict};
-use crate::clock::Instant;
+use crate::backend::{Events, LockRequest, Mode, ReleaseReply};
 use crate::options::NodeLayout;
-use crate::owner::OwnerId;
+use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The pause before a request is repeated.
 const AGAIN: Duration = Duration::from_millis(10);
 
-/// The state of a contender.
+/// The state of a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     /// Its node is being created.
     Entering,
-    /// Earlier contenders keep it out.
+    /// Earlier waiters keep it out.
     Queued,
     /// It has a lease.
     Granted(Token),
-    /// The lock isn't free, and the contender may not wait.
+    /// The lock isn't free, and the waiter may not wait.
     Busy,
-    /// The lock's node needs a new counter before it can accept contenders.
+    /// The lock's node needs a new counter before it can accept waiters.
     Full,
     /// Its session or its node is gone.
     Gone,
-    /// The servers rejected the contender, and it has no node.
+    /// The servers rejected the waiter, and it has no node.
     Refused(Fault),
 }
 
@@ -51,14 +51,14 @@ pub(super) struct Layout {
     pub(super) nodes: NodeLayout,
 }
 
-/// A contender and its node.
+/// A waiter and its node.
 pub(super) struct Seat {
-    contender: Arc<Contender>,
+    waiter: Arc<LockRequest>,
     directory: String,
     standing: watch::Sender<Standing>,
     /// The result of deleting the node, or `None` before that.
-    outcome: watch::Sender<Option<Result<Verdict, Fault>>>,
-    /// Cancelled when the contender has to leave.
+    outcome: watch::Sender<Option<Result<ReleaseReply, Fault>>>,
+    /// Cancelled when the waiter has to leave.
     leaving: CancellationToken,
     /// Cancelled when another program has deleted the node.
     dismissed: CancellationToken,
@@ -69,9 +69,9 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    pub(super) fn new(contender: Arc<Contender>, directory: String) -> Self {
+    pub(super) fn new(waiter: Arc<LockRequest>, directory: String) -> Self {
         Seat {
-            contender,
+            waiter,
             directory,
             standing: watch::Sender::new(Standing::Entering),
             outcome: watch::Sender::new(None),
@@ -84,16 +84,16 @@ impl Seat {
     }
 
     pub(super) fn owner(&self) -> OwnerId {
-        self.contender.owner
+        self.waiter.owner
     }
 
     pub(super) fn limit(&self) -> u32 {
-        self.contender.limit
+        self.waiter.limit
     }
 
     /// Returns the content of the node.
     pub(super) fn note(&self) -> Vec<u8> {
-        Note::of(&self.contender)
+        Note::of(&self.waiter)
     }
 
     /// Returns the full path of the node, if it is already known.
@@ -101,7 +101,7 @@ impl Seat {
         self.path.get().map(String::as_str)
     }
 
-    /// Returns the contender's session, if it has one that hasn't ended.
+    /// Returns the waiter's session, if it has one that hasn't ended.
     pub(super) fn keeper(&self) -> Option<Arc<Keeper>> {
         self.keeper.get()?.upgrade()
     }
@@ -122,7 +122,7 @@ impl Seat {
         self.leaving.is_cancelled()
     }
 
-    /// Makes the contender's task delete the node, as soon as there is one.
+    /// Makes the waiter's task delete the node, as soon as there is one.
     pub(super) fn leave(&self) {
         self.leaving.cancel();
     }
@@ -133,7 +133,7 @@ impl Seat {
     }
 
     /// Waits until the node has ended, and returns the result.
-    pub(super) async fn outcome(&self) -> Result<Verdict, Fault> {
+    pub(super) async fn outcome(&self) -> Result<ReleaseReply, Fault> {
         let mut outcome = self.outcome.subscribe();
         match outcome.wait_for(Option::is_some).await {
             Ok(outcome) => outcome.clone().unwrap_or(Err(Fault::Ended)),
@@ -154,7 +154,7 @@ impl Seat {
         }
     }
 
-    fn settle(&self, outcome: Result<Verdict, Fault>) {
+    fn settle(&self, outcome: Result<ReleaseReply, Fault>) {
         self.outcome.send_if_modified(|known| {
             let is_new = known.is_none();
             if is_new {
@@ -164,14 +164,14 @@ impl Seat {
         });
     }
 
-    /// Rejects the contender because of this fault, before it has a lease.
+    /// Rejects the waiter because of this fault, before it has a lease.
     pub(super) fn refuse(&self, fault: Fault) {
         self.standing.send_replace(Standing::Refused(fault));
-        self.settle(Ok(Verdict::Lost));
+        self.settle(Ok(ReleaseReply::Lost));
     }
 }
 
-/// Takes care of the contender's node, until the node or the session ends.
+/// Takes care of the waiter's node, until the node or the session ends.
 pub(super) async fn occupy(
     seat: &Arc<Seat>,
     keeper: &Arc<Keeper>,
@@ -191,13 +191,13 @@ pub(super) async fn occupy(
             }
             seat.stand(Standing::Gone, events);
             let in_time = seat.tried_in_time.load(Ordering::Acquire);
-            seat.settle(Ok(if in_time { Verdict::Released } else { Verdict::Lost }));
+            seat.settle(Ok(if in_time { ReleaseReply::Released } else { ReleaseReply::Lost }));
         }
     }
     keeper.left(seat.owner());
 }
 
-/// The work on a contender's node in one session.
+/// The work on a waiter's node in one session.
 pub(super) struct Visit<'a> {
     pub(super) seat: &'a Arc<Seat>,
     pub(super) keeper: &'a Arc<Keeper>,
@@ -207,7 +207,7 @@ pub(super) struct Visit<'a> {
     pub(super) directory: &'a str,
 }
 
-/// The result of waiting for earlier contenders.
+/// The result of waiting for earlier waiters.
 enum Turn {
     Granted,
     Vanished,
@@ -226,7 +226,7 @@ impl Visit<'_> {
             Ok(Some(entered)) => entered,
             Ok(None) => {
                 self.stand(Standing::Gone);
-                return self.seat.settle(Ok(Verdict::Released));
+                return self.seat.settle(Ok(ReleaseReply::Released));
             }
             Err(fault) => return self.seat.refuse(fault),
         };
@@ -287,7 +287,7 @@ impl Visit<'_> {
         }
     }
 
-    /// Waits until the earlier contenders leave room.
+    /// Waits until the earlier waiters leave room.
     async fn turn(&self, path: &str, mut listed: Option<Vec<String>>) -> Turn {
         let mine = path.rsplit('/').next().unwrap_or(path);
         let mut watches: Vec<(String, Pin<Box<_>>)> = Vec::new();
@@ -315,7 +315,7 @@ impl Visit<'_> {
                 Rank::Behind(_) if self.mode == Mode::Try => return Turn::Busy,
                 Rank::Behind(children) => {
                     self.stand(Standing::Queued);
-                    // Contenders that are still in the way stay watched.
+                    // Waiters that are still in the way stay watched.
                     watches.retain(|(child, _)| children.contains(child));
                     for child in children {
                         if !watches.iter().any(|(watched, _)| *watched == child) {
@@ -329,9 +329,9 @@ impl Visit<'_> {
                     if let Err(fault) = gone {
                         return Turn::Refused(fault);
                     }
-                    // A deleted node doesn't prove that it's this contender's turn. Its contender
+                    // A deleted node doesn't prove that it's this waiter's turn. Its waiter
                     // may have given up behind the holder. An administrator may also have deleted
-                    // this contender's node. So the next list decides.
+                    // this waiter's node. So the next list decides.
                 }
             }
         }
@@ -366,19 +366,19 @@ impl Visit<'_> {
         }
     }
 
-    /// Gives the lock's node a new counter. This fails while the node has other contenders.
+    /// Gives the lock's node a new counter. This fails while the node has other waiters.
     async fn restart_counter(&self) {
         if let Err(fault) = self.session().replace(self.directory).await {
             tracing::warn!(
                 node = self.directory,
                 ?fault,
-                "the counter of a lock's node is used up: new contenders wait until the node is empty and replaced"
+                "the counter of a lock's node is used up: new waiters wait until the node is empty and replaced"
             );
         }
     }
 
     /// Deletes the node. Repeats the request until the servers answer.
-    async fn leave(&self, path: &str) -> Result<Verdict, Fault> {
+    async fn leave(&self, path: &str) -> Result<ReleaseReply, Fault> {
         loop {
             self.connected().await;
             let sent = Instant::now();
@@ -388,11 +388,15 @@ impl Visit<'_> {
             match self.session().delete(path).await {
                 Ok(()) => {
                     self.keeper.written(sent);
-                    return Ok(Verdict::Released);
+                    return Ok(ReleaseReply::Released);
                 }
                 Err(Fault::NoNode) => {
                     self.keeper.written(sent);
-                    return Ok(if tried_before { Verdict::Released } else { Verdict::Lost });
+                    return Ok(if tried_before {
+                        ReleaseReply::Released
+                    } else {
+                        ReleaseReply::Lost
+                    });
                 }
                 Err(Fault::ReplyLost) => self.pause().await,
                 Err(Fault::Ended) => return pending().await,

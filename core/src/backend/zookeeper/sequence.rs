@@ -3,15 +3,15 @@
 use super::layout::limit;
 use crate::options::NO_LIMIT;
 
-/// A contender with this number or a higher one never holds the lock.
+/// A waiter with this number or a higher one never holds the lock.
 ///
 /// A server counts the children of a node up to 2147483647. After that it appends -2147483648 and
 /// 2147483647 in turns, so the numbers say nothing about the order. Before that happens the node
-/// needs a new counter. The numbers in between are for contenders that come while others are still
+/// needs a new counter. The numbers in between are for waiters that come while others are still
 /// served in order.
 const END: u32 = 2_000_000_000;
 
-/// The position of a contender among the children of a lock's node.
+/// The position of a waiter among the children of a lock's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rank {
     /// It has a lease.
@@ -25,7 +25,7 @@ pub(super) enum Rank {
 }
 
 /// Returns the number that the server appended to a name, or `None` if the node isn't a
-/// contender's.
+/// waiter's.
 ///
 /// For -2147483648, it returns the digits without the sign. So such a node comes after all others.
 pub(super) fn sequence(name: &str) -> Option<u32> {
@@ -33,47 +33,47 @@ pub(super) fn sequence(name: &str) -> Option<u32> {
     if digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
-/// Returns the contenders among the children, in the order of service. Nodes with equal numbers are
+/// Returns the waiters among the children, in the order of service. Nodes with equal numbers are
 /// sorted by name. They exist only if an administrator has recreated the parent node.
 pub(super) fn in_order(children: Vec<String>) -> Vec<String> {
-    let mut contenders: Vec<_> =
+    let mut waiters: Vec<_> =
         children.into_iter().filter_map(|child| Some((sequence(&child)?, child))).collect();
-    contenders.sort_unstable();
-    contenders.into_iter().map(|(_, child)| child).collect()
+    waiters.sort_unstable();
+    waiters.into_iter().map(|(_, child)| child).collect()
 }
 
-/// Returns the number of contenders that hold the lock.
+/// Returns the number of waiters that hold the lock.
 ///
-/// The holders are the first contenders, as many as the limit of each of them allows. A holder
+/// The holders are the first waiters, as many as the limit of each of them allows. A holder
 /// keeps its lease, because new nodes always come after its own.
-pub(super) fn holding(contenders: &[String]) -> usize {
+pub(super) fn holding(waiters: &[String]) -> usize {
     let mut least = NO_LIMIT;
     let holds = |(before, child): &(usize, &String)| {
         least = least.min(limit(child));
         *before < least as usize
     };
-    contenders.iter().enumerate().take_while(holds).count()
+    waiters.iter().enumerate().take_while(holds).count()
 }
 
-/// Returns the position of the child `mine`. Ignores children that aren't contenders.
+/// Returns the position of the child `mine`. Ignores children that aren't waiters.
 pub(super) fn rank(mine: &str, children: Vec<String>) -> Rank {
-    let mut contenders = in_order(children);
-    match contenders.iter().position(|child| child == mine) {
+    let mut waiters = in_order(children);
+    match waiters.iter().position(|child| child == mine) {
         None => Rank::Missing,
         Some(_) if sequence(mine) >= Some(END) => Rank::Full,
-        Some(place) if place < holding(&contenders) => Rank::Holds,
+        Some(place) if place < holding(&waiters) => Rank::Holds,
         Some(place) => {
-            contenders.truncate(place);
-            Rank::Behind(in_the_way(limit(mine), contenders))
+            waiters.truncate(place);
+            Rank::Behind(in_the_way(limit(mine), waiters))
         }
     }
 }
 
-/// Returns the contenders that one with the limit `mine` has to watch. `before` contains all
-/// contenders before it.
+/// Returns the waiters that one with the limit `mine` has to watch. `before` contains all
+/// waiters before it.
 ///
-/// These are as many as the smallest limit allows, including the contender with that limit. While
-/// all of them stay, the waiting contender can't get in.
+/// These are as many as the smallest limit allows, including the waiter with that limit. While
+/// all of them stay, the waiting waiter can't get in.
 fn in_the_way(mine: u32, mut before: Vec<String>) -> Vec<String> {
     let least = before.iter().map(|child| limit(child)).fold(mine, u32::min);
     if least < mine
@@ -108,7 +108,7 @@ mod tests {
             ("é-0000000007", Some(7)),
             ("lock-2147483647", Some(2_147_483_647)),
             ("lock--2147483648", Some(2_147_483_648)),
-            // These nodes aren't contenders.
+            // These nodes aren't waiters.
             ("foo", None),
             ("x-1", None),
             ("", None),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn g1_no_contender_holds_with_a_number_close_to_the_end_of_the_counter() {
+    fn g1_no_waiter_holds_with_a_number_close_to_the_end_of_the_counter() {
         let all = children(&["b-2000000000", "a-1999999999", "c--2147483648", "d-2147483647"]);
         assert_eq!(rank("a-1999999999", all.clone()), Rank::Holds);
         for late in ["b-2000000000", "c--2147483648", "d-2147483647"] {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn g5_children_that_are_no_contenders_do_not_count() {
+    fn g5_children_that_are_no_waiters_do_not_count() {
         let all = children(&["foo", "x-1", "~fl-beat", "a-0000000001"]);
         assert_eq!(in_order(all.clone()), ["a-0000000001"]);
         assert_eq!(rank("a-0000000001", all), Rank::Holds);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     /// Returns the children of a lock's node with these limits, in order.
-    fn contenders(limits: &[u32]) -> Vec<String> {
+    fn waiters(limits: &[u32]) -> Vec<String> {
         let name = |(number, &limit): (usize, &u32)| {
             let owner = format!("{number:032x}").parse().unwrap();
             format!("{}{number:010}", prefix(NodeLayout::Curator, owner, limit))
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn g1_the_first_contenders_hold_as_many_as_each_of_them_allows() {
+    fn g1_the_first_waiters_hold_as_many_as_each_of_them_allows() {
         const ALL: u32 = NO_LIMIT;
         for (limits, expected) in [
             (&[][..], 0),
@@ -180,7 +180,7 @@ mod tests {
             (&[2, ALL, ALL], 2),
             (&[ALL, 2, 2], 2),
         ] {
-            let all = contenders(limits);
+            let all = waiters(limits);
             assert_eq!(holding(&all), expected, "{limits:?}");
             for (place, mine) in all.iter().enumerate() {
                 let rank = rank(mine, all.clone());
@@ -189,9 +189,9 @@ mod tests {
         }
     }
 
-    /// A contender can't get in while the nodes that it watches stay, even if all others disappear.
+    /// A waiter can't get in while the nodes that it watches stay, even if all others disappear.
     #[test]
-    fn g4_a_contender_watches_just_enough_nodes_to_miss_no_turn() {
+    fn g4_a_waiter_watches_just_enough_nodes_to_miss_no_turn() {
         const ALL: u32 = NO_LIMIT;
         for (limits, watched) in [
             (&[1, 1, 1][..], &[1][..]),
@@ -202,7 +202,7 @@ mod tests {
             (&[2, ALL, ALL, ALL, ALL], &[3, 0]),
             (&[5, 5, 2, 5], &[1, 2]),
         ] {
-            let all = contenders(limits);
+            let all = waiters(limits);
             let expected = watched.iter().map(|&at| all[at].clone()).collect();
             assert_eq!(rank(&all[limits.len() - 1], all.clone()), Rank::Behind(expected));
         }

@@ -17,8 +17,8 @@ use zookeeper_client as zk;
 use super::address::Address;
 use super::fault::Fault;
 use super::tls;
-use crate::clock::Instant;
-use crate::settings::Settings;
+use crate::config::settings::Settings;
+use crate::runtime::clock::Instant;
 
 /// The process that has the crate's reactor thread; 0 if there is none yet.
 static PROCESS: AtomicU32 = AtomicU32::new(0);

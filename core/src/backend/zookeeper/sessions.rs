@@ -15,7 +15,7 @@ use super::fault::Fault;
 use super::keeper::Keeper;
 use super::session::Approach;
 use crate::backend::Events;
-use crate::clock::Instant;
+use crate::runtime::clock::Instant;
 
 /// The shortest time for which an unused session stays open.
 const IDLE: Duration = Duration::from_secs(10);

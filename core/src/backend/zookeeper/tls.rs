@@ -6,8 +6,8 @@ use std::path::Path;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use zookeeper_client::TlsOptions;
 
+use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
-use crate::settings::TlsFiles;
 
 /// Reads the certificate files. Does no network I/O.
 pub(super) fn options(files: &TlsFiles) -> Result<TlsOptions> {

@@ -9,7 +9,7 @@ use fencelock_test_support::clock::ms;
 use super::{Counters, Profile, primary};
 use crate::report::{Report, Target};
 use crate::round_trips::{Links, of_lock};
-use crate::waiting::{CONTENDERS, Held, per_contender};
+use crate::waiting::{Held, WAITERS, per_waiter};
 
 const CYCLES: u64 = 200;
 
@@ -39,7 +39,7 @@ pub(crate) async fn measure(url: &str, quick: bool, report: &mut Report) -> Resu
     let row = "MongoDB, round trips of release";
     report.row(row, release.figures(), Target::AtMost(1.1), release.trips);
 
-    let waiting = Held::new(url, "bench/held").await?.contenders().await?;
+    let waiting = Held::new(url, "bench/held").await?.waiters().await?;
     // Waits until the stream is open and the look after it is over.
     tokio::time::sleep(ms(1000)).await;
     let seconds = if quick { 6 } else { 20 };
@@ -47,14 +47,14 @@ pub(crate) async fn measure(url: &str, quick: bool, report: &mut Report) -> Resu
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let [writes, more, others] = profile.take().await?;
     waiting.end().await?;
-    let figures = format!("{writes} of {CONTENDERS} contenders in {seconds} s");
-    let row = "MongoDB, writes per second of an idle contender, ttl 30 s";
-    report.row(row, figures, Target::AtMost(0.1), per_contender(writes, seconds));
+    let figures = format!("{writes} of {WAITERS} waiters in {seconds} s");
+    let row = "MongoDB, writes per second of an idle waiter, ttl 30 s";
+    report.row(row, figures, Target::AtMost(0.1), per_waiter(writes, seconds));
     let row = "MongoDB, getMore per second of their client";
     let figures = format!("{more} in {seconds} s");
     report.row(row, figures, Target::AtMost(0.4), more as f64 / seconds as f64);
-    let row = "MongoDB, other commands per second of an idle contender";
-    let figures = format!("{others} of {CONTENDERS} contenders in {seconds} s");
-    report.row(row, figures, Target::None, per_contender(others, seconds));
+    let row = "MongoDB, other commands per second of an idle waiter";
+    let figures = format!("{others} of {WAITERS} waiters in {seconds} s");
+    report.row(row, figures, Target::None, per_waiter(others, seconds));
     Ok(())
 }

@@ -28,7 +28,7 @@ pub(crate) async fn measure(url: &str, rounds: u32, report: &mut Report) -> Resu
     let count = async || Ok([counters.writes().await?, counters.commands().await?]);
     let mut races = race(url, rounds, bare, count).await?;
     races.report("MongoDB, ", "one bare majority write", [Target::None; 2], report)?;
-    // A contender that waits for longer than a look period writes once more.
+    // A waiter that waits for longer than a look period writes once more.
     let what = ("MongoDB, majority writes per contended cycle", "writes");
     races.report_spent(0, what, Target::AtMost(2.05), report);
     races.report_spent(1, ("MongoDB, commands for it", "commands"), Target::None, report);

@@ -9,7 +9,7 @@ use fencelock_test_support::clock::ms;
 use super::{Requests, follower, requests};
 use crate::report::{Report, Target};
 use crate::round_trips::{Links, of_lock};
-use crate::waiting::{CONTENDERS, Held, per_contender};
+use crate::waiting::{Held, WAITERS, per_waiter};
 
 const CYCLES: u64 = 500;
 
@@ -43,7 +43,7 @@ pub(crate) async fn measure(url: &str, quick: bool, report: &mut Report) -> Resu
 
     let held = Held::new(url, "bench/held").await?;
     let known = requests(url)?;
-    let waiting = held.contenders().await?;
+    let waiting = held.waiters().await?;
     tokio::time::sleep(ms(1000)).await;
     let seconds = if quick { 3 } else { 20 };
     let before = requests(url)?;
@@ -54,12 +54,12 @@ pub(crate) async fn measure(url: &str, quick: bool, report: &mut Report) -> Resu
     let of_waiting: u64 = new.filter_map(spent).sum();
     let of_idle: u64 = idle.into_iter().filter_map(spent).sum();
     waiting.end().await?;
-    let figures = format!("{of_waiting} of {CONTENDERS} contenders in {seconds} s");
-    let row = "ZooKeeper, requests per second of an idle contender, ttl 30 s";
-    report.row(row, figures, Target::None, per_contender(of_waiting, seconds));
-    let figures = format!("{of_waiting}, and {of_idle} of a session without a contender");
+    let figures = format!("{of_waiting} of {WAITERS} waiters in {seconds} s");
+    let row = "ZooKeeper, requests per second of an idle waiter, ttl 30 s";
+    report.row(row, figures, Target::None, per_waiter(of_waiting, seconds));
+    let figures = format!("{of_waiting}, and {of_idle} of a session without a waiter");
     let row = "ZooKeeper, the same, beyond the session's renewal";
     let beyond = of_waiting.saturating_sub(of_idle);
-    report.row(row, figures, Target::AtMost(0.02), per_contender(beyond, seconds));
+    report.row(row, figures, Target::AtMost(0.02), per_waiter(beyond, seconds));
     Ok(())
 }

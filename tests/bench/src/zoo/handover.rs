@@ -13,7 +13,7 @@ use crate::report::{Report, Target};
 
 pub(crate) async fn measure(url: &str, rounds: u32, report: &mut Report) -> Result<()> {
     report.section("zookeeper-handover", "ZooKeeper: handover between processes");
-    // One session on each member, because the contenders spread over all members too.
+    // One session on each member, because the waiters spread over all members too.
     let mut sessions = Vec::new();
     for host in hosts(url) {
         sessions.push(Bare::new(&host).await?);

@@ -130,7 +130,7 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the naming scheme for the nodes of contenders (ZooKeeper). Only libraries with the same
+     * Sets the naming scheme for the nodes of waiters (ZooKeeper). Only libraries with the same
      * scheme exclude each other.
      *
      * @param layout {@code curator}, {@code kazoo} or {@code plain}

@@ -77,7 +77,7 @@ final class FenceTable {
         byte[] kind = Reader.utf8(database, "database");
         long seconds = Reader.seconds(limit);
         int nanos = Reader.nanos(limit);
-        String sql = text(out -> Native.raiseFence(kind, seconds, nanos, out));
+        String sql = text(out -> Native.fenceSql(kind, seconds, nanos, out));
         try (PreparedStatement statement = prepare(sql, name, token)) {
             statement.execute();
         }

@@ -257,7 +257,7 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
-     * Ends all leases of a name, and hands the lock to the next contender. This is for emergencies
+     * Ends all leases of a name, and hands the lock to the next waiter. This is for emergencies
      * only: a former holder may only find out at its next renewal. Until then, two programs may
      * believe that they hold the lock.
      *

@@ -18,7 +18,7 @@ import java.util.List;
  *     or the lock is free
  * @param metadata the text that the holder gave; null if none
  * @param holders all leases of the name, oldest first
- * @param queue the contenders in the order of service
+ * @param queue the waiters in the order of service
  */
 public record LockInfo(
         String name,
@@ -82,11 +82,11 @@ public record LockInfo(
             String trace) {}
 
     /**
-     * One contender of a queue.
+     * One waiter of a queue.
      *
      * @param owner the owner id, 32 hexadecimal digits
      * @param waiting the time for which it has been waiting
-     * @param metadata the text that the contender gave; null if none
+     * @param metadata the text that the waiter gave; null if none
      * @param unit the unit of work that waits, a thread or task of some process; null if unknown
      * @param trace the trace in which it waits, in the format of the header {@code traceparent};
      *     null if none

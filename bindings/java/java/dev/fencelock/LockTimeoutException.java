@@ -6,7 +6,7 @@ public final class LockTimeoutException extends FencelockException {
 
     private final transient LockInfo.Holder holder;
 
-    /** The number of contenders ahead of this one; null if unknown. */
+    /** The number of waiters ahead of this one; null if unknown. */
     private final Integer ahead;
 
     LockTimeoutException(String message) {
@@ -29,7 +29,7 @@ public final class LockTimeoutException extends FencelockException {
     }
 
     /**
-     * Returns the number of contenders ahead of this one in the queue.
+     * Returns the number of waiters ahead of this one in the queue.
      *
      * @return null if the backend didn't answer in time
      */

@@ -357,7 +357,7 @@ public final class NamedLock implements Lock {
 
     /**
      * Gives back one hold of this thread. The last one releases the lock and hands it to the next
-     * contender. A {@link RustLock} of this thread keeps its hold for {@link RustLock#close}, as
+     * waiter. A {@link RustLock} of this thread keeps its hold for {@link RustLock#close}, as
      * long as {@link #lock} has taken another one.
      *
      * @throws IllegalMonitorStateException if this thread does not hold the lock

@@ -147,5 +147,5 @@ final class Native {
 
     static native byte[] fenceTable(byte[] database, long[] out);
 
-    static native byte[] raiseFence(byte[] database, long seconds, int nanos, long[] out);
+    static native byte[] fenceSql(byte[] database, long seconds, int nanos, long[] out);
 }

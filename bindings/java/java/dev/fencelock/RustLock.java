@@ -214,7 +214,7 @@ public final class RustLock implements AutoCloseable {
     }
 
     /**
-     * Gives the lock back, and hands it to the next contender unless this thread holds it more than
+     * Gives the lock back, and hands it to the next waiter unless this thread holds it more than
      * once. {@link #isHeld} is false from the call on. After a success, another call does nothing.
      * After an error, it tries again. An interrupt does not stop the release.
      *

@@ -8,7 +8,7 @@ import java.util.Map;
  * The numbers of one group of locks, since the client connected; see {@link Fencelock#stats}.
  *
  * @param group the option {@link LockOptions#group}, or the names up to their last slash
- * @param waiting the number of contenders that wait now
+ * @param waiting the number of waiters that wait now
  * @param held the number of leases that are held now
  * @param expired the number of leases that ended because no renewal came in time, or because their
  *     time was limited

@@ -33,7 +33,7 @@ class ConformanceTest {
     @Execution(ExecutionMode.CONCURRENT)
     List<DynamicTest> cases() throws Exception {
         Process script =
-                new ProcessBuilder("../../tests/conformance/cases", "java")
+                new ProcessBuilder("../../tests/conformance/cases.py", "java")
                         .redirectError(ProcessBuilder.Redirect.INHERIT)
                         .start();
         JsonNode cases = JSON.readTree(script.getInputStream());

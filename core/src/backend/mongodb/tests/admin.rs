@@ -13,8 +13,8 @@ async fn g6_inspect_shows_holder_and_queue_in_order() {
     assert_eq!(inspect(&scene).await.state, LockState::Free);
     let (holder, token) = scene.hold(TTL).await;
     let waiting = [place_of("n", TTL, "first"), place_of("n", TTL, "second")];
-    for contender in &waiting {
-        scene.intro(contender).await;
+    for waiter in &waiting {
+        scene.intro(waiter).await;
     }
     let info = inspect(&scene).await;
     assert_eq!((info.state, info.token), (LockState::Held, Some(token)));
@@ -37,14 +37,14 @@ async fn g6_a_forced_release_counts_as_lost_and_hands_on() {
     let name = Name::new("n").unwrap();
     assert!(!scene.mongo.force_release(&name).await.unwrap());
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
     assert!(scene.mongo.force_release(&name).await.unwrap());
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
     let renewal = crate::backend::Renewal::new(holder.clone(), token);
     let renewed = scene.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap().unwrap();
-    assert_eq!(renewed, crate::backend::Renewed::NotOurs);
-    assert_eq!(scene.release(&holder, token).await, Verdict::Lost);
+    assert_eq!(renewed, crate::backend::RenewReply::Lost);
+    assert_eq!(scene.release(&holder, token).await, ReleaseReply::Lost);
     assert!(scene.mongo.force_release(&name).await.unwrap());
     assert_eq!(scene.holder().await, None);
     assert_eq!(time(&scene.document().await, "u"), 0);
@@ -72,12 +72,11 @@ async fn g6_list_shows_what_is_held_or_waited_for_and_nothing_else_slow() {
     scene.release(&released, token).await;
     scene.insert(doc! { "_id": "foreign", "h": 1 }).await;
     scene.insert(doc! { "_id": 5, "v": 1, "h": 1 }).await;
-    let places: Vec<_> = (0..600).map(|n| contender(&format!("held {n:03}"), 10 * TTL)).collect();
-    futures_util::future::join_all(places.iter().map(|contender| scene.intro(contender))).await;
+    let places: Vec<_> = (0..600).map(|n| waiter(&format!("held {n:03}"), 10 * TTL)).collect();
+    futures_util::future::join_all(places.iter().map(|waiter| scene.intro(waiter))).await;
     let mut names: Vec<_> =
         scene.mongo.list().await.unwrap().into_iter().map(|info| info.name).collect();
     names.sort();
-    let expected: Vec<_> =
-        places.iter().map(|contender| contender.name.as_str().to_owned()).collect();
+    let expected: Vec<_> = places.iter().map(|waiter| waiter.name.as_str().to_owned()).collect();
     assert_eq!(names, expected);
 }

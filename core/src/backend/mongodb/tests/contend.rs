@@ -1,24 +1,24 @@
 //! Tests for every branch of a look, except handovers.
 
 use super::*;
-use crate::period::Term;
+use crate::protocol::timing::Term;
 
 #[tokio::test]
 async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
     let scene = Scene::new().await;
     let before = scene.now().await as u64 * 1_000;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let after = (scene.now().await as u64 + 1) * 1_000;
     assert!((before..=after).contains(&token.get()), "tokens are the server's microseconds");
     let document = scene.document().await;
     assert_eq!(document.get_i32("v").unwrap(), 1);
     assert_eq!(number(&document, "t"), token.get());
     assert_eq!(number(&document, "l"), token.get() - 1);
-    let holder = lease(&document, &contender);
+    let holder = lease(&document, &waiter);
     assert_eq!(number(holder, "t"), token.get());
     assert_eq!(holder.get_str("c").unwrap(), scene.mongo.shared.client.to_string());
     assert_eq!(holder.get_str("k").unwrap(), "own");
-    assert_eq!(holder.get_str("m").unwrap(), contender.about.to_string());
+    assert_eq!(holder.get_str("m").unwrap(), waiter.about.to_string());
     assert_eq!(time(holder, "u") - time(holder, "a"), 30_000);
     assert_eq!(time(&document, "u"), time(holder, "u"));
     assert_eq!(time(&document, "purge") - time(&document, "u"), 86_400_000);
@@ -31,7 +31,7 @@ async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
 async fn g1_a_held_lock_is_not_granted_to_others() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [second, third] = [contender("n", TTL), contender("n", TTL)];
+    let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
     let look = queued(scene.intro(&second).await);
     assert!(look.first && !look.foreign && look.remaining.is_none());
     assert_eq!(look.floor, token.get() + 1);
@@ -39,7 +39,7 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
     let expected = [second.owner.to_string(), third.owner.to_string()];
     assert_eq!(scene.queue().await, expected);
     let before = scene.document().await;
-    assert_eq!(scene.attempt(&contender("n", TTL)).await, Look::Busy);
+    assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
     assert_eq!(scene.document().await, before, "a try never queues, and writes nothing");
     assert_eq!(scene.holder().await, Some(holder.owner.to_string()));
 }
@@ -47,11 +47,11 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
 #[tokio::test]
 async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
     let scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
-    for mode in [Mode::Intro, Mode::Try, Mode::Again] {
+    let (waiter, token) = scene.hold(TTL).await;
+    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
         scene.set_end(10_000).await;
-        let look = scene.mongo.contend(&contender, mode).await.unwrap();
-        assert_eq!(look, Look::Granted(token, Term::FullTtl));
+        let look = scene.mongo.acquire(&waiter, mode).await.unwrap();
+        assert_eq!(look, AcquireReply::Granted(token, Term::FullTtl));
         assert_just_below(scene.left().await, TTL);
     }
     assert!(scene.queue().await.is_empty());
@@ -60,10 +60,10 @@ async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
 #[tokio::test]
 async fn g1_an_old_look_never_shortens_a_lease() {
     let scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     // A newer look or renewal would leave this end.
     scene.set_end(90_000).await;
-    assert_eq!(granted(scene.intro(&contender).await), token);
+    assert_eq!(granted(scene.intro(&waiter).await), token);
     assert!(scene.left().await > 60_000);
 }
 
@@ -71,7 +71,7 @@ async fn g1_an_old_look_never_shortens_a_lease() {
 async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&first).await;
     scene.intro(&second).await;
     let order = scene.queue().await;
@@ -81,8 +81,8 @@ async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life() {
     assert!(!queued(scene.intro(&second).await).first);
     assert_eq!(scene.queue().await, order);
     let after = scene.document().await;
-    for contender in [&first, &second] {
-        let (seen, begun) = (entry(contender, "s"), entry(contender, "e"));
+    for waiter in [&first, &second] {
+        let (seen, begun) = (entry(waiter, "s"), entry(waiter, "e"));
         assert!(time(&after, &seen) > time(&before, &seen));
         assert_eq!(time(&after, &begun), time(&before, &begun));
     }
@@ -92,7 +92,7 @@ async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life() {
 async fn g4_an_old_look_does_not_take_back_a_sign_of_life() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
     scene.set_time(&entry(&waiting, "s"), 60_000).await;
     let before = scene.document().await;
@@ -104,31 +104,31 @@ async fn g4_an_old_look_does_not_take_back_a_sign_of_life() {
 #[tokio::test]
 async fn g7_a_look_again_never_introduces() {
     let scene = Scene::new().await;
-    let stranger = contender("n", TTL);
-    assert_eq!(scene.again(&stranger).await, Look::Gone);
+    let stranger = waiter("n", TTL);
+    assert_eq!(scene.again(&stranger).await, AcquireReply::Gone);
     assert_eq!(scene.raw.count_documents(doc! {}).await.unwrap(), 0);
     scene.hold(TTL).await;
     let before = scene.document().await;
-    assert_eq!(scene.again(&stranger).await, Look::Gone);
+    assert_eq!(scene.again(&stranger).await, AcquireReply::Gone);
     assert_eq!(scene.document().await, before);
     // The same applies when the lock is free.
     scene.expire().await;
-    assert_eq!(scene.again(&stranger).await, Look::Gone);
+    assert_eq!(scene.again(&stranger).await, AcquireReply::Gone);
     assert_eq!(scene.holder().await, None);
 }
 
 #[tokio::test]
 async fn g7_an_intro_that_comes_after_its_end_finds_the_tombstone() {
     let scene = Scene::new().await;
-    let late = contender("n", TTL);
+    let late = waiter("n", TTL);
     scene.mongo.release(&late, None, true).await.unwrap();
     for held in [false, true] {
         if held {
             scene.hold(TTL).await;
         }
         let before = scene.document().await;
-        assert_eq!(scene.intro(&late).await, Look::Full);
-        assert_eq!(scene.attempt(&late).await, Look::Busy);
+        assert_eq!(scene.intro(&late).await, AcquireReply::Full);
+        assert_eq!(scene.attempt(&late).await, AcquireReply::Busy);
         assert_eq!(scene.document().await, before);
     }
     let document = scene.document().await;
@@ -140,16 +140,16 @@ async fn g7_an_intro_that_comes_after_its_end_finds_the_tombstone() {
 #[tokio::test]
 async fn g1_a_step_of_one_that_has_ended_leaves_no_expired_record_behind() {
     let scene = Scene::new().await;
-    let late = contender("n", TTL);
+    let late = waiter("n", TTL);
     scene.mongo.release(&late, None, true).await.unwrap();
     let (_, token) = scene.hold(TTL).await;
     let leases = scene.document().await.get_document("h").unwrap().clone();
     for step in ["intro", "again", "release"] {
         scene.expire().await;
         match step {
-            "intro" => assert_eq!(scene.intro(&late).await, Look::Full),
-            "again" => assert_eq!(scene.again(&contender("n", TTL)).await, Look::Gone),
-            _ => scene.leave(&contender("n", TTL)).await,
+            "intro" => assert_eq!(scene.intro(&late).await, AcquireReply::Full),
+            "again" => assert_eq!(scene.again(&waiter("n", TTL)).await, AcquireReply::Gone),
+            _ => scene.leave(&waiter("n", TTL)).await,
         }
         let document = scene.document().await;
         assert!(document.get_document("h").unwrap().is_empty(), "after {step}");
@@ -166,13 +166,13 @@ async fn g4_a_holder_whose_time_is_over_is_replaced() {
     let scene = Scene::new().await;
     let (late, first) = scene.hold(TTL).await;
     scene.expire().await;
-    let next = contender("n", TTL);
+    let next = waiter("n", TTL);
     let second = granted(scene.intro(&next).await);
     assert!(second > first);
     assert_eq!(number(&scene.document().await, "l"), first.get(), "the first one is lost");
-    assert_eq!(scene.release(&late, first).await, Verdict::Lost);
+    assert_eq!(scene.release(&late, first).await, ReleaseReply::Lost);
     assert_eq!(scene.holder().await, Some(next.owner.to_string()));
-    assert_eq!(scene.release(&next, second).await, Verdict::Released);
+    assert_eq!(scene.release(&next, second).await, ReleaseReply::Released);
 }
 
 #[tokio::test]
@@ -202,10 +202,10 @@ async fn g5_a_full_queue_takes_nobody_and_grows_no_further_slow() {
         })
         .collect();
     scene.set(doc! { "q": { "$arrayToObject": [entries] } }).await;
-    let late = contender("n", TTL);
-    assert_eq!(scene.intro(&late).await, Look::Full);
+    let late = waiter("n", TTL);
+    assert_eq!(scene.intro(&late).await, AcquireReply::Full);
     assert_eq!(scene.queue().await.len(), super::super::steps::LONGEST_QUEUE as usize);
-    assert_eq!(scene.attempt(&late).await, Look::Busy);
+    assert_eq!(scene.attempt(&late).await, AcquireReply::Busy);
 }
 
 #[tokio::test]
@@ -215,15 +215,15 @@ async fn g1_names_and_metadata_are_data_and_never_operators() {
     let names = ["$where", "$$NOW", "a.b", "{x}", "..", "%", "🔒", "$_me", "n", &longest];
     let mut places = Vec::new();
     for name in names {
-        let contender = place_of(name, TTL, "$h {$ne: 1} $$ROOT");
-        granted(scene.intro(&contender).await);
+        let waiter = place_of(name, TTL, "$h {$ne: 1} $$ROOT");
+        granted(scene.intro(&waiter).await);
         let waiting = place_of(name, TTL, "$_token");
         assert!(queued(scene.intro(&waiting).await).first, "{name}");
-        places.push(contender);
+        places.push(waiter);
     }
-    for (name, contender) in names.iter().zip(&places) {
+    for (name, waiter) in names.iter().zip(&places) {
         let document = scene.raw.find_one(doc! { "_id": name }).await.unwrap().unwrap();
-        let holder = lease(&document, contender);
+        let holder = lease(&document, waiter);
         assert_eq!(holder.get_str("m").unwrap(), "$h {$ne: 1} $$ROOT");
         let waiter = document.get_document("q").unwrap().values().next().unwrap();
         assert_eq!(waiter.as_document().unwrap().get_str("m").unwrap(), "$_token");
@@ -233,16 +233,16 @@ async fn g1_names_and_metadata_are_data_and_never_operators() {
 #[tokio::test]
 async fn g7_the_purge_date_is_raised_once_an_hour_and_never_comes_near_a_lease() {
     let scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let first = time(&scene.document().await, "purge");
-    scene.again(&contender).await;
+    scene.again(&waiter).await;
     assert_eq!(time(&scene.document().await, "purge"), first);
     scene.set_time("purge", 3_600_000).await;
-    scene.again(&contender).await;
+    scene.again(&waiter).await;
     let document = scene.document().await;
     assert!(time(&document, "purge") - time(&document, "u") >= 23 * 3_600_000);
     scene.set_time("purge", 3_600_000).await;
-    scene.release(&contender, token).await;
+    scene.release(&waiter, token).await;
     let document = scene.document().await;
     assert!(time(&document, "purge") - time(&document, "z") >= 23 * 3_600_000);
 }
@@ -257,15 +257,15 @@ async fn g7_the_purge_date_keeps_its_distance_from_the_longest_lease_too() {
         let distance = time(&document, "purge") - time(&document, "u");
         assert!(distance >= 23 * 3_600_000, "{distance} ms after {step}");
     };
-    let (contender, token) = scene.hold(day).await;
+    let (waiter, token) = scene.hold(day).await;
     early().await;
-    scene.again(&contender).await;
+    scene.again(&waiter).await;
     assert_far("a look").await;
     early().await;
-    let lease = crate::backend::Renewal::new(contender.clone(), token);
+    let lease = crate::backend::Renewal::new(waiter.clone(), token);
     scene.mongo.renew(vec![lease]).await.unwrap().pop().unwrap().unwrap();
     assert_far("a renewal").await;
-    scene.release(&contender, token).await;
+    scene.release(&waiter, token).await;
     early().await;
     scene.use_short_form();
     scene.hold(day).await;
@@ -275,12 +275,15 @@ async fn g7_the_purge_date_keeps_its_distance_from_the_longest_lease_too() {
 #[tokio::test]
 async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
     let scene = Scene::new().await;
-    let places: Vec<_> = (0..50).map(|_| contender("n", TTL)).collect();
-    let looks =
-        futures_util::future::join_all(places.iter().map(|contender| scene.intro(contender)));
+    let places: Vec<_> = (0..50).map(|_| waiter("n", TTL)).collect();
+    let looks = futures_util::future::join_all(places.iter().map(|waiter| scene.intro(waiter)));
     let looks = soon("all answers", looks).await;
-    let holders = looks.iter().filter(|look| matches!(look, Look::Granted(..))).count();
+    let holders = looks.iter().filter(|look| matches!(look, AcquireReply::Granted(..))).count();
     assert_eq!(holders, 1, "{looks:?}");
-    assert!(looks.iter().all(|look| matches!(look, Look::Granted(..) | Look::Queued(_))));
+    assert!(
+        looks
+            .iter()
+            .all(|look| matches!(look, AcquireReply::Granted(..) | AcquireReply::Queued(_)))
+    );
     assert_eq!(scene.queue().await.len(), 49);
 }

@@ -28,23 +28,23 @@ async fn g1_a_foreign_document_is_a_conflict_for_every_step_and_stays_as_it_was(
     for shape in shapes() {
         let scene = Scene::new().await;
         scene.insert(shape.clone()).await;
-        let contender = contender("n", TTL);
+        let waiter = waiter("n", TTL);
         let token = Token::new(7).unwrap();
-        for mode in [Mode::Intro, Mode::Again, Mode::Try] {
-            let error = scene.mongo.contend(&contender, mode).await.unwrap_err();
+        for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+            let error = scene.mongo.acquire(&waiter, mode).await.unwrap_err();
             assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
         }
         for (token, mark) in [(Some(token), false), (None, false), (None, true)] {
-            let error = scene.mongo.release(&contender, token, mark).await.unwrap_err();
+            let error = scene.mongo.release(&waiter, token, mark).await.unwrap_err();
             assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
         }
-        let error = scene.mongo.force_release(&contender.name).await.unwrap_err();
+        let error = scene.mongo.force_release(&waiter.name).await.unwrap_err();
         assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
-        let renewal = crate::backend::Renewal::new(contender.clone(), token);
+        let renewal = crate::backend::Renewal::new(waiter.clone(), token);
         let renewed = scene.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap();
-        assert_eq!(renewed.unwrap(), crate::backend::Renewed::NotOurs);
+        assert_eq!(renewed.unwrap(), crate::backend::RenewReply::Lost);
         assert_eq!(scene.document().await, shape);
-        let info = scene.mongo.inspect(&contender.name).await.unwrap();
+        let info = scene.mongo.inspect(&waiter.name).await.unwrap();
         assert_eq!(info.state, crate::LockState::Foreign);
         assert!(info.token.is_none() && info.queue.is_empty());
         assert!(info.owner.unwrap().contains("_id"));
@@ -57,14 +57,14 @@ async fn g1_a_newer_layout_is_not_touched() {
     let scene = Scene::new().await;
     let newer = doc! { "_id": "n", "v": 2, "everything": "else" };
     scene.insert(newer.clone()).await;
-    let contender = contender("n", TTL);
-    for mode in [Mode::Intro, Mode::Again, Mode::Try] {
-        let error = scene.mongo.contend(&contender, mode).await.unwrap_err();
+    let waiter = waiter("n", TTL);
+    for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+        let error = scene.mongo.acquire(&waiter, mode).await.unwrap_err();
         assert_eq!(error.kind().code(), "UNSUPPORTED", "{error}");
     }
-    let error = scene.mongo.inspect(&contender.name).await.unwrap_err();
+    let error = scene.mongo.inspect(&waiter.name).await.unwrap_err();
     assert_eq!(error.kind().code(), "UNSUPPORTED");
-    let error = scene.mongo.force_release(&contender.name).await.unwrap_err();
+    let error = scene.mongo.force_release(&waiter.name).await.unwrap_err();
     assert_eq!(error.kind().code(), "UNSUPPORTED");
     assert_eq!(scene.document().await, newer);
 }
@@ -77,8 +77,8 @@ async fn g1_a_collation_that_mixes_up_names_is_a_conflict() {
         "create": store.collection.as_str(), "collation": { "locale": "en", "strength": 1 },
     };
     store.database.run_command(create).await.unwrap();
-    granted(scene.intro(&contender("name", TTL)).await);
-    let error = scene.mongo.contend(&contender("NAME", TTL), Mode::Intro).await.unwrap_err();
+    granted(scene.intro(&waiter("name", TTL)).await);
+    let error = scene.mongo.acquire(&waiter("NAME", TTL), Mode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind().code(), "CONFLICT", "{error}");
     assert!(error.to_string().contains("collation"), "{error}");
 }

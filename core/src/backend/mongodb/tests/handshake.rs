@@ -3,7 +3,7 @@
 use super::*;
 
 fn quick(timeout: Duration) -> Settings {
-    ClientOptions::new().connect_timeout(timeout).settled(Family::MongoDb).unwrap()
+    ClientOptions::new().connect_timeout(timeout).settled(BackendKind::MongoDb).unwrap()
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn g7_a_closed_client_says_so_and_closing_takes_no_time_slow() {
     scene.mongo.close().await.unwrap();
     assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());
     until("the end of the driver", || async {
-        let error = scene.mongo.contend(&contender("n", TTL), Mode::Try).await;
+        let error = scene.mongo.acquire(&waiter("n", TTL), Mode::Try).await;
         error.is_err_and(|error| error.kind() == crate::ErrorKind::Closed)
     })
     .await;

@@ -14,15 +14,17 @@ use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::MongoDb;
 use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
-use crate::backend::{Backend, Contender, Look, Mode, Renewal, Renewed, Request, Verdict};
+use crate::backend::{
+    AcquireReply, Backend, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
+};
+use crate::config::settings::{BackendKind, Settings};
+use crate::config::url::Target;
 use crate::error::Result;
-use crate::hold::registry::Registry;
+use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
-use crate::owner::OwnerId;
-use crate::settings::{Family, Settings};
+use crate::protocol::owner::OwnerId;
 use crate::token::Token;
-use crate::url::Target;
 
 mod admin;
 mod contend;
@@ -121,31 +123,31 @@ impl Scene {
         time(&self.document().await, "u") - self.now().await
     }
 
-    async fn intro(&self, contender: &Arc<Contender>) -> Look {
-        self.mongo.contend(contender, Mode::Intro).await.unwrap()
+    async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        self.mongo.acquire(waiter, Mode::Enqueue).await.unwrap()
     }
 
-    async fn again(&self, contender: &Arc<Contender>) -> Look {
-        self.mongo.contend(contender, Mode::Again).await.unwrap()
+    async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        self.mongo.acquire(waiter, Mode::Poll).await.unwrap()
     }
 
-    async fn attempt(&self, contender: &Arc<Contender>) -> Look {
-        self.mongo.contend(contender, Mode::Try).await.unwrap()
+    async fn attempt(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        self.mongo.acquire(waiter, Mode::Try).await.unwrap()
     }
 
-    async fn release(&self, contender: &Arc<Contender>, token: Token) -> Verdict {
-        self.mongo.release(contender, Some(token), false).await.unwrap()
+    async fn release(&self, waiter: &Arc<LockRequest>, token: Token) -> ReleaseReply {
+        self.mongo.release(waiter, Some(token), false).await.unwrap()
     }
 
-    async fn leave(&self, contender: &Arc<Contender>) {
-        self.mongo.release(contender, None, false).await.unwrap();
+    async fn leave(&self, waiter: &Arc<LockRequest>) {
+        self.mongo.release(waiter, None, false).await.unwrap();
     }
 
-    /// Acquires the lock with a new contender.
-    async fn hold(&self, ttl: Duration) -> (Arc<Contender>, Token) {
-        let contender = contender("n", ttl);
-        let token = granted(self.intro(&contender).await);
-        (contender, token)
+    /// Acquires the lock with a new waiter.
+    async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
+        let waiter = waiter("n", ttl);
+        let token = granted(self.intro(&waiter).await);
+        (waiter, token)
     }
 
     /// Makes the next step use the short form, even if an earlier request was sent twice.
@@ -185,20 +187,20 @@ impl Deref for Patient {
 }
 
 impl Patient {
-    async fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Result<Look> {
-        answered(|| self.0.contend(contender, mode)).await
+    async fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Result<AcquireReply> {
+        answered(|| self.0.acquire(waiter, mode)).await
     }
 
     async fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
-    ) -> Result<Verdict> {
-        answered(|| self.0.release(contender, token, mark)).await
+    ) -> Result<ReleaseReply> {
+        answered(|| self.0.release(waiter, token, mark)).await
     }
 
-    async fn renew(&self, leases: Vec<Renewal>) -> Result<Vec<Result<Renewed>>> {
+    async fn renew(&self, leases: Vec<Renewal>) -> Result<Vec<Result<RenewReply>>> {
         let renewed = answered(|| {
             let renewing = self.0.renew(leases.clone());
             Box::pin(async { renewing.await?.into_iter().collect::<Result<Vec<_>>>() })
@@ -251,7 +253,7 @@ fn url(variable: &str) -> String {
 fn settings(collection: &str) -> Settings {
     // These tests check the content of an answer, not the speed of a busy machine.
     let options = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
-    options.collection(collection).settled(Family::MongoDb).unwrap()
+    options.collection(collection).settled(BackendKind::MongoDb).unwrap()
 }
 
 async fn try_connect(url: &str, settings: &Settings) -> Result<MongoDb> {
@@ -276,17 +278,17 @@ async fn connect(url: &str, collection: &str) -> (Patient, Arc<Registry>) {
     }
 }
 
-fn contender(name: &str, ttl: Duration) -> Arc<Contender> {
+fn waiter(name: &str, ttl: Duration) -> Arc<LockRequest> {
     place_of(name, ttl, "host=test pid=1 lang=rust")
 }
 
-fn place_of(name: &str, ttl: Duration, metadata: &str) -> Arc<Contender> {
+fn place_of(name: &str, ttl: Duration, metadata: &str) -> Arc<LockRequest> {
     limited(name, ttl, metadata, 1)
 }
 
-/// Returns a contender that allows at most `limit` leases of the name at the same time.
-fn limited(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<Contender> {
-    Arc::new(Contender {
+/// Returns a waiter that allows at most `limit` leases of the name at the same time.
+fn limited(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<LockRequest> {
+    Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new(name).unwrap(),
         ttl,
@@ -295,15 +297,15 @@ fn limited(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<Contend
     })
 }
 
-/// Returns the path of a field of this contender in the queue.
-fn entry(contender: &Contender, field: &str) -> String {
-    format!("q.o{}.{field}", contender.owner)
+/// Returns the path of a field of this waiter in the queue.
+fn entry(waiter: &LockRequest, field: &str) -> String {
+    format!("q.o{}.{field}", waiter.owner)
 }
 
-/// Returns the lease of this contender.
-fn lease<'a>(document: &'a Document, contender: &Contender) -> &'a Document {
+/// Returns the lease of this waiter.
+fn lease<'a>(document: &'a Document, waiter: &LockRequest) -> &'a Document {
     let leases = document.get_document("h").unwrap();
-    leases.get_document(format!("o{}", contender.owner)).expect("a lease")
+    leases.get_document(format!("o{}", waiter.owner)).expect("a lease")
 }
 
 fn time(document: &Document, field: &str) -> i64 {
@@ -320,7 +322,7 @@ fn number(document: &Document, field: &str) -> u64 {
 }
 
 #[track_caller]
-fn granted(look: Look) -> Token {
+fn granted(look: AcquireReply) -> Token {
     testing::granted(look).0
 }
 

@@ -7,44 +7,44 @@ async fn g8_a_release_sent_again_is_told_the_truth() {
     let scene = Scene::new().await;
     let (first, token) = scene.hold(TTL).await;
     for _ in 0..2 {
-        assert_eq!(scene.release(&first, token).await, Verdict::Released);
+        assert_eq!(scene.release(&first, token).await, ReleaseReply::Released);
     }
     let document = scene.document().await;
     assert!(document.get_document("h").unwrap().is_empty());
     assert_eq!(time(&document, "u"), 0);
     let (second, next) = scene.hold(TTL).await;
-    assert_eq!(scene.release(&first, token).await, Verdict::Released);
+    assert_eq!(scene.release(&first, token).await, ReleaseReply::Released);
     assert_eq!(scene.holder().await, Some(second.owner.to_string()));
     // The second lease is lost. After the next grant, the document no longer knows the first one.
     scene.expire().await;
-    assert_eq!(scene.release(&second, next).await, Verdict::Lost);
+    assert_eq!(scene.release(&second, next).await, ReleaseReply::Lost);
     let (third, last) = scene.hold(TTL).await;
-    assert_eq!(scene.release(&second, next).await, Verdict::Lost);
-    assert_eq!(scene.release(&first, token).await, Verdict::Unknown);
-    assert_eq!(scene.release(&third, last).await, Verdict::Released);
-    assert_eq!(scene.release(&second, next).await, Verdict::Lost);
+    assert_eq!(scene.release(&second, next).await, ReleaseReply::Lost);
+    assert_eq!(scene.release(&first, token).await, ReleaseReply::Unknown);
+    assert_eq!(scene.release(&third, last).await, ReleaseReply::Released);
+    assert_eq!(scene.release(&second, next).await, ReleaseReply::Lost);
 }
 
 #[tokio::test]
 async fn g8_a_release_without_a_document_or_with_a_newer_token_is_told_that_nothing_is_known() {
     let scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     scene.raw.delete_one(doc! { "_id": "n" }).await.unwrap();
-    assert_eq!(scene.release(&contender, token).await, Verdict::Unknown);
+    assert_eq!(scene.release(&waiter, token).await, ReleaseReply::Unknown);
     assert_eq!(scene.raw.count_documents(doc! {}).await.unwrap(), 0, "nothing is re-created");
     let (_, next) = scene.hold(TTL).await;
-    assert_eq!(scene.release(&contender, token).await, Verdict::Unknown);
+    assert_eq!(scene.release(&waiter, token).await, ReleaseReply::Unknown);
     let later = Token::new(next.get() + 1).unwrap();
-    assert_eq!(scene.release(&contender, later).await, Verdict::Unknown);
+    assert_eq!(scene.release(&waiter, later).await, ReleaseReply::Unknown);
 }
 
 #[tokio::test]
 async fn g8_a_released_lease_stays_released_when_the_release_handed_on() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    scene.intro(&contender("n", TTL)).await;
+    scene.intro(&waiter("n", TTL)).await;
     for _ in 0..2 {
-        assert_eq!(scene.release(&holder, token).await, Verdict::Released);
+        assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released);
     }
 }
 
@@ -52,9 +52,9 @@ async fn g8_a_released_lease_stays_released_when_the_release_handed_on() {
 async fn g7_leaving_takes_a_place_out_of_the_queue_and_gives_back_what_it_was_granted() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [leaving, granted_meanwhile, last] = [0; 3].map(|_| contender("n", TTL));
-    for contender in [&leaving, &granted_meanwhile, &last] {
-        scene.intro(contender).await;
+    let [leaving, granted_meanwhile, last] = [0; 3].map(|_| waiter("n", TTL));
+    for waiter in [&leaving, &granted_meanwhile, &last] {
+        scene.intro(waiter).await;
     }
     scene.leave(&leaving).await;
     let rest = [granted_meanwhile.owner.to_string(), last.owner.to_string()];
@@ -71,10 +71,10 @@ async fn g7_leaving_takes_a_place_out_of_the_queue_and_gives_back_what_it_was_gr
 async fn g4_any_release_hands_a_free_lock_on() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
     scene.expire().await;
-    scene.leave(&contender("n", TTL)).await;
+    scene.leave(&waiter("n", TTL)).await;
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
 }
 
@@ -83,9 +83,9 @@ async fn g6_a_foreign_release_leaves_the_holder_alone() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     let before = scene.document().await;
-    scene.leave(&contender("n", TTL)).await;
+    scene.leave(&waiter("n", TTL)).await;
     assert_eq!(scene.document().await, before);
-    assert_eq!(scene.release(&holder, token).await, Verdict::Released);
+    assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released);
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn g7_tombstones_are_written_only_when_asked_for_and_their_number_is_bound
         .map(|n| doc! { "o": format!("{n:032x}"), "e": { "$add": ["$$NOW", 60_000] } })
         .collect();
     scene.set(doc! { "x": ended }).await;
-    let last = contender("n", TTL);
+    let last = waiter("n", TTL);
     scene.mongo.release(&last, None, true).await.unwrap();
     let owners = |document: Document| -> Vec<String> {
         let ended = document.get_array("x").unwrap().iter();

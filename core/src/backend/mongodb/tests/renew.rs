@@ -1,15 +1,15 @@
 //! Tests for renewals.
 
 use super::*;
-use crate::period::Term;
+use crate::protocol::timing::Term;
 
-const OURS: Renewed = Renewed::Ours(Term::FullTtl);
+const OURS: RenewReply = RenewReply::Renewed(Term::FullTtl);
 
-fn renewal(contender: &Arc<Contender>, token: Token) -> Renewal {
-    Renewal::new(contender.clone(), token)
+fn renewal(waiter: &Arc<LockRequest>, token: Token) -> Renewal {
+    Renewal::new(waiter.clone(), token)
 }
 
-async fn renew(scene: &Scene, leases: Vec<Renewal>) -> Vec<Renewed> {
+async fn renew(scene: &Scene, leases: Vec<Renewal>) -> Vec<RenewReply> {
     let results = scene.mongo.renew(leases).await.unwrap();
     results.into_iter().map(Result::unwrap).collect()
 }
@@ -18,7 +18,7 @@ async fn renew(scene: &Scene, leases: Vec<Renewal>) -> Vec<Renewed> {
 async fn g2_a_renewal_sets_a_full_ttl_and_confirms_a_hand_off() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let next = contender("n", TTL);
+    let next = waiter("n", TTL);
     scene.intro(&next).await;
     scene.release(&holder, token).await;
     let token = Token::new(number(&scene.document().await, "t")).unwrap();
@@ -48,19 +48,19 @@ async fn g6_a_renewal_never_revives_or_re_creates() {
     let lease = || vec![renewal(&holder, token)];
     scene.expire().await;
     let before = scene.document().await;
-    assert_eq!(renew(&scene, lease()).await, [Renewed::NotOurs], "its time is over");
+    assert_eq!(renew(&scene, lease()).await, [RenewReply::Lost], "its time is over");
     assert_eq!(scene.document().await, before);
     scene.release(&holder, token).await;
-    assert_eq!(renew(&scene, lease()).await, [Renewed::NotOurs], "it was released");
+    assert_eq!(renew(&scene, lease()).await, [RenewReply::Lost], "it was released");
     let (other, later) = scene.hold(TTL).await;
     let before = scene.document().await;
     let wrong = [renewal(&holder, later), renewal(&other, token)];
     for wrong in wrong {
-        assert_eq!(renew(&scene, vec![wrong]).await, [Renewed::NotOurs]);
+        assert_eq!(renew(&scene, vec![wrong]).await, [RenewReply::Lost]);
     }
     assert_eq!(scene.document().await, before);
     scene.raw.delete_one(doc! { "_id": "n" }).await.unwrap();
-    assert_eq!(renew(&scene, lease()).await, [Renewed::NotOurs], "there is no document");
+    assert_eq!(renew(&scene, lease()).await, [RenewReply::Lost], "there is no document");
     assert_eq!(scene.raw.count_documents(doc! {}).await.unwrap(), 0);
 }
 
@@ -69,23 +69,22 @@ async fn g2_of_many_leases_each_is_judged_alone_slow() {
     let scene = Scene::new().await;
     let mut leases = Vec::new();
     for n in 0..620 {
-        leases.push(contender(&format!("n{n}"), 10 * TTL));
+        leases.push(waiter(&format!("n{n}"), 10 * TTL));
     }
-    let looks =
-        futures_util::future::join_all(leases.iter().map(|contender| scene.intro(contender)));
+    let looks = futures_util::future::join_all(leases.iter().map(|waiter| scene.intro(waiter)));
     let leases: Vec<_> =
         leases.iter().zip(looks.await).map(|(p, l)| renewal(p, granted(l))).collect();
     let lost = [3, 77, 499, 500, 619];
     for n in lost {
         let filter = doc! { "_id": format!("n{n}") };
-        let end = format!("h.o{}.u", leases[n].contender.owner);
+        let end = format!("h.o{}.u", leases[n].waiter.owner);
         let pipeline = vec![doc! { "$set": { end: { "$subtract": ["$$NOW", 1] } } }];
         scene.raw.update_one(filter, pipeline).await.unwrap();
     }
     let results = renew(&scene, leases).await;
     assert_eq!(results.len(), 620);
     for (n, result) in results.into_iter().enumerate() {
-        let expected = if lost.contains(&n) { Renewed::NotOurs } else { OURS };
+        let expected = if lost.contains(&n) { RenewReply::Lost } else { OURS };
         assert_eq!(result, expected, "{n}");
     }
 }

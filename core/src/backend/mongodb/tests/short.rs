@@ -3,8 +3,8 @@
 use super::*;
 
 async fn turn(scene: &Scene) -> Token {
-    let (contender, token) = scene.hold(TTL).await;
-    assert_eq!(scene.release(&contender, token).await, Verdict::Released);
+    let (waiter, token) = scene.hold(TTL).await;
+    assert_eq!(scene.release(&waiter, token).await, ReleaseReply::Released);
     token
 }
 
@@ -27,11 +27,11 @@ async fn g3_the_short_form_leaves_the_document_as_the_long_one_does() {
     assert_eq!(number(held, "t"), token.get());
     assert_eq!(time(held, "u") - time(held, "a"), 30_000);
     assert_eq!((time(&document, "u"), time(&document, "z")), (time(held, "u"), time(held, "a")));
-    assert_eq!(scene.release(&holder, token).await, Verdict::Released);
+    assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released);
     let document = scene.document().await;
     assert!(document.get_document("h").unwrap().is_empty());
     assert_eq!(time(&document, "u"), 0);
-    assert_eq!(scene.release(&holder, token).await, Verdict::Released, "sent again");
+    assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released, "sent again");
     assert!(turn(&scene).await > token);
 }
 
@@ -48,42 +48,42 @@ async fn g7_the_short_form_keeps_up_the_purge_date() {
 async fn g1_the_short_form_takes_no_held_lock_and_passes_no_queue() {
     let scene = uncontended_scene().await;
     let other = scene.client().await;
-    let held = contender("n", TTL);
-    let token = granted(other.contend(&held, Mode::Intro).await.unwrap());
-    let waiting = contender("n", TTL);
+    let held = waiter("n", TTL);
+    let token = granted(other.acquire(&held, Mode::Enqueue).await.unwrap());
+    let waiting = waiter("n", TTL);
     queued(scene.intro(&waiting).await);
     other.release(&held, Some(token), false).await.unwrap();
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
 
     let scene = uncontended_scene().await;
     let other = scene.client().await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
-    granted(other.contend(&first, Mode::Intro).await.unwrap());
-    queued(other.contend(&second, Mode::Intro).await.unwrap());
-    // Makes the lock free while a contender waits.
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
+    granted(other.acquire(&first, Mode::Enqueue).await.unwrap());
+    queued(other.acquire(&second, Mode::Enqueue).await.unwrap());
+    // Makes the lock free while a waiter waits.
     scene.set(doc! { "h": { "$literal": {} }, "u": DateTime::from_millis(0) }).await;
-    assert_eq!(scene.attempt(&contender("n", TTL)).await, Look::Busy);
+    assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
     assert_eq!(scene.holder().await, Some(second.owner.to_string()));
 }
 
 #[tokio::test]
 async fn g7_the_short_form_grants_nothing_while_a_tombstone_stands() {
     let scene = uncontended_scene().await;
-    let late = contender("n", TTL);
+    let late = waiter("n", TTL);
     scene.mongo.release(&late, None, true).await.unwrap();
     scene.use_short_form();
-    assert_eq!(scene.intro(&late).await, Look::Full);
+    assert_eq!(scene.intro(&late).await, AcquireReply::Full);
     assert_eq!(scene.holder().await, None);
 }
 
 #[tokio::test]
 async fn g7_the_short_form_works_again_when_the_tombstones_have_expired() {
     let scene = uncontended_scene().await;
-    scene.mongo.release(&contender("n", TTL), None, true).await.unwrap();
+    scene.mongo.release(&waiter("n", TTL), None, true).await.unwrap();
     let ended = doc! { "$map": { "input": "$x", "in": { "o": "$$this.o", "e": "$$NOW" } } };
     scene.set(doc! { "x": ended }).await;
     turn(&scene).await;
-    let granted = scene.mongo.shared.short_grant(&contender("n", TTL)).await;
+    let granted = scene.mongo.shared.short_grant(&waiter("n", TTL)).await;
     assert!(granted.unwrap().is_some());
 }
 
@@ -92,9 +92,9 @@ async fn g5_a_short_release_that_finds_somebody_waiting_hands_on() {
     let scene = uncontended_scene().await;
     let other = scene.client().await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    queued(other.contend(&waiting, Mode::Intro).await.unwrap());
-    assert_eq!(scene.release(&holder, token).await, Verdict::Released);
+    let waiting = waiter("n", TTL);
+    queued(other.acquire(&waiting, Mode::Enqueue).await.unwrap());
+    assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released);
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
     assert!(!scene.mongo.shared.uncontended.contains(&holder.name));
 }
@@ -104,15 +104,15 @@ async fn g8_a_short_release_of_a_lost_lease_is_told_so() {
     let scene = uncontended_scene().await;
     let (holder, token) = scene.hold(TTL).await;
     scene.expire().await;
-    assert_eq!(scene.release(&holder, token).await, Verdict::Lost);
+    assert_eq!(scene.release(&holder, token).await, ReleaseReply::Lost);
 }
 
 #[tokio::test]
 async fn g8_a_short_grant_whose_answer_was_lost_is_found_by_the_long_form() {
     let scene = uncontended_scene().await;
-    let contender = contender("n", TTL);
-    let token = granted(scene.intro(&contender).await);
-    assert_eq!(granted(scene.intro(&contender).await), token);
+    let waiter = waiter("n", TTL);
+    let token = granted(scene.intro(&waiter).await);
+    assert_eq!(granted(scene.intro(&waiter).await), token);
 }
 
 #[tokio::test]
@@ -121,8 +121,8 @@ async fn g6_a_short_release_leaves_the_lease_of_another_alone() {
     let other = scene.client().await;
     let (late, token) = scene.hold(TTL).await;
     scene.expire().await;
-    let holder = contender("n", TTL);
-    let next = granted(other.contend(&holder, Mode::Intro).await.unwrap());
+    let holder = waiter("n", TTL);
+    let next = granted(other.acquire(&holder, Mode::Enqueue).await.unwrap());
     let before = scene.document().await;
     for token in [token, next] {
         let released = scene.mongo.shared.short_release(&late, token).await;
@@ -130,7 +130,7 @@ async fn g6_a_short_release_leaves_the_lease_of_another_alone() {
         assert_eq!(scene.document().await, before);
     }
     scene.use_short_form();
-    assert_eq!(scene.release(&late, token).await, Verdict::Lost);
+    assert_eq!(scene.release(&late, token).await, ReleaseReply::Lost);
     assert_eq!(scene.document().await, before);
 }
 
@@ -142,5 +142,5 @@ async fn g8_a_short_grant_after_a_lost_lease_counts_that_one_as_lost() {
     scene.use_short_form();
     scene.hold(TTL).await;
     assert_eq!(number(&scene.document().await, "l"), token.get());
-    assert_eq!(scene.release(&lost, token).await, Verdict::Lost);
+    assert_eq!(scene.release(&lost, token).await, ReleaseReply::Lost);
 }

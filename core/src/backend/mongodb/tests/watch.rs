@@ -3,10 +3,10 @@
 use tokio::time::timeout;
 
 use super::*;
-use crate::clock;
-use crate::hold::registry::Inbox;
-use crate::owner::ClientId;
-use crate::wait::Notice;
+use crate::leases::registry::Inbox;
+use crate::protocol::owner::ClientId;
+use crate::protocol::waiter::Notice;
+use crate::runtime::clock;
 
 /// A time that never passes during a test.
 const LONG: Duration = ms(600_000);
@@ -83,11 +83,11 @@ async fn listening(scene: &Scene) -> i64 {
 async fn g5_a_release_wakes_the_one_that_it_hands_the_lock_to_and_nobody_else_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    scene.attempt(&contender("n", TTL)).await;
+    scene.attempt(&waiter("n", TTL)).await;
     assert!(streams(&scene).await.is_empty(), "not before it is needed");
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_mail, second_mail] =
-        [&first, &second].map(|contender| scene.registry.add_contender(contender.owner));
+        [&first, &second].map(|waiter| scene.registry.add_waiter(waiter.owner));
     let floor = queued(scene.intro(&first).await).floor;
     scene.intro(&second).await;
     listening(&scene).await;
@@ -100,13 +100,13 @@ async fn g5_a_release_wakes_the_one_that_it_hands_the_lock_to_and_nobody_else_sl
 }
 
 #[tokio::test]
-async fn g5_events_reach_contenders_of_other_clients() {
+async fn g5_events_reach_waiters_of_other_clients() {
     let scene = Scene::new().await;
     let (other, registry) = connect(&scene.url, &scene.collection).await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = registry.add_contender(waiting.owner);
-    queued(other.contend(&waiting, Mode::Intro).await.unwrap());
+    let waiting = waiter("n", TTL);
+    let inbox = registry.add_waiter(waiting.owner);
+    queued(other.acquire(&waiting, Mode::Enqueue).await.unwrap());
     scene.release(&holder, token).await;
     assert!(matches!(next_mail(&inbox).await, Notice::Granted(_) | Notice::Changed));
 }
@@ -119,7 +119,7 @@ async fn g7_a_client_that_ends_leaves_no_stream_on_the_server_slow() {
     for closes in [true, false] {
         let other = scene.client().await;
         let client = other.shared.client;
-        queued(other.contend(&contender("n", TTL), Mode::Intro).await.unwrap());
+        queued(other.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
         until("a change stream", || async { !streams_of(&scene, client).await.is_empty() }).await;
         if closes {
             other.close().await.unwrap();
@@ -133,8 +133,8 @@ async fn g7_a_client_that_ends_leaves_no_stream_on_the_server_slow() {
 async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
     let cursor = listening(&scene).await;
     let kill = doc! {
@@ -155,8 +155,8 @@ async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow()
 async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
-    // Simulates a handover that happened before the contender got its answer "queued".
-    let inbox = scene.registry.add_contender(holder.owner);
+    // Simulates a handover that happened before the waiter got its answer "queued".
+    let inbox = scene.registry.add_waiter(holder.owner);
     let shared = &scene.mongo.shared;
     shared.waiting.enter(holder.owner, &holder.name, 0, false, LONG, clock::Instant::now());
     shared.watch.start();
@@ -179,8 +179,8 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
         },
     };
     scene.mongo.shared.driver.database("admin").run_command(silence).await.unwrap();
-    let waiting = contender("n", TTL);
-    let _mailbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let _mailbox = scene.registry.add_waiter(waiting.owner);
     queued(scene.intro(&waiting).await);
     let cursor = listening(&scene).await;
     until("another stream", || async {
@@ -199,8 +199,8 @@ async fn g4_a_listener_cancelled_before_its_first_step_starts_again_slow() {
     }
     other.shutdown_background();
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let _mailbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let _mailbox = scene.registry.add_waiter(waiting.owner);
     queued(scene.intro(&waiting).await);
     listening(&scene).await;
 }
@@ -209,14 +209,14 @@ async fn g4_a_listener_cancelled_before_its_first_step_starts_again_slow() {
 async fn g4_one_connection_in_the_url_is_not_all_that_locks_get_slow() {
     let scene = Scene::at(&format!("{}&maxPoolSize=1", url("FENCELOCK_TEST_MONGODB_URL"))).await;
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let _mailbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let _mailbox = scene.registry.add_waiter(waiting.owner);
     queued(scene.intro(&waiting).await);
     listening(&scene).await;
     // The stream keeps its connection for 2.5 s at a time.
     let start = Instant::now();
     for _ in 0..10 {
-        let other = contender("m", TTL);
+        let other = waiter("m", TTL);
         let token = granted(scene.intro(&other).await);
         scene.release(&other, token).await;
     }
@@ -227,36 +227,36 @@ async fn g4_one_connection_in_the_url_is_not_all_that_locks_get_slow() {
 async fn g4_a_dropped_collection_wakes_everybody_slow() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
     listening(&scene).await;
     scene.raw.drop().await.unwrap();
     assert_eq!(next_mail(&inbox).await, Notice::Changed);
-    assert_eq!(scene.again(&waiting).await, Look::Gone);
+    assert_eq!(scene.again(&waiting).await, AcquireReply::Gone);
 }
 
 #[tokio::test]
 async fn g4_the_first_in_line_looks_when_the_holders_time_is_over_slow() {
     let scene = Scene::new().await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     let (_, token) = scene.hold(ms(6_000)).await;
     queued(scene.intro(&waiting).await);
     assert_eq!(next_mail(&inbox).await, Notice::Changed);
     assert!(granted(scene.again(&waiting).await) > token);
 }
 
-/// The new holder dies right after the handover, long before any contender's next look.
+/// The new holder dies right after the handover, long before any waiter's next look.
 #[tokio::test]
 async fn g4_who_becomes_first_in_line_looks_when_the_next_holders_time_is_over_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(LONG).await;
-    let dead = contender("n", TTL);
+    let dead = waiter("n", TTL);
     let other = scene.client().await;
-    queued(other.contend(&dead, Mode::Intro).await.unwrap());
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    queued(other.acquire(&dead, Mode::Enqueue).await.unwrap());
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     assert!(!queued(scene.intro(&waiting).await).first);
     listening(&scene).await;
     scene.release(&holder, token).await;
@@ -269,10 +269,10 @@ async fn g4_one_behind_a_dead_first_looks_a_second_later_slow() {
     let scene = Scene::new().await;
     scene.hold(ms(6_000)).await;
     let other = scene.client().await;
-    queued(other.contend(&contender("n", ms(300)), Mode::Intro).await.unwrap());
+    queued(other.acquire(&waiter("n", ms(300)), Mode::Enqueue).await.unwrap());
     other.close().await.unwrap();
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     assert!(!queued(scene.intro(&waiting).await).first);
     assert_eq!(next_mail(&inbox).await, Notice::Changed);
     granted(scene.again(&waiting).await);
@@ -282,8 +282,8 @@ async fn g4_one_behind_a_dead_first_looks_a_second_later_slow() {
 async fn g4_a_standalone_server_is_read_until_the_lock_is_there() {
     let scene = Scene::standalone().await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     queued(scene.intro(&waiting).await);
     no_mail(&inbox, ms(150)).await;
     scene.release(&holder, token).await;
@@ -297,8 +297,8 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_there() {
 async fn g1_malformed_events_are_ignored_slow() {
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
     listening(&scene).await;
     // Gives the client time to read all names once, which finds nothing.

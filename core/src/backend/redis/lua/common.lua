@@ -1,4 +1,4 @@
--- The first part of each script that can give the lock to a contender.
+-- The first part of each script that can give the lock to a waiter.
 -- KEYS: lock, queue, token record, then the keys of queue.lua or quorum_queue.lua (all in one
 --   cluster slot)
 -- ARGV: 1 owner value (in force_release, the value to end), 2 start of the channel names
@@ -8,9 +8,9 @@
 --                 lease was released, and the lock is resting
 -- lock            string, owner value of the holder
 -- queue           sorted set with two parts:
---                 - The line of contenders: owner value -> order = max(last order + 1, server
---                   microseconds). The order is the sign of life until the contender looks again
---                 - After the line, owner ids -> BEHIND + microseconds. A contender in the line
+--                 - The line of waiters: owner value -> order = max(last order + 1, server
+--                   microseconds). The order is the sign of life until the waiter looks again
+--                 - After the line, owner ids -> BEHIND + microseconds. A waiter in the line
 --                   counts as alive until then. Any other owner id has ended, and the server
 --                   remembers that until then. A token in place of an owner id is the receipt of a
 --                   release; see release.lua
@@ -53,7 +53,7 @@ local function now()
   return micros
 end
 
--- Returns the first contender in the line and its order, or nothing if the line is empty.
+-- Returns the first waiter in the line and its order, or nothing if the line is empty.
 local function first_in_line()
   local first = redis.call('ZRANGE', QUEUE, '0', '0', 'WITHSCORES')
   local order = tonumber(first[2])
@@ -62,7 +62,7 @@ local function first_in_line()
   end
 end
 
--- Removes a contender from the queue. If its owner id has ended, the queue still remembers that.
+-- Removes a waiter from the queue. If its owner id has ended, the queue still remembers that.
 local function leave(owner)
   if redis.call('ZREM', QUEUE, owner) == 1 then
     redis.call('ZREM', QUEUE, string.sub(owner, 5, 36))

@@ -1,4 +1,4 @@
--- One look of a contender, if contend_free.lua did not grant the lock.
+-- One look of a waiter, if contend_free.lua did not grant the lock.
 -- ARGV: 1 owner value, 2 start of the channel names, 3 ttl ms, 4 mode: intro | again | try,
 --   5 highest token that this client has seen, 16 digits, 6 limit, if it isn't 1
 -- Returns the token as text if this call granted the lock. Otherwise, it returns
@@ -44,7 +44,7 @@ end
 
 local rank
 if mode == 'again' or redis.call('ZSCORE', QUEUE, id) then
-  -- A repeated look never adds the contender, because its owner id may have ended.
+  -- A repeated look never adds the waiter, because its owner id may have ended.
   rank = redis.call('ZRANK', QUEUE, me)
   if not rank then
     return {'gone'}
@@ -89,7 +89,7 @@ if not rank then
   end
 end
 -- This comes before ZADD, because a full server rejects a script that begins with ZADD. A queued
--- contender must keep its place.
+-- waiter must keep its place.
 redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 if rank then
   redis.call('ZADD', QUEUE, BEHIND + now() + math.min(ttl, LIFE_SPAN) * 1000, id)

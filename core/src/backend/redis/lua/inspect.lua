@@ -1,6 +1,6 @@
 -- Returns the stored data of one name. It writes nothing.
 -- KEYS: lock, queue, token record, leases; see common.lua and queue.lua
--- ARGV: 1 maximum number of bytes of a value, 2 maximum number of contenders, and of leases
+-- ARGV: 1 maximum number of bytes of a value, 2 maximum number of waiters, and of leases
 -- Returns {value or nil, PTTL, token record or nil, {owner value, order, ...}, microseconds,
 --   {owner value, ms, ..., owner id, token, ...} of the leases that share the lock}
 local value = redis.call('GET', KEYS[1])

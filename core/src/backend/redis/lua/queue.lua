@@ -124,11 +124,11 @@ local function grant(owner, ttl, limit)
   return token
 end
 
--- Grants the lock to the first live contender, and to the next ones while there is room. The lock
--- must be free or held by `group`. This also removes the dead contenders before them, at most 100
+-- Grants the lock to the first live waiter, and to the next ones while there is room. The lock
+-- must be free or held by `group`. This also removes the dead waiters before them, at most 100
 -- in one call.
 -- `me` counts as alive because it is asking right now. It gets `my_ttl` and no message. All other
--- contenders get only a claim window, so a dead one can't block the lock for longer.
+-- waiters get only a claim window, so a dead one can't block the lock for longer.
 -- Returns the token of `me`, if it got the lock, and the reason for the end: nil = the queue is
 -- empty, 'waits' = there is no more room, 'more' = the next call must continue.
 local function hand_over(me, my_ttl)

@@ -4,7 +4,7 @@
 -- Returns {result, server microseconds, ...}:
 --   'granted', token; 'cold', ms until it is in service; 'gone'; 'newer';
 --   'queued', holder's remaining ms, smallest token of a later vote, 1 if first in line,
---     1 if the holder is foreign, 1 if an earlier contender is there
+--     1 if the holder is foreign, 1 if an earlier waiter is there
 local me, ttl, mode, floor = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[5])
 local id = string.sub(me, 5, 36)
 
@@ -28,7 +28,7 @@ if layout and layout ~= '1' then
 end
 if holder ~= me then
   if mode == 'again' then
-    -- A repeated look never adds the contender, because its owner id may have ended.
+    -- A repeated look never adds the waiter, because its owner id may have ended.
     if not redis.call('ZRANK', QUEUE, me) then
       return {'gone', now()}
     end
@@ -37,7 +37,7 @@ if holder ~= me then
   end
 end
 
--- Adds the contender to the queue, or renews its sign of life there.
+-- Adds the waiter to the queue, or renews its sign of life there.
 local function wait_here()
   if mode == 'again' then
     -- This comes first, because a full server rejects a script that begins with ZADD.
@@ -56,7 +56,7 @@ if holder == me then
     redis.call('PEXPIRE', LOCK, left)
     return {'granted', now(), token}
   end
-  -- The contender has given this vote back. An earlier contender gets it, or `me` gets a new vote.
+  -- The waiter has given this vote back. An earlier waiter gets it, or `me` gets a new vote.
   local head = first_in_line()
   if head and head < me then
     redis.call('DEL', LOCK)

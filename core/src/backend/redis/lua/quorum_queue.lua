@@ -2,7 +2,7 @@
 -- common.lua, in place of queue.lua.
 -- KEYS: see common.lua. The last key is the mark.
 --
--- queue   ordered by ticket: the time, in microseconds, at which a contender began to wait. Owner
+-- queue   ordered by ticket: the time, in microseconds, at which a waiter began to wait. Owner
 --         ids begin with it, so all servers have the same order and compute the same token
 -- mark    string, "in <start> <run>" or "out <end> <run>", in server microseconds. A server
 --         without a mark is new or has lost its data. With the mark of another run, its data may
@@ -49,7 +49,7 @@ local function is_in_service()
   return state == 'in' or state == 'out' and since <= now()
 end
 
--- Votes for this contender, even if another one had the vote. Read the record before this call.
+-- Votes for this waiter, even if another one had the vote. Read the record before this call.
 local function grant(owner, ttl, floor)
   -- Without a record, the last token is unknown. It was at most one second ahead of the clock.
   local new = math.max(token and token + 1 or now() - 1000000, ticket(owner), floor or 0)
@@ -65,7 +65,7 @@ local function grant(owner, ttl, floor)
   write_record(ttl)
 end
 
--- Gives the free vote to the first live contender, and removes the dead ones before it. This works
+-- Gives the free vote to the first live waiter, and removes the dead ones before it. This works
 -- as in queue.lua, but a ticket is no sign of life, because it isn't this server's time.
 local function hand_over(me, my_ttl, floor)
   for _ = 1, MOST_DEAD do

@@ -1,4 +1,4 @@
--- Releases a lease, withdraws a contender, or cleans up after a loss, if release_free.lua did not.
+-- Releases a lease, withdraws a waiter, or cleans up after a loss, if release_free.lua did not.
 -- `holder` comes from release_free.lua.
 -- ARGV: 1 owner value, 2 start of the channel names, 3 token (0 = none known), 4 '1' to remember
 --   that the owner id has ended, 5 ms for which the lock rests after this lease, if it does

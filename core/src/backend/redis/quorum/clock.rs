@@ -1,10 +1,10 @@
-//! The quorum clock: the median of the servers' clocks. It orders contenders, and reveals a server
+//! The quorum clock: the median of the servers' clocks. It orders waiters, and reveals a server
 //! with a clock that has jumped ahead.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::clock::Instant;
+use crate::runtime::clock::Instant;
 
 /// The maximum lead of a server's clock. A server further ahead gives no votes, because it would
 /// end leases early.

@@ -11,14 +11,14 @@ use tokio::time::sleep;
 
 use super::Nodes;
 use super::place::{Answer, Place, Standing};
-use crate::backend::{Contender, Look};
-use crate::clock::Instant;
+use crate::backend::{AcquireReply, LockRequest};
 use crate::error::{Error, ErrorKind, Result};
-use crate::period::Term;
+use crate::protocol::timing::Term;
+use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 pub(super) struct Contest {
-    pub(super) contender: Arc<Contender>,
+    pub(super) waiter: Arc<LockRequest>,
     state: Mutex<State>,
     /// Signals that there may be something to ask.
     changed: Notify,
@@ -35,10 +35,10 @@ struct State {
 }
 
 impl Contest {
-    pub(super) fn new(contender: Arc<Contender>, place: Place, nodes: usize) -> Self {
+    pub(super) fn new(waiter: Arc<LockRequest>, place: Place, nodes: usize) -> Self {
         let errors = vec![None; nodes];
         let state = State { place, errors, is_driven: false, has_ended: false };
-        Contest { contender, state: Mutex::new(state), changed: Notify::new(), told: Notify::new() }
+        Contest { waiter, state: Mutex::new(state), changed: Notify::new(), told: Notify::new() }
     }
 
     /// Starts the task, unless it is running or has nothing to do.
@@ -59,7 +59,7 @@ impl Contest {
                 if state.has_ended {
                     return;
                 }
-                let asks = state.place.due(now, |node| nodes.may_ask(node, &self.contender, now));
+                let asks = state.place.due(now, |node| nodes.may_ask(node, &self.waiter, now));
                 if asks.is_empty() && answers.is_empty() && state.place.is_complete(now) {
                     state.is_driven = false;
                     return;
@@ -67,8 +67,8 @@ impl Contest {
                 (asks, state.place.alarm(now))
             };
             for (node, ask) in asks {
-                let (nodes, contender) = (nodes.clone(), self.contender.clone());
-                answers.push(async move { (node, nodes.ask(node, &contender, ask).await) });
+                let (nodes, waiter) = (nodes.clone(), self.waiter.clone());
+                answers.push(async move { (node, nodes.ask(node, &waiter, ask).await) });
             }
             tokio::select! {
                 Some((node, answer)) = answers.next() => {
@@ -105,15 +105,15 @@ impl Contest {
         self.changed.notify_one();
         self.told.notify_waiters();
         if is_lost {
-            nodes.events.revoked(self.contender.owner);
+            nodes.events.revoked(self.waiter.owner);
         } else if after && !before {
-            nodes.events.changed(self.contender.owner);
+            nodes.events.changed(self.waiter.owner);
         }
         output
     }
 
     /// Waits until the look has a result.
-    pub(super) async fn look(&self, nodes: &Nodes, limit: Duration) -> Result<Look> {
+    pub(super) async fn look(&self, nodes: &Nodes, limit: Duration) -> Result<AcquireReply> {
         let mut end = std::pin::pin!(sleep(limit));
         loop {
             let mut told = std::pin::pin!(self.told.notified());
@@ -128,14 +128,14 @@ impl Contest {
         }
     }
 
-    fn verdict(&self, nodes: &Nodes) -> Option<Result<Look>> {
+    fn verdict(&self, nodes: &Nodes) -> Option<Result<AcquireReply>> {
         let state = self.state();
         match state.place.standing(Instant::now()) {
             Standing::Won(token, until) => {
-                Token::new(token).map(|token| Ok(Look::Granted(token, Term::Until(until))))
+                Token::new(token).map(|token| Ok(AcquireReply::Granted(token, Term::Until(until))))
             }
-            Standing::Queued => Some(Ok(Look::Queued(nodes.told_by_us()))),
-            Standing::Busy => Some(Ok(Look::Busy)),
+            Standing::Queued => Some(Ok(AcquireReply::Queued(nodes.told_by_us()))),
+            Standing::Busy => Some(Ok(AcquireReply::Busy)),
             Standing::Alone => Some(Err(nodes.out_of_reach(&state.errors))),
             // More nodes failed than a majority can spare, so there is nothing to wait for.
             Standing::Open => {

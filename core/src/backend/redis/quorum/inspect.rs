@@ -14,11 +14,11 @@ use super::node::{Node, Service};
 use crate::backend::redis::replies::newer_layout;
 use crate::backend::redis::scripts::{self, vote};
 use crate::backend::redis::{Shared, value};
-use crate::clock::{Instant, within};
+use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::error::Result;
-use crate::guarantees::{Guarantee, Safety};
-use crate::info::{HolderInfo, LockInfo};
 use crate::name::Name;
+use crate::runtime::clock::{Instant, within};
 
 /// The minimum wait for the other servers after a majority has answered.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -122,8 +122,8 @@ impl Nodes {
         if answers.len() >= self.majority() { Ok(answers) } else { Err(self.out_of_reach(&errors)) }
     }
 
-    /// Combines the answers into the view of a majority. A contender with fewer votes still waits.
-    /// A contender that fewer servers know has just come or just gone, and is left out.
+    /// Combines the answers into the view of a majority. A waiter with fewer votes still waits.
+    /// A waiter that fewer servers know has just come or just gone, and is left out.
     fn common(&self, infos: Vec<LockInfo>) -> LockInfo {
         let is_common = |shows: &dyn Fn(&LockInfo) -> bool| {
             infos.iter().filter(|i| shows(i)).count() >= self.majority()

@@ -1,8 +1,8 @@
 //! One lock on 3 or 5 independent Redis servers (experimental).
 //!
-//! Each server has a queue and gives one *vote*. The contender with the votes of a majority holds
-//! the lock. Each owner id begins with a *ticket*: the time at which the contender began to wait.
-//! So all servers queue in the same order. A contender that hasn't won gives its votes back to an
+//! Each server has a queue and gives one *vote*. The waiter with the votes of a majority holds
+//! the lock. Each owner id begins with a *ticket*: the time at which the waiter began to wait.
+//! So all servers queue in the same order. A waiter that hasn't won gives its votes back to an
 //! earlier one. So split votes end after one more round trip.
 //!
 //! `place.rs` has the rules for clients, and `lua/quorum_*.lua` the rules for servers.
@@ -28,18 +28,19 @@ use super::subscription::Subscription;
 use super::tls::Tls;
 use super::{Route, Shared};
 use crate::backend::{
-    Backend, Contender, Events, Look, Mode, Queued, Renewal, Renewed, Request, Verdict,
+    AcquireReply, Backend, Events, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
+    Request,
 };
-use crate::clock::{Instant, within};
+use crate::config::settings::Settings;
+use crate::config::url::Target;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
-use crate::guarantees::Guarantee;
-use crate::info::LockInfo;
 use crate::name::Name;
-use crate::owner::{ClientId, OwnerId};
-use crate::period::{Pace, Term};
-use crate::settings::Settings;
+use crate::protocol::owner::{ClientId, OwnerId};
+use crate::protocol::timing::{PollSchedule, Term};
+use crate::runtime::clock::{Instant, within};
 use crate::token::Token;
-use crate::url::Target;
 
 mod clock;
 mod contest;
@@ -137,33 +138,33 @@ impl Backend for Quorum {
         self.nodes.clock.at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
     }
 
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
-        let (nodes, contender) = (self.nodes.clone(), contender.clone());
-        Box::pin(async move { nodes.contend(contender, mode).await })
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+        let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
+        Box::pin(async move { nodes.acquire(waiter, mode).await })
     }
 
     fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
-    ) -> Request<Verdict> {
-        let (nodes, contender) = (self.nodes.clone(), contender.clone());
-        Box::pin(async move { nodes.release(&contender, token, mark, None).await })
+    ) -> Request<ReleaseReply> {
+        let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
+        Box::pin(async move { nodes.release(&waiter, token, mark, None).await })
     }
 
-    fn rest(
+    fn release_after(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Token,
         mark: bool,
         left: Duration,
-    ) -> Request<Verdict> {
-        let (nodes, contender) = (self.nodes.clone(), contender.clone());
-        Box::pin(async move { nodes.release(&contender, Some(token), mark, Some(left)).await })
+    ) -> Request<ReleaseReply> {
+        let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
+        Box::pin(async move { nodes.release(&waiter, Some(token), mark, Some(left)).await })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<Renewed>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
         let nodes = self.nodes.clone();
         Box::pin(async move { Ok(nodes.renew(leases.into()).await) })
     }
@@ -264,9 +265,13 @@ impl Nodes {
         Ok(())
     }
 
-    async fn contend(self: &Arc<Self>, contender: Arc<Contender>, mode: Mode) -> Result<Look> {
-        let owner = contender.owner;
-        let limit = self.request_limit(&contender);
+    async fn acquire(
+        self: &Arc<Self>,
+        waiter: Arc<LockRequest>,
+        mode: Mode,
+    ) -> Result<AcquireReply> {
+        let owner = waiter.owner;
+        let limit = self.request_limit(&waiter);
         let known = self.contests().get(&owner).cloned();
         let contest = match known {
             Some(contest) => contest,
@@ -276,12 +281,12 @@ impl Nodes {
                 let now = Instant::now();
                 let ahead = self.clock.at(now).map(|time| owner.ticket().abs_diff(time));
                 if ahead.is_none_or(|ahead| u128::from(ahead) > clock::TOLERANCE.as_micros()) {
-                    return Ok(Look::Gone);
+                    return Ok(AcquireReply::Gone);
                 }
-                let jitter = owner.share_of(Pace::BRISK.look_period(contender.ttl) / 10);
+                let jitter = owner.share_of(PollSchedule::FAST.poll_interval(waiter.ttl) / 10);
                 let (nodes, is_try) = (self.nodes.len(), mode == Mode::Try);
-                let place = Place::new(nodes, contender.ttl, jitter, is_try, now);
-                let contest = Arc::new(Contest::new(contender.clone(), place, nodes));
+                let place = Place::new(nodes, waiter.ttl, jitter, is_try, now);
+                let contest = Arc::new(Contest::new(waiter.clone(), place, nodes));
                 self.contests().insert(owner, contest.clone());
                 contest
             }
@@ -289,21 +294,21 @@ impl Nodes {
         contest.ensure_driven(self);
         // This is less than the limit of the request, so that the error can name the servers.
         let look = contest.look(self, limit * 4 / 5).await;
-        if matches!(look, Ok(Look::Busy)) {
+        if matches!(look, Ok(AcquireReply::Busy)) {
             // A failed try leaves no place behind. An entry on a silent server expires by itself.
-            let _ = self.release(&contender, None, false, None).await;
+            let _ = self.release(&waiter, None, false, None).await;
         }
         look
     }
 
     async fn release(
         self: &Arc<Self>,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: Option<Token>,
         mark: bool,
         rest: Option<Duration>,
-    ) -> Result<Verdict> {
-        let contest = self.contests().remove(&contender.owner);
+    ) -> Result<ReleaseReply> {
+        let contest = self.contests().remove(&waiter.owner);
         let traces = match contest {
             Some(contest) => contest.end(),
             // An earlier release removed the contest, but got no answer from a majority.
@@ -311,8 +316,8 @@ impl Nodes {
         };
         let mut open = self.nodes.len();
         let releases = traces.into_iter().map(|(node, may_arrive)| {
-            let (nodes, contender) = (self.clone(), contender.clone());
-            async move { nodes.nodes[node].release(&contender, token, may_arrive, rest).await }
+            let (nodes, waiter) = (self.clone(), waiter.clone());
+            async move { nodes.nodes[node].release(&waiter, token, may_arrive, rest).await }
         });
         let mut releases: FuturesUnordered<_> = releases.collect();
         let (mut answers, mut released, mut trouble) = (0, 0, None);
@@ -328,17 +333,17 @@ impl Nodes {
             if answers >= self.majority() {
                 finish(releases);
                 let is_released = released + open >= self.majority();
-                return Ok(if is_released { Verdict::Released } else { Verdict::Lost });
+                return Ok(if is_released { ReleaseReply::Released } else { ReleaseReply::Lost });
             }
         }
         match trouble {
-            // No majority ever knew this contender.
-            None => Ok(Verdict::Lost),
+            // No majority ever knew this waiter.
+            None => Ok(ReleaseReply::Lost),
             Some(error) => Err(error),
         }
     }
 
-    async fn renew(self: &Arc<Self>, leases: Arc<[Renewal]>) -> Vec<Result<Renewed>> {
+    async fn renew(self: &Arc<Self>, leases: Arc<[Renewal]>) -> Vec<Result<RenewReply>> {
         let renewals = (0..self.nodes.len()).map(|node| {
             let (nodes, leases) = (self.clone(), leases.clone());
             async move { nodes.renew_at(node, &leases).await }
@@ -364,8 +369,10 @@ impl Nodes {
         }
         finish(renewals);
         let judge = |votes: Votes| match votes.until {
-            Some(until) if votes.ours >= self.majority() => Ok(Renewed::Ours(Term::Until(until))),
-            _ if votes.others > self.minority() => Ok(Renewed::NotOurs),
+            Some(until) if votes.ours >= self.majority() => {
+                Ok(RenewReply::Renewed(Term::Until(until)))
+            }
+            _ if votes.others > self.minority() => Ok(RenewReply::Lost),
             _ => Err(Error::unavailable(format!(
                 "fewer than {} servers of {} answered",
                 self.majority(),
@@ -390,7 +397,7 @@ impl Nodes {
             let is_ours = is_ours && self.clock.says(node, time, sent, received);
             let renewed =
                 |place: &mut Place, now| place.renewed(node, is_ours, sent, lease.ttl, now);
-            let until = self.of(Some(lease.contender.owner), renewed).flatten();
+            let until = self.of(Some(lease.waiter.owner), renewed).flatten();
             Some((is_ours, until))
         };
         leases.iter().zip(results).map(judge).collect()
@@ -400,10 +407,10 @@ impl Nodes {
     async fn ask(
         self: &Arc<Self>,
         number: usize,
-        contender: &Contender,
+        waiter: &LockRequest,
         ask: Ask,
     ) -> Result<Answer> {
-        let answer = self.answer(number, contender, ask).await;
+        let answer = self.answer(number, waiter, ask).await;
         self.nodes[number].note(&answer);
         answer
     }
@@ -412,13 +419,13 @@ impl Nodes {
     async fn answer(
         self: &Arc<Self>,
         number: usize,
-        contender: &Contender,
+        waiter: &LockRequest,
         ask: Ask,
     ) -> Result<Answer> {
-        let (node, limit) = (&self.nodes[number], contender.ttl.min(self.request_timeout));
+        let (node, limit) = (&self.nodes[number], waiter.ttl.min(self.request_timeout));
         let sent = Instant::now();
-        let mut request = std::pin::pin!(node.ask(contender, ask, self.longest_ttl));
-        let patience = Pace::BRISK.look_period(contender.ttl) / 4;
+        let mut request = std::pin::pin!(node.ask(waiter, ask, self.longest_ttl));
+        let patience = PollSchedule::FAST.poll_interval(waiter.ttl) / 4;
         let mut answer = within(patience, request.as_mut()).await;
         if answer.is_none() {
             node.is_silent(true);
@@ -442,12 +449,12 @@ impl Nodes {
         Ok(Answer::Out)
     }
 
-    fn may_ask(&self, node: usize, contender: &Contender, now: Instant) -> bool {
-        self.nodes[node].may_be_asked(now, Pace::BRISK.look_period(contender.ttl))
+    fn may_ask(&self, node: usize, waiter: &LockRequest, now: Instant) -> bool {
+        self.nodes[node].may_be_asked(now, PollSchedule::FAST.poll_interval(waiter.ttl))
     }
 
-    fn request_limit(&self, contender: &Contender) -> Duration {
-        Pace::BRISK.request_limit(contender.ttl, self.request_timeout)
+    fn request_limit(&self, waiter: &LockRequest) -> Duration {
+        PollSchedule::FAST.request_limit(waiter.ttl, self.request_timeout)
     }
 
     /// Subscribes to the messages of the servers. A server sends one when it gives a vote or wants
@@ -456,7 +463,7 @@ impl Nodes {
         self.nodes.iter().for_each(|node| node.server.subscription.start());
     }
 
-    /// Returns the state of a queued contender. An event tells the core about each change, so the
+    /// Returns the state of a queued waiter. An event tells the core about each change, so the
     /// core rarely looks by itself.
     fn told_by_us(&self) -> Queued {
         Queued { remaining: None, floor: u64::MAX, first: false, foreign: false }

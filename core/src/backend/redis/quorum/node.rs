@@ -14,9 +14,9 @@ use crate::backend::redis::scripts::{Script, vote};
 use crate::backend::redis::subscription::{Listener, owner};
 use crate::backend::redis::value::owner_value;
 use crate::backend::redis::{Shared, millis};
-use crate::backend::{Contender, Renewal};
-use crate::clock::Instant;
+use crate::backend::{LockRequest, Renewal};
 use crate::error::{Error, Result};
+use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 pub(super) struct Node {
@@ -89,14 +89,14 @@ impl Node {
     /// Sends one request of a place. Returns the answer and the server's time.
     pub(super) async fn ask(
         &self,
-        contender: &Contender,
+        waiter: &LockRequest,
         ask: Ask,
         longest_ttl: Duration,
     ) -> Result<(Answer, Option<Micros>)> {
         match ask {
             Ask::Vote { is_known, floor } => {
-                let mut call = self.call(&vote::CONTEND, contender);
-                call.arg(&self.server.channels).arg(millis(contender.ttl));
+                let mut call = self.call(&vote::CONTEND, waiter);
+                call.arg(&self.server.channels).arg(millis(waiter.ttl));
                 call.arg(if is_known { "again" } else { "intro" });
                 call.arg(floor).arg(millis(longest_ttl));
                 let reply = self.server.run(&vote::CONTEND, &call, 0).await?;
@@ -105,16 +105,16 @@ impl Node {
                 Ok((answer.ok_or_else(newer_layout)?, Some(time)))
             }
             Ask::Raise(token) => {
-                let call = self.renewal(contender, contender.ttl, token);
+                let call = self.renewal(waiter, waiter.ttl, token);
                 let reply = self.server.run(&vote::RENEW, &call, 0).await?;
                 let (is_ours, time) = self.renewed(&reply)?;
-                Ok((if is_ours { Answer::Raised } else { Answer::NotOurs }, Some(time)))
+                Ok((if is_ours { Answer::Raised } else { Answer::Lost }, Some(time)))
             }
             Ask::Forget { floor } => {
-                let mut call = self.call(&vote::RELEASE, contender);
+                let mut call = self.call(&vote::RELEASE, waiter);
                 call.arg(&self.server.channels).arg(0).arg(0).arg(0).arg(floor);
                 self.server.run(&vote::RELEASE, &call, 0).await?;
-                Ok((Answer::NotOurs, None))
+                Ok((Answer::Lost, None))
             }
         }
     }
@@ -123,12 +123,12 @@ impl Node {
     /// the vote.
     pub(super) async fn release(
         &self,
-        contender: &Contender,
+        waiter: &LockRequest,
         token: Option<Token>,
         mark: bool,
         rest: Option<Duration>,
     ) -> Result<bool> {
-        let mut call = self.call(&vote::RELEASE, contender);
+        let mut call = self.call(&vote::RELEASE, waiter);
         call.arg(&self.server.channels).arg(token.map_or(0, Token::get)).arg(u8::from(mark));
         if let Some(rest) = rest {
             call.arg(millis(rest).max(1));
@@ -142,8 +142,8 @@ impl Node {
     /// Renews the server's votes for these leases.
     pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<(bool, Micros)>> {
         let mut batch = self.server.batch(leases.len());
-        for Renewal { contender, token, ttl } in leases {
-            let call = self.renewal(contender, *ttl, token.get());
+        for Renewal { waiter, token, ttl } in leases {
+            let call = self.renewal(waiter, *ttl, token.get());
             self.server.add(&mut batch, call, 0);
         }
         let replies = self.server.run_all(&vote::RENEW, &batch, None).await;
@@ -174,21 +174,21 @@ impl Node {
         known.ok_or_else(|| self.server.server.unexpected("the handshake"))
     }
 
-    fn call(&self, script: &Script, contender: &Contender) -> Cmd {
-        let keys = self.server.prefix.keys(&contender.name);
+    fn call(&self, script: &Script, waiter: &LockRequest) -> Cmd {
+        let keys = self.server.prefix.keys(&waiter.name);
         let mut call = script.call(4);
         call.arg(&keys.lock)
             .arg(keys.queue())
             .arg(keys.record())
             .arg(self.server.prefix.mark())
-            .arg(owner_value(contender, self.server.client));
+            .arg(owner_value(waiter, self.server.client));
         call
     }
 
-    fn renewal(&self, contender: &Contender, ttl: Duration, token: u64) -> Cmd {
-        let keys = self.server.prefix.keys(&contender.name);
+    fn renewal(&self, waiter: &LockRequest, ttl: Duration, token: u64) -> Cmd {
+        let keys = self.server.prefix.keys(&waiter.name);
         let mut call = vote::RENEW.call(2);
-        call.arg(&keys.lock).arg(keys.record()).arg(owner_value(contender, self.server.client));
+        call.arg(&keys.lock).arg(keys.record()).arg(owner_value(waiter, self.server.client));
         call.arg(millis(ttl)).arg(format!("{token:016}"));
         call
     }

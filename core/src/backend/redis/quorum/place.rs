@@ -1,4 +1,4 @@
-//! One contender or lease on all nodes: its votes, and the next requests. No I/O and no clock.
+//! One waiter or lease on all nodes: its votes, and the next requests. No I/O and no clock.
 //!
 //! A vote counts only while the node can't give it away without a new request. Such a request
 //! carries a floor above the token of the vote. A late copy of an older request has a lower floor.
@@ -6,26 +6,26 @@
 
 use std::time::Duration;
 
-use crate::clock::Instant;
-use crate::period::{Pace, claim_window, deadline};
+use crate::protocol::timing::{PollSchedule, claim_window, deadline};
+use crate::runtime::clock::Instant;
 
 /// The shortest and the longest pause between two requests while a foreign client has the vote.
-/// Only the first contender in line asks this often.
+/// Only the first waiter in line asks this often.
 const FOREIGN_POLL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 /// The pause after an error. Each further error doubles it, up to a look period.
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
-/// The minimum time that a try waits for later contenders to give way.
+/// The minimum time that a try waits for later waiters to give way.
 const GIVING_WAY: Duration = Duration::from_millis(50);
 
 /// A request to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     /// Asks for the node's vote, which counts only with a token from `floor` on. `is_known` means
-    /// that this contender is in the node's queue.
+    /// that this waiter is in the node's queue.
     Vote { is_known: bool, floor: u64 },
     /// Asks the node to raise the token of its vote to this one.
     Raise(u64),
-    /// Asks the node to forget this contender until the next request. A vote with a token from
+    /// Asks the node to forget this waiter until the next request. A vote with a token from
     /// `floor` on is a later one, and stays.
     Forget { floor: u64 },
 }
@@ -35,14 +35,14 @@ pub(super) enum Ask {
 pub(super) enum Answer {
     Vote(u64),
     Queued(Queued),
-    /// This contender has no place in the node's queue.
+    /// This waiter has no place in the node's queue.
     Gone,
     /// The node gives no votes for now.
     Out,
     /// The node raised the token of its vote.
     Raised,
-    /// The node no longer votes for this contender, or has forgotten it.
-    NotOurs,
+    /// The node no longer votes for this waiter, or has forgotten it.
+    Lost,
     /// The node did not answer, or it answered with an error.
     Nothing,
 }
@@ -55,7 +55,7 @@ pub(super) struct Queued {
     pub(super) floor: u64,
     pub(super) is_first: bool,
     pub(super) is_foreign: bool,
-    /// An earlier contender has the vote or waits for it.
+    /// An earlier waiter has the vote or waits for it.
     pub(super) is_late: bool,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Queued {
 pub(super) enum Standing {
     /// The place holds the lock, with this token and until this instant.
     Won(u64, Instant),
-    /// A majority knows the contender.
+    /// A majority knows the waiter.
     Queued,
     /// The try failed.
     Busy,
@@ -98,9 +98,9 @@ struct Seat {
     foreign_poll: Duration,
     /// The time of the last answer from the node while it was giving votes.
     answered: Option<Instant>,
-    /// The node may know this contender.
+    /// The node may know this waiter.
     was_asked: bool,
-    /// A request that can queue this contender has no answer, and may still arrive.
+    /// A request that can queue this waiter has no answer, and may still arrive.
     may_arrive: bool,
 }
 
@@ -145,7 +145,7 @@ impl Place {
     }
 
     fn period(&self) -> Duration {
-        Pace::BRISK.look_period(self.ttl)
+        PollSchedule::FAST.poll_interval(self.ttl)
     }
 
     /// Returns the requests that are due now. Each node that `may_ask` accepts gets one at a time.
@@ -244,7 +244,7 @@ impl Place {
                     vote.until = vote.until.max(deadline(sent, ttl));
                 }
             }
-            Answer::NotOurs => {
+            Answer::Lost => {
                 seat.give_up_vote();
                 seat.queued = None;
                 seat.next = if matches!(ask, Ask::Forget { .. }) { now.plus(period) } else { now };
@@ -276,7 +276,7 @@ impl Place {
         self.judge(now);
     }
 
-    /// Makes the next request due, because an earlier contender may wait at this node. A lease
+    /// Makes the next request due, because an earlier waiter may wait at this node. A lease
     /// keeps its votes.
     pub(super) fn changed(&mut self, node: usize, now: Instant) {
         self.seats[node].next = now;
@@ -319,7 +319,7 @@ impl Place {
         self.until(lease)
     }
 
-    /// Returns true if a lease has lost so many votes that another contender may get a majority.
+    /// Returns true if a lease has lost so many votes that another waiter may get a majority.
     pub(super) fn is_lost(&self, now: Instant) -> bool {
         self.lease.is_some() && self.votes(now).count() < self.majority()
     }
@@ -345,7 +345,7 @@ impl Place {
         }
     }
 
-    /// Returns the time until which a try waits for later contenders to give way. After a majority
+    /// Returns the time until which a try waits for later waiters to give way. After a majority
     /// has queued the try, it waits for one more round trip.
     fn patient_until(&self) -> Instant {
         let queued = self.seats.iter().filter(|seat| seat.queued.is_some());
@@ -356,7 +356,7 @@ impl Place {
         })
     }
 
-    /// Returns the nodes that may know this contender, each with true if a request may still arrive
+    /// Returns the nodes that may know this waiter, each with true if a request may still arrive
     /// there.
     pub(super) fn traces(&self) -> Vec<(usize, bool)> {
         let trace = |(node, seat): (usize, &Seat)| {
@@ -455,7 +455,7 @@ impl Seat {
     }
 
     fn ask_to_forget(&mut self) -> Ask {
-        // From now on, another contender may get this vote.
+        // From now on, another waiter may get this vote.
         self.give_up_vote();
         if let Some((_, queued)) = self.queued.take() {
             self.floor = self.floor.max(queued.floor);

@@ -1,8 +1,8 @@
 //! Tests of inspect, list and force_release.
 
 use super::*;
-use crate::backend::{Renewal, Renewed, Verdict};
-use crate::info::{LockInfo, LockState};
+use crate::backend::{ReleaseReply, RenewReply, Renewal};
+use crate::diagnostics::info::{LockInfo, LockState};
 use crate::{ErrorKind, Result};
 
 impl Scene {
@@ -23,7 +23,7 @@ impl Scene {
 async fn inspect_shows_holder_and_queue() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&first).await;
     scene.intro(&second).await;
     // 10 ms longer than the assertion needs, because the server's clock measures the time.
@@ -52,8 +52,8 @@ async fn inspect_shows_free_and_foreign_locks() {
     let info = scene.inspect("n").await.unwrap();
     assert_eq!(info.state, LockState::Free);
     assert!(info.owner.is_none() && info.token.is_none() && info.ttl_left.is_none());
-    let (contender, token) = scene.hold(TTL).await;
-    scene.redis.release(&contender, Some(token), false).await.unwrap();
+    let (waiter, token) = scene.hold(TTL).await;
+    scene.redis.release(&waiter, Some(token), false).await.unwrap();
     assert_eq!(scene.inspect("n").await.unwrap().token, None, "nobody holds it");
 
     let value = [b"\xff", "x".repeat(5000).as_bytes()].concat();
@@ -78,15 +78,15 @@ async fn list_shows_what_is_held_or_waited_for_and_nothing_else() {
         expected.push(format!("orders/{n}"));
     }
     expected.extend(["*".to_owned(), "{a}b".to_owned(), "é\n".to_owned()]);
-    let looks = expected.iter().map(|n| scene.redis.contend(&contender(n, TTL), Mode::Intro));
+    let looks = expected.iter().map(|n| scene.redis.acquire(&waiter(n, TTL), Mode::Enqueue));
     for look in futures_util::future::join_all(looks).await {
         granted(look.unwrap());
     }
     scene.set(format!("{PREFIX}foreign"), "theirs");
     expected.push("foreign".to_owned());
-    // This lock is free at the moment, but has a contender.
+    // This lock is free at the moment, but has a waiter.
     let (_, _) = scene.hold(TTL).await;
-    scene.intro(&contender("n", TTL)).await;
+    scene.intro(&waiter("n", TTL)).await;
     scene.expire_lock();
     expected.push("n".to_owned());
     // These are no locks: other types, other prefixes, impossible names, records and tombstones.
@@ -96,7 +96,7 @@ async fn list_shows_what_is_held_or_waited_for_and_nothing_else() {
     scene.set([PREFIX.as_bytes(), b"\xff"].concat(), "x");
     scene.set(PREFIX, "x");
     scene.set(format!("{PREFIX}~fl9:x"), "x");
-    scene.redis.release(&contender("left", TTL), None, true).await.unwrap();
+    scene.redis.release(&waiter("left", TTL), None, true).await.unwrap();
     expected.sort();
     let mut names = scene.names().await;
     names.sort();
@@ -107,10 +107,10 @@ async fn list_shows_what_is_held_or_waited_for_and_nothing_else() {
 async fn list_with_an_empty_prefix_shows_only_locks_of_this_library() {
     let mut scene = Scene::new().await;
     scene.redis = connect_with_prefix(&scene.server.url(), "").await;
-    granted(scene.intro(&contender("ours", TTL)).await);
+    granted(scene.intro(&waiter("ours", TTL)).await);
     scene.set("session:1", "not a lock");
     scene.set("foreign", "theirs");
-    scene.intro(&contender("foreign", TTL)).await;
+    scene.intro(&waiter("foreign", TTL)).await;
     let mut names = scene.names().await;
     names.sort();
     assert_eq!(names, ["foreign", "ours"]);
@@ -121,7 +121,7 @@ async fn list_takes_the_prefix_literally() {
     let mut scene = Scene::new().await;
     for (prefix, other) in [("a*b?", "axxbxn"), ("[a-c]:", "b:n"), ("\\d", "dn"), ("^]-", "^n")] {
         let redis = connect_with_prefix(&scene.server.url(), prefix).await;
-        granted(redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap());
+        granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
         scene.set(other, "x");
         let names: Vec<_> = redis.list().await.unwrap().into_iter().map(|i| i.name).collect();
         assert_eq!(names, ["n"], "{prefix}");
@@ -136,7 +136,7 @@ async fn force_release_ends_the_lease_tells_its_client_and_hands_on() {
     inbox.subscribe(scene.redis.shared.prefix.channel(scene.redis.shared.client)).unwrap();
     assert!(!scene.force_release("n").await.unwrap(), "nobody holds it");
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
     assert!(scene.force_release("n").await.unwrap());
     let messages: Vec<String> =
@@ -146,9 +146,9 @@ async fn force_release_ends_the_lease_tells_its_client_and_hands_on() {
     // The old holder has lost the lock in every respect, and the next holder keeps it.
     let lease = Renewal::new(holder.clone(), token);
     let renewed = scene.redis.renew(vec![lease]).await.unwrap().remove(0).unwrap();
-    assert_eq!(renewed, Renewed::NotOurs);
+    assert_eq!(renewed, RenewReply::Lost);
     let verdict = scene.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(verdict, Verdict::Lost);
+    assert_eq!(verdict, ReleaseReply::Lost);
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&waiting, &scene.redis)));
     assert_eq!(scene.record().unwrap().2, token.get());
 }

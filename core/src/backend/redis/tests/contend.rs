@@ -2,17 +2,17 @@
 
 use super::*;
 use crate::ErrorKind;
-use crate::period::Term;
+use crate::protocol::timing::Term;
 
 #[tokio::test]
 async fn g1_a_free_lock_is_taken_with_a_limit_on_every_key() {
     let mut scene = Scene::new().await;
     let before = scene.micros();
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let after = scene.micros();
     assert!((before..=after).contains(&token.get()), "tokens are the server's microseconds");
     let names = keys("n");
-    assert_eq!(scene.get(&names.lock), Some(owner_value(&contender, &scene.redis)));
+    assert_eq!(scene.get(&names.lock), Some(owner_value(&waiter, &scene.redis)));
     assert_just_below(scene.pttl(&names.lock), TTL);
     assert_eq!(scene.record(), Some((token.get(), "H".to_owned(), token.get() - 1)));
     assert_just_below(scene.pttl(&names.record), ms(600_000) + TTL);
@@ -31,11 +31,11 @@ async fn g3_a_client_that_saw_a_token_gets_a_higher_one_from_a_new_primary_that_
         let () = scene.command(&["FLUSHALL"]);
         if queue {
             let other = scene.client().await;
-            scene.enqueue(&contender("n", TTL), &other, ms(60_000));
+            scene.enqueue(&waiter("n", TTL), &other, ms(60_000));
         }
-        let (contender, next) = scene.hold(TTL).await;
+        let (waiter, next) = scene.hold(TTL).await;
         assert!(next > seen, "{next:?} after {seen:?}");
-        scene.redis.release(&contender, Some(next), false).await.unwrap();
+        scene.redis.release(&waiter, Some(next), false).await.unwrap();
         assert!(scene.hold(TTL).await.1 > next);
     }
 }
@@ -49,9 +49,9 @@ async fn g3_the_token_record_of_a_lock_in_use_does_not_expire() {
         let token = scene.micros() - age.as_micros() as u64 - 1;
         let text = format!("{token} R {}", token - 1);
         let () = scene.command(&["SET", &record, &text, "PX", "500000"]);
-        let (contender, _) = scene.hold(ttl).await;
+        let (waiter, _) = scene.hold(ttl).await;
         assert_just_below(scene.pttl(&record), ms(600_000) + ttl);
-        scene.redis.release(&contender, None, false).await.unwrap();
+        scene.redis.release(&waiter, None, false).await.unwrap();
     }
 }
 
@@ -59,7 +59,7 @@ async fn g3_the_token_record_of_a_lock_in_use_does_not_expire() {
 async fn g1_a_held_lock_is_not_granted_to_others() {
     let mut scene = Scene::new().await;
     let (_, token) = scene.hold(TTL).await;
-    let [second, third] = [contender("n", TTL), contender("n", TTL)];
+    let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
     let before = scene.micros();
     let look = queued(scene.intro(&second).await);
     assert!(look.first && !look.foreign);
@@ -73,20 +73,20 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
     assert_just_below(scene.pttl(&names.queue), ms(120_000));
     // The order is the first sign of life. Only a repeated look writes another one.
     assert_eq!(scene.known_for(&second), None);
-    assert_eq!(scene.attempt(&contender("n", TTL)).await, Look::Busy);
+    assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
     assert_eq!(scene.queue(), expected, "a try never queues");
 }
 
 #[tokio::test]
 async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let lock = keys("n").lock;
     let () = scene.command(&["PEXPIRE", &lock, "20000"]);
-    for mode in [Mode::Intro, Mode::Try, Mode::Again] {
+    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
         assert_eq!(
-            scene.redis.contend(&contender, mode).await.unwrap(),
-            Look::Granted(token, Term::FullTtl)
+            scene.redis.acquire(&waiter, mode).await.unwrap(),
+            AcquireReply::Granted(token, Term::FullTtl)
         );
         assert_just_below(scene.pttl(&lock), TTL);
     }
@@ -95,20 +95,20 @@ async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
 #[tokio::test]
 async fn g8_a_lease_whose_record_was_lost_gets_one_again() {
     let mut scene = Scene::new().await;
-    let (contender, first) = scene.hold(TTL).await;
+    let (waiter, first) = scene.hold(TTL).await;
     let () = scene.command(&["DEL", &keys("n").record]);
-    let token = granted(scene.intro(&contender).await);
+    let token = granted(scene.intro(&waiter).await);
     assert!(token > first);
     assert_eq!(scene.record(), Some((token.get(), "H".to_owned(), token.get() - 1)));
     assert_just_below(scene.pttl(&keys("n").record), ms(600_000) + TTL);
-    assert_eq!(granted(scene.intro(&contender).await), token);
+    assert_eq!(granted(scene.intro(&waiter).await), token);
 }
 
 #[tokio::test]
 async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life_slow() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&first).await;
     scene.intro(&second).await;
     let names = keys("n");
@@ -118,8 +118,8 @@ async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life_slow() {
     assert!(!queued(scene.intro(&second).await).first);
     let same: Vec<String> = scene.command(&line);
     assert_eq!(order, same);
-    for contender in [&first, &second] {
-        assert_just_below(scene.known_for(contender).unwrap(), ms(6_000));
+    for waiter in [&first, &second] {
+        assert_just_below(scene.known_for(waiter).unwrap(), ms(6_000));
     }
 }
 
@@ -127,7 +127,7 @@ async fn g8_an_intro_sent_again_keeps_its_place_and_is_a_sign_of_life_slow() {
 async fn g4_a_look_again_is_a_sign_of_life_and_keeps_the_queue_slow() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", ms(900))];
+    let [first, second] = [waiter("n", TTL), waiter("n", ms(900))];
     scene.intro(&first).await;
     scene.intro(&second).await;
     let names = keys("n");
@@ -136,20 +136,20 @@ async fn g4_a_look_again_is_a_sign_of_life_and_keeps_the_queue_slow() {
     assert!(!queued(scene.again(&second).await).first);
     assert_just_below(scene.pttl(&names.queue), ms(120_000));
     // The sign of life lasts for min(ttl, 6 s) from now.
-    for (contender, life) in [(first, ms(6_000)), (second, ms(900))] {
-        assert_just_below(scene.known_for(&contender).unwrap(), life);
+    for (waiter, life) in [(first, ms(6_000)), (second, ms(900))] {
+        assert_just_below(scene.known_for(&waiter).unwrap(), life);
     }
 }
 
 #[tokio::test]
 async fn g7_a_look_again_never_introduces() {
     let mut scene = Scene::new().await;
-    let contender = contender("n", TTL);
-    assert_eq!(scene.again(&contender).await, Look::Gone);
+    let waiter = waiter("n", TTL);
+    assert_eq!(scene.again(&waiter).await, AcquireReply::Gone);
     assert!(scene.all_keys().is_empty());
     let (_, token) = scene.hold(TTL).await;
     let before = scene.all_keys();
-    assert_eq!(scene.again(&contender).await, Look::Gone);
+    assert_eq!(scene.again(&waiter).await, AcquireReply::Gone);
     assert_eq!(scene.all_keys(), before);
     assert_eq!(scene.record().map(|r| r.0), Some(token.get()));
 }
@@ -157,15 +157,15 @@ async fn g7_a_look_again_never_introduces() {
 #[tokio::test]
 async fn g7_an_intro_that_comes_after_its_end_finds_the_tombstone() {
     let mut scene = Scene::new().await;
-    let late = contender("n", TTL);
+    let late = waiter("n", TTL);
     scene.redis.release(&late, None, true).await.unwrap();
     for held in [false, true] {
         if held {
             scene.hold(TTL).await;
         }
         let before = scene.all_keys();
-        assert_eq!(scene.intro(&late).await, Look::Gone);
-        assert_eq!(scene.attempt(&late).await, Look::Gone);
+        assert_eq!(scene.intro(&late).await, AcquireReply::Gone);
+        assert_eq!(scene.attempt(&late).await, AcquireReply::Gone);
         assert_eq!(scene.all_keys(), before);
     }
     assert!(scene.queue().is_empty());
@@ -175,12 +175,12 @@ async fn g7_an_intro_that_comes_after_its_end_finds_the_tombstone() {
 #[tokio::test]
 async fn g7_an_intro_that_comes_after_its_end_does_not_pass_the_queue_either() {
     let mut scene = Scene::new().await;
-    let [late, waiting] = [contender("n", TTL), contender("n", TTL)];
+    let [late, waiting] = [waiter("n", TTL), waiter("n", TTL)];
     scene.redis.release(&late, None, true).await.unwrap();
     scene.hold(TTL).await;
     scene.intro(&waiting).await;
     scene.expire_lock();
-    assert_eq!(scene.intro(&late).await, Look::Gone);
+    assert_eq!(scene.intro(&late).await, AcquireReply::Gone);
     assert_eq!(scene.get(&keys("n").lock), None);
 }
 
@@ -191,10 +191,10 @@ async fn g1_a_foreign_holder_excludes_us_and_is_told_apart() {
     // redis-py, redlock and other clients write such values.
     for value in ["5f0b7a3c-95d1-4a0e-8d4e-3d1a3a0a8f11", "", "fl1:x", "flx:"] {
         let () = scene.command(&["SET", &lock, value, "NX", "PX", "20000"]);
-        let look = queued(scene.intro(&contender("n", TTL)).await);
+        let look = queued(scene.intro(&waiter("n", TTL)).await);
         assert!(look.foreign, "{value:?}");
         assert_just_below(look.remaining.unwrap().as_millis() as i64, ms(20_000));
-        assert_eq!(scene.attempt(&contender("n", TTL)).await, Look::Busy);
+        assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
         assert_eq!(scene.get(&lock).as_deref(), Some(value));
         let () = scene.command(&["FLUSHALL"]);
     }
@@ -203,8 +203,8 @@ async fn g1_a_foreign_holder_excludes_us_and_is_told_apart() {
 #[tokio::test]
 async fn g1_a_foreign_holder_without_a_limit_has_no_remaining_time() {
     let mut scene = Scene::new().await;
-    scene.set(keys("n").lock, "for ever");
-    let waiting = contender("n", TTL);
+    scene.set(keys("n").lock, "forever");
+    let waiting = waiter("n", TTL);
     let look = queued(scene.intro(&waiting).await);
     assert!(look.foreign && look.first && look.remaining.is_none());
     let look = queued(scene.again(&waiting).await);
@@ -219,8 +219,8 @@ async fn g1_a_newer_layout_is_unsupported_and_left_untouched() {
     let mut scene = Scene::new().await;
     let lock = keys("n").lock;
     scene.set(&lock, "fl2:whatever");
-    for mode in [Mode::Intro, Mode::Try, Mode::Again] {
-        let error = scene.redis.contend(&contender("n", TTL), mode).await.unwrap_err();
+    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
+        let error = scene.redis.acquire(&waiter("n", TTL), mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unsupported);
     }
     assert_eq!(scene.all_keys(), [lock]);
@@ -231,17 +231,17 @@ async fn g1_a_key_of_another_type_is_a_conflict_before_anything_is_written() {
     let mut scene = Scene::new().await;
     let lock = keys("n").lock;
     let () = scene.command(&["HSET", &lock, "a", "b"]);
-    let contender = contender("n", TTL);
-    for mode in [Mode::Intro, Mode::Try, Mode::Again] {
-        let error = scene.redis.contend(&contender, mode).await.unwrap_err();
+    let waiter = waiter("n", TTL);
+    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
+        let error = scene.redis.acquire(&waiter, mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Conflict);
         assert!(!error.is_passing());
     }
-    let error = scene.redis.release(&contender, Token::new(1), true).await.unwrap_err();
+    let error = scene.redis.release(&waiter, Token::new(1), true).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Conflict);
-    assert_eq!(scene.redis.inspect(&contender.name).await.unwrap_err().kind(), ErrorKind::Conflict);
+    assert_eq!(scene.redis.inspect(&waiter.name).await.unwrap_err().kind(), ErrorKind::Conflict);
     assert_eq!(
-        scene.redis.force_release(&contender.name).await.unwrap_err().kind(),
+        scene.redis.force_release(&waiter.name).await.unwrap_err().kind(),
         ErrorKind::Conflict
     );
     assert_eq!(scene.all_keys(), [lock]);
@@ -252,11 +252,11 @@ async fn g3_tokens_grow_over_releases_expiry_and_loss_of_data() {
     let mut scene = Scene::new().await;
     let mut last = 0;
     for round in 0..60 {
-        let (contender, token) = scene.hold(TTL).await;
+        let (waiter, token) = scene.hold(TTL).await;
         assert!(token.get() > last, "round {round}");
         last = token.get();
         match round % 3 {
-            0 => drop(scene.redis.release(&contender, Some(token), false).await.unwrap()),
+            0 => drop(scene.redis.release(&waiter, Some(token), false).await.unwrap()),
             1 => scene.expire_lock(),
             _ => scene.command(&["FLUSHALL"]),
         }
@@ -270,7 +270,7 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     scene.set(keys("n").record, format!("{ahead} R {}", ahead - 5));
     let (holder, token) = scene.hold(TTL).await;
     assert_eq!(token.get(), ahead + 1);
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     assert_eq!(queued(scene.intro(&waiting).await).floor, ahead + 2);
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(granted(scene.again(&waiting).await).get(), ahead + 2);
@@ -282,12 +282,12 @@ async fn g3_tokens_beyond_32_bits_come_back_to_the_digit() {
     // Slightly below the largest integer that a double can hold exactly.
     let last = (1_u64 << 53) - 10;
     scene.set(keys("n").record, format!("{last} R 1"));
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     assert_eq!(token.get(), last + 1);
     assert_eq!(scene.record(), Some((last + 1, "H".to_owned(), 1)));
     assert_eq!(
-        scene.redis.release(&contender, Some(token), false).await.unwrap(),
-        crate::backend::Verdict::Released
+        scene.redis.release(&waiter, Some(token), false).await.unwrap(),
+        crate::backend::ReleaseReply::Released
     );
     assert_eq!(scene.record(), Some((last + 1, "R".to_owned(), 1)));
 }
@@ -297,7 +297,7 @@ async fn g5_a_clock_set_back_does_not_reorder_the_queue() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
     let ahead = scene.micros() + 60_000_000;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let member = owner_value(&first, &scene.redis);
     let () = scene.command(&["ZADD", &keys("n").queue, &ahead.to_string(), &member]);
     scene.intro(&second).await;
@@ -311,13 +311,10 @@ async fn g10_names_are_data_and_never_part_of_a_script_or_pattern() {
     let mut scene = Scene::new().await;
     let names = ["a\" b", "'", "]] --", "*", "a?[b]\\", "\r\nSET x y\r\n", "🔒", "{x}", "%s%.0f"];
     for name in names {
-        let contender = contender(name, TTL);
-        let token = granted(scene.intro(&contender).await);
-        assert_eq!(
-            scene.get(&format!("{PREFIX}{name}")),
-            Some(owner_value(&contender, &scene.redis))
-        );
-        scene.redis.release(&contender, Some(token), false).await.unwrap();
+        let waiter = waiter(name, TTL);
+        let token = granted(scene.intro(&waiter).await);
+        assert_eq!(scene.get(&format!("{PREFIX}{name}")), Some(owner_value(&waiter, &scene.redis)));
+        scene.redis.release(&waiter, Some(token), false).await.unwrap();
         assert_eq!(scene.get(&format!("{PREFIX}{name}")), None);
     }
 }

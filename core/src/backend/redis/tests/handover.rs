@@ -1,8 +1,8 @@
-//! Tests of the handover to the first live contender: `hand_over` in `queue.lua`, from every
+//! Tests of the handover to the first live waiter: `hand_over` in `queue.lua`, from every
 //! script.
 
 use super::*;
-use crate::backend::Verdict;
+use crate::backend::ReleaseReply;
 
 #[tokio::test]
 async fn g5_a_release_hands_the_lock_to_the_first_in_line_and_tells_its_client() {
@@ -15,11 +15,11 @@ async fn g5_a_release_hands_the_lock_to_the_first_in_line_and_tells_its_client()
     other_inbox.subscribe(scene.redis.shared.prefix.channel(other.shared.client)).unwrap();
 
     let (holder, token) = scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let floor = queued(scene.intro(&first).await).floor;
-    other.contend(&second, Mode::Intro).await.unwrap();
+    other.acquire(&second, Mode::Enqueue).await.unwrap();
     let verdict = scene.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(verdict, Verdict::Released);
+    assert_eq!(verdict, ReleaseReply::Released);
 
     let member = owner_value(&first, &scene.redis);
     assert_eq!(scene.get(&keys("n").lock), Some(member.clone()));
@@ -29,7 +29,7 @@ async fn g5_a_release_hands_the_lock_to_the_first_in_line_and_tells_its_client()
     assert_eq!(message, format!("{member} {next}"));
     assert_eq!(scene.queue(), [owner_value(&second, &other)]);
 
-    // Only the client of the next contender gets a message.
+    // Only the client of the next waiter gets a message.
     let next = Token::new(next).unwrap();
     scene.redis.release(&first, Some(next), false).await.unwrap();
     let message: String = other_inbox.get_message().unwrap().get_payload().unwrap();
@@ -43,7 +43,7 @@ async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
     for (ttl, window) in [(TTL, ms(5_000)), (ms(2_000), ms(2_000))] {
         let mut scene = Scene::new().await;
         let (holder, token) = scene.hold(TTL).await;
-        let waiting = contender("n", ttl);
+        let waiting = waiter("n", ttl);
         scene.intro(&waiting).await;
         scene.redis.release(&holder, Some(token), false).await.unwrap();
         let names = keys("n");
@@ -58,10 +58,10 @@ async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
 }
 
 #[tokio::test]
-async fn g4_a_dead_contender_is_passed_over() {
+async fn g4_a_dead_waiter_is_passed_over() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [dead, alive, late] = [contender("n", TTL), contender("n", TTL), contender("n", ms(300))];
+    let [dead, alive, late] = [waiter("n", TTL), waiter("n", TTL), waiter("n", ms(300))];
     let redis = scene.client().await;
     scene.enqueue(&dead, &redis, ms(6_001));
     scene.enqueue(&late, &redis, ms(301));
@@ -76,12 +76,12 @@ async fn g4_who_looked_again_in_time_is_alive_however_long_it_waits() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     let redis = scene.client().await;
-    let [dead, alive] = [contender("n", TTL), contender("n", TTL)];
+    let [dead, alive] = [waiter("n", TTL), waiter("n", TTL)];
     scene.enqueue(&dead, &redis, ms(60_000));
     scene.enqueue(&alive, &redis, ms(50_000));
     let now = BEHIND.parse::<u64>().unwrap() + scene.micros();
-    for (contender, until) in [(&dead, now - 1_000), (&alive, now + 30_000_000)] {
-        let owner = contender.owner.to_string();
+    for (waiter, until) in [(&dead, now - 1_000), (&alive, now + 30_000_000)] {
+        let owner = waiter.owner.to_string();
         let () = scene.command(&["ZADD", &keys("n").queue, &until.to_string(), &owner]);
     }
     scene.redis.release(&holder, Some(token), false).await.unwrap();
@@ -94,7 +94,7 @@ async fn g4_who_looked_again_in_time_is_alive_however_long_it_waits() {
 async fn g5_a_newcomer_that_finds_the_lock_free_does_not_pass_those_who_wait_slow() {
     let mut scene = Scene::new().await;
     let (_, token) = scene.hold(TTL).await;
-    let [waiting, newcomer] = [contender("n", TTL), contender("n", TTL)];
+    let [waiting, newcomer] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&waiting).await;
     scene.expire_lock();
     let look = queued(scene.intro(&newcomer).await);
@@ -112,24 +112,24 @@ async fn g5_a_newcomer_that_finds_the_lock_free_does_not_pass_those_who_wait_slo
 async fn g5_a_try_does_not_pass_those_who_wait() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
     scene.expire_lock();
-    assert_eq!(scene.attempt(&contender("n", TTL)).await, Look::Busy);
+    assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&waiting, &scene.redis)));
     assert!(scene.queue().is_empty());
 }
 
 #[tokio::test]
 async fn g4_newcomers_and_tries_do_not_wait_behind_the_dead() {
-    for mode in [Mode::Intro, Mode::Try] {
+    for mode in [Mode::Enqueue, Mode::Try] {
         let mut scene = Scene::new().await;
         let redis = scene.client().await;
         for ago in [60_000, 50_000, 40_000] {
-            scene.enqueue(&contender("n", TTL), &redis, ms(ago));
+            scene.enqueue(&waiter("n", TTL), &redis, ms(ago));
         }
-        let contender = contender("n", TTL);
-        granted(scene.redis.contend(&contender, mode).await.unwrap());
+        let waiter = waiter("n", TTL);
+        granted(scene.redis.acquire(&waiter, mode).await.unwrap());
         let names = keys("n");
         assert_just_below(scene.pttl(&names.lock), TTL);
         assert_eq!(scene.all_keys(), [names.lock, names.record]);
@@ -138,15 +138,15 @@ async fn g4_newcomers_and_tries_do_not_wait_behind_the_dead() {
 
 #[tokio::test]
 async fn g4_the_first_in_line_takes_a_free_lock_when_it_looks() {
-    for mode in [Mode::Intro, Mode::Again] {
+    for mode in [Mode::Enqueue, Mode::Poll] {
         let mut scene = Scene::new().await;
         scene.hold(TTL).await;
-        let [first, second] = [contender("n", TTL), contender("n", TTL)];
+        let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
         scene.intro(&first).await;
         scene.again(&first).await;
         scene.intro(&second).await;
         scene.expire_lock();
-        let token = granted(scene.redis.contend(&first, mode).await.unwrap());
+        let token = granted(scene.redis.acquire(&first, mode).await.unwrap());
         assert_eq!(scene.record().unwrap().0, token.get());
         assert_just_below(scene.pttl(&keys("n").lock), TTL);
         assert_eq!(scene.queue(), [owner_value(&second, &scene.redis)]);
@@ -158,9 +158,9 @@ async fn g4_the_first_in_line_takes_a_free_lock_when_it_looks() {
 async fn g4_a_look_by_anybody_hands_a_free_lock_to_the_first_in_line() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let [first, second, third] = [contender("n", TTL), contender("n", TTL), contender("n", TTL)];
-    for contender in [&first, &second, &third] {
-        scene.intro(contender).await;
+    let [first, second, third] = [waiter("n", TTL), waiter("n", TTL), waiter("n", TTL)];
+    for waiter in [&first, &second, &third] {
+        scene.intro(waiter).await;
     }
     scene.expire_lock();
     let look = queued(scene.again(&third).await);
@@ -174,26 +174,26 @@ async fn g4_a_look_by_anybody_hands_a_free_lock_to_the_first_in_line() {
 }
 
 #[tokio::test]
-async fn g5_a_contender_that_is_late_but_not_yet_passed_over_keeps_its_place() {
-    for mode in [Mode::Intro, Mode::Again] {
+async fn g5_a_waiter_that_is_late_but_not_yet_passed_over_keeps_its_place() {
+    for mode in [Mode::Enqueue, Mode::Poll] {
         let mut scene = Scene::new().await;
         let redis = scene.client().await;
-        let [dead, late, next] = [contender("n", TTL), contender("n", TTL), contender("n", TTL)];
+        let [dead, late, next] = [waiter("n", TTL), waiter("n", TTL), waiter("n", TTL)];
         scene.enqueue(&dead, &redis, ms(60_000));
         scene.enqueue(&late, &redis, ms(50_000));
         scene.enqueue(&next, &redis, ms(100));
-        // This is the first look at the free lock. It removes the dead contender, so `late` is
+        // This is the first look at the free lock. It removes the dead waiter, so `late` is
         // first.
-        granted(redis.contend(&late, mode).await.unwrap());
+        granted(redis.acquire(&late, mode).await.unwrap());
         assert_eq!(scene.queue(), [owner_value(&next, &redis)]);
     }
-    // Behind a live holder, a late contender counts as alive again after its look.
+    // Behind a live holder, a late waiter counts as alive again after its look.
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let late = contender("n", TTL);
+    let late = waiter("n", TTL);
     let redis = scene.client().await;
     scene.enqueue(&late, &redis, ms(50_000));
-    assert!(queued(redis.contend(&late, Mode::Again).await.unwrap()).first);
+    assert!(queued(redis.acquire(&late, Mode::Poll).await.unwrap()).first);
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&late, &redis)));
 }
@@ -202,38 +202,38 @@ async fn g5_a_contender_that_is_late_but_not_yet_passed_over_keeps_its_place() {
 async fn g4_a_place_that_was_passed_over_is_gone() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [dead, alive] = [contender("n", TTL), contender("n", TTL)];
+    let [dead, alive] = [waiter("n", TTL), waiter("n", TTL)];
     let redis = scene.client().await;
     scene.enqueue(&dead, &redis, ms(7_000));
     scene.enqueue(&alive, &redis, ms(10));
     scene.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(redis.contend(&dead, Mode::Again).await.unwrap(), Look::Gone);
+    assert_eq!(redis.acquire(&dead, Mode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test]
-async fn g4_many_dead_contenders_are_dropped_a_hundred_at_a_time() {
+async fn g4_many_dead_waiters_are_dropped_a_hundred_at_a_time() {
     let mut scene = Scene::new().await;
     let redis = scene.client().await;
     for n in 0..150 {
-        scene.enqueue(&contender("n", TTL), &redis, ms(60_000 - n));
+        scene.enqueue(&waiter("n", TTL), &redis, ms(60_000 - n));
     }
-    let contender = contender("n", TTL);
-    let look = queued(scene.intro(&contender).await);
+    let waiter = waiter("n", TTL);
+    let look = queued(scene.intro(&waiter).await);
     assert_eq!((look.remaining, look.first), (Some(Duration::ZERO), true), "look on at once");
     assert_eq!(scene.queue().len(), 51);
-    granted(scene.again(&contender).await);
+    granted(scene.again(&waiter).await);
     assert!(scene.queue().is_empty());
 }
 
 #[tokio::test]
-async fn g4_what_is_no_contender_of_ours_in_the_queue_is_dropped() {
+async fn g4_what_is_no_waiter_of_ours_in_the_queue_is_dropped() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     let now = scene.micros();
     for member in ["", "x", "fl1:0:0:30000", "fl2:x"] {
         let () = scene.command(&["ZADD", &keys("n").queue, &now.to_string(), member]);
     }
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&waiting, &scene.redis)));
@@ -243,21 +243,21 @@ async fn g4_what_is_no_contender_of_ours_in_the_queue_is_dropped() {
 async fn g5_after_a_del_by_an_administrator_the_queue_goes_on_in_order() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&first).await;
     scene.intro(&second).await;
     scene.expire_lock();
-    // The old holder's release reports the loss, and gives the lock to the next contender.
+    // The old holder's release reports the loss, and gives the lock to the next waiter.
     let verdict = scene.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(verdict, Verdict::Lost);
+    assert_eq!(verdict, ReleaseReply::Lost);
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&first, &scene.redis)));
 }
 
 #[tokio::test]
-async fn g5_contenders_behind_a_foreign_holder_keep_their_order() {
+async fn g5_waiters_behind_a_foreign_holder_keep_their_order() {
     let mut scene = Scene::new().await;
     scene.set(keys("n").lock, "foreign");
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&first).await;
     scene.intro(&second).await;
     scene.expire_lock();

@@ -5,8 +5,8 @@ use std::net::TcpListener;
 
 use super::*;
 use crate::ErrorKind;
-use crate::backend::{Renewal, Renewed, Verdict};
-use crate::period::Term;
+use crate::backend::{ReleaseReply, RenewReply, Renewal};
+use crate::protocol::timing::Term;
 
 /// Returns the minimum permissions, as the page for users lists them.
 fn rights() -> Vec<&'static str> {
@@ -38,28 +38,28 @@ async fn the_smallest_rights_are_enough_for_everything() {
     let (redis, registry) = connect(&add_user(&server, "locker", &rights())).await;
     let mut scene = Scene { raw: raw(server.port()), server, redis, registry };
     let (holder, token) = scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
-    let inbox = scene.registry.add_contender(first.owner);
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
+    let inbox = scene.registry.add_waiter(first.owner);
     queued(scene.intro(&first).await);
     queued(scene.intro(&first).await);
     until("the subscription", || async {
-        matches!(inbox.next().await, crate::wait::Notice::Changed)
+        matches!(inbox.next().await, crate::protocol::waiter::Notice::Changed)
     })
     .await;
     queued(scene.again(&first).await);
     queued(scene.intro(&second).await);
-    assert_eq!(scene.attempt(&contender("n", TTL)).await, Look::Busy);
+    assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
     let () = scene.command(&["SCRIPT", "FLUSH"]);
     let lease = Renewal::new(holder.clone(), token);
     let () = scene.command(&["DEL", &keys("n").record]);
     for _ in 0..2 {
         let renewed = scene.redis.renew(vec![lease.clone()]).await.unwrap().remove(0).unwrap();
-        assert_eq!(renewed, Renewed::Ours(Term::FullTtl));
+        assert_eq!(renewed, RenewReply::Renewed(Term::FullTtl));
     }
     assert_eq!(scene.redis.inspect(&holder.name).await.unwrap().queue.len(), 2);
     assert_eq!(scene.redis.list().await.unwrap().len(), 1);
     let verdict = scene.redis.release(&holder, Some(token), true).await.unwrap();
-    assert_eq!(verdict, Verdict::Released);
+    assert_eq!(verdict, ReleaseReply::Released);
     granted(scene.again(&first).await);
     assert!(scene.redis.force_release(&holder.name).await.unwrap());
     scene.expire_lock();
@@ -84,7 +84,7 @@ async fn g10_a_missing_right_shows_when_the_client_connects() {
         assert!(!text.contains("p@ss"), "{error}");
     }
     let (redis, _) = connect(&add_user(&server, "weak", &rights_without("+evalsha"))).await;
-    let error = redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap_err();
+    let error = redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AuthFailed);
 }
 
@@ -95,7 +95,7 @@ async fn g10_without_the_right_to_subscribe_locks_still_work() {
     let (redis, registry) = connect(&user).await;
     let scene = Scene { raw: raw(server.port()), server, redis, registry };
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     queued(scene.intro(&waiting).await);
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     granted(scene.again(&waiting).await);
@@ -111,7 +111,7 @@ async fn g10_without_the_right_to_scan_only_list_is_refused() {
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
     assert!(scene.redis.inspect(&holder.name).await.unwrap().queue.is_empty());
     let verdict = scene.redis.release(&holder, Some(token), true).await.unwrap();
-    assert_eq!(verdict, Verdict::Released);
+    assert_eq!(verdict, ReleaseReply::Released);
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn g10_another_database_needs_the_right_to_select_it() {
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
     add_user(&server, "locker", &[&rights()[..], &["+select"]].concat());
     let (redis, _) = connect(&format!("{url}3")).await;
-    granted(redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap());
+    granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
 }
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn g10_the_smallest_rights_with_another_prefix() {
     let theirs: Vec<_> = theirs.iter().map(String::as_str).collect();
     let url = add_user(&server, "shop", &theirs);
     let redis = connect_with_prefix(&url, "shop:").await;
-    granted(redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap());
+    granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
     let error = connect_error(&url).await;
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "locks of another prefix: {error}");
 }
@@ -161,8 +161,8 @@ async fn g10_credentials_are_checked_at_once_and_never_shown() {
         format!("redis://:s3cret%26%25@localhost:{port}/?protocol=resp3"),
     ] {
         let (redis, _) = connect(&url).await;
-        granted(redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap());
-        queued(redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap());
+        granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+        queued(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
         assert_eq!(redis.list().await.unwrap().len(), 1);
         redis.force_release(&Name::new("n").unwrap()).await.unwrap();
         redis::cmd("FLUSHALL")
@@ -273,7 +273,7 @@ async fn g10_what_is_not_redis_is_named_as_such() {
 async fn g10_a_server_that_does_not_answer_is_given_up_after_the_connect_timeout_slow() {
     let options = ClientOptions::new()
         .connect_timeout(ms(200))
-        .settled(crate::settings::Family::Redis)
+        .settled(crate::config::settings::BackendKind::Redis)
         .unwrap();
     let start = Instant::now();
     let connected =

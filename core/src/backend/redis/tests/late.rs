@@ -1,4 +1,4 @@
-//! Tests of a request that arrives after its contender has ended, as the client sees it.
+//! Tests of a request that arrives after its waiter has ended, as the client sees it.
 
 use redis::FromRedisValue;
 

@@ -4,32 +4,32 @@ use std::collections::VecDeque;
 
 use super::*;
 use crate::LockState;
-use crate::backend::table::{Entry, Owner, Surroundings};
-use crate::backend::{Renewal, Renewed, Verdict};
-use crate::clock;
-use crate::info::LockInfo;
+use crate::backend::{ReleaseReply, RenewReply, Renewal};
+use crate::diagnostics::info::LockInfo;
 use crate::options::NO_LIMIT;
-use crate::owner::ClientId;
+use crate::protocol::owner::ClientId;
+use crate::protocol::table::{Entry, Owner, TableEnv};
+use crate::runtime::clock;
 
 impl Scene {
-    async fn hold_limited(&self, limit: u32) -> (Arc<Contender>, Token) {
-        let contender = limited("n", TTL, limit);
-        let token = granted(self.intro(&contender).await);
-        (contender, token)
+    async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
+        let waiter = limited("n", TTL, limit);
+        let token = granted(self.intro(&waiter).await);
+        (waiter, token)
     }
 
-    async fn queue_limited(&self, limit: u32) -> Arc<Contender> {
-        let contender = limited("n", TTL, limit);
-        queued(self.intro(&contender).await);
-        contender
+    async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
+        let waiter = limited("n", TTL, limit);
+        queued(self.intro(&waiter).await);
+        waiter
     }
 
-    async fn end(&self, contender: &Arc<Contender>, token: Token) -> Verdict {
-        self.redis.release(contender, Some(token), false).await.unwrap()
+    async fn end(&self, waiter: &Arc<LockRequest>, token: Token) -> ReleaseReply {
+        self.redis.release(waiter, Some(token), false).await.unwrap()
     }
 
-    async fn renew_one(&self, contender: &Arc<Contender>, token: Token) -> Renewed {
-        let lease = Renewal::new(contender.clone(), token);
+    async fn renew_one(&self, waiter: &Arc<LockRequest>, token: Token) -> RenewReply {
+        let lease = Renewal::new(waiter.clone(), token);
         self.redis.renew(vec![lease]).await.unwrap().remove(0).unwrap()
     }
 
@@ -43,14 +43,14 @@ impl Scene {
     }
 
     /// Ends a lease that shares the lock, as if its time were over.
-    fn lapse(&mut self, contender: &Contender) {
-        let member = owner_value(contender, &self.redis);
+    fn lapse(&mut self, waiter: &LockRequest) {
+        let member = owner_value(waiter, &self.redis);
         let () = self.command(&["ZADD", &keys("n").leases, "XX", "1", &member]);
     }
 }
 
-fn owners(contenders: &[&Contender]) -> Vec<String> {
-    contenders.iter().map(|contender| contender.owner.to_string()).collect()
+fn owners(waiters: &[&LockRequest]) -> Vec<String> {
+    waiters.iter().map(|waiter| waiter.owner.to_string()).collect()
 }
 
 #[tokio::test]
@@ -62,13 +62,13 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     let writer = scene.queue_limited(1).await;
     // A later reader doesn't pass the writer. After the writer, all waiting readers get the lock.
     let readers = [scene.queue_limited(NO_LIMIT).await, scene.queue_limited(NO_LIMIT).await];
-    assert_eq!(scene.attempt(&limited("n", TTL, NO_LIMIT)).await, Look::Busy);
-    assert_eq!(scene.end(&first, first_token).await, Verdict::Released);
+    assert_eq!(scene.attempt(&limited("n", TTL, NO_LIMIT)).await, AcquireReply::Busy);
+    assert_eq!(scene.end(&first, first_token).await, ReleaseReply::Released);
     assert_eq!(scene.holders().await, owners(&[&second]));
-    assert_eq!(scene.end(&second, second_token).await, Verdict::Released);
+    assert_eq!(scene.end(&second, second_token).await, ReleaseReply::Released);
     let written = granted(scene.again(&writer).await);
     assert!(written > second_token);
-    assert_eq!(scene.end(&writer, written).await, Verdict::Released);
+    assert_eq!(scene.end(&writer, written).await, ReleaseReply::Released);
     assert_eq!(scene.holders().await, owners(&[&readers[0], &readers[1]]));
     for reader in &readers {
         assert!(granted(scene.again(reader).await) > written);
@@ -79,7 +79,7 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
 async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
     let scene = Scene::new().await;
     let [(three, token), (five, _)] = [scene.hold_limited(3).await, scene.hold_limited(5).await];
-    assert_eq!(scene.attempt(&limited("n", TTL, 2)).await, Look::Busy);
+    assert_eq!(scene.attempt(&limited("n", TTL, 2)).await, AcquireReply::Busy);
     scene.hold_limited(NO_LIMIT).await;
     let waiting = scene.queue_limited(5).await;
     // The smallest limit ends with its lease, so there is room for two more.
@@ -105,7 +105,7 @@ async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
     scene.end(&long, token).await;
     assert_just_below(scene.pttl(&lock), TTL);
     let () = scene.command(&["PEXPIRE", &lock, "20000"]);
-    assert!(matches!(scene.renew_one(&short, short_token).await, Renewed::Ours(_)));
+    assert!(matches!(scene.renew_one(&short, short_token).await, RenewReply::Renewed(_)));
     assert_just_below(scene.pttl(&lock), TTL);
     for key in scene.all_keys() {
         assert!((1..=690_000).contains(&scene.pttl(&key)), "{key}");
@@ -123,13 +123,13 @@ async fn g4_a_lease_next_to_others_ends_alone_when_nobody_renews_it() {
     let waiting = scene.queue_limited(2).await;
     let writer = scene.queue_limited(1).await;
     scene.lapse(&dead);
-    assert_eq!(scene.renew_one(&dead, dead_token).await, Renewed::NotOurs);
-    // A look of any contender lets the next one in.
+    assert_eq!(scene.renew_one(&dead, dead_token).await, RenewReply::Lost);
+    // A look of any waiter lets the next one in.
     queued(scene.again(&writer).await);
     assert_eq!(scene.holders().await, owners(&[&alive, &waiting]));
-    assert_eq!(scene.end(&dead, dead_token).await, Verdict::Lost);
-    assert_eq!(scene.end(&alive, token).await, Verdict::Released);
-    assert_eq!(scene.end(&alive, token).await, Verdict::Released, "sent again");
+    assert_eq!(scene.end(&dead, dead_token).await, ReleaseReply::Lost);
+    assert_eq!(scene.end(&alive, token).await, ReleaseReply::Released);
+    assert_eq!(scene.end(&alive, token).await, ReleaseReply::Released, "sent again");
 }
 
 #[tokio::test]
@@ -141,17 +141,17 @@ async fn g8_a_lease_next_to_others_that_ran_out_is_told_lost_whoever_looked_sinc
         if looked {
             scene.hold_limited(2).await;
         }
-        assert_eq!(scene.end(&dead, token).await, Verdict::Lost, "{looked}");
+        assert_eq!(scene.end(&dead, token).await, ReleaseReply::Lost, "{looked}");
     }
     // All leases are lost if an administrator deletes the lock.
     let mut scene = Scene::new().await;
     let (gone, token) = scene.hold_limited(2).await;
     scene.expire_lock();
-    assert_eq!(scene.end(&gone, token).await, Verdict::Lost);
+    assert_eq!(scene.end(&gone, token).await, ReleaseReply::Lost);
     let (next, next_token) = scene.hold_limited(2).await;
     assert!(next_token > token);
     assert_eq!(scene.holders().await, owners(&[&next]));
-    assert_eq!(scene.end(&gone, token).await, Verdict::Lost);
+    assert_eq!(scene.end(&gone, token).await, ReleaseReply::Lost);
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn g4_readers_behind_a_writer_that_gives_up_or_dies_come_in() {
     for dies in [false, true] {
         let mut scene = Scene::new().await;
         let (reader, token) = scene.hold_limited(NO_LIMIT).await;
-        let writer = contender("n", TTL);
+        let writer = waiter("n", TTL);
         if dies {
             let redis = scene.client().await;
             scene.enqueue(&writer, &redis, ms(6_001));
@@ -174,7 +174,7 @@ async fn g4_readers_behind_a_writer_that_gives_up_or_dies_come_in() {
             scene.redis.release(&writer, None, false).await.unwrap();
         }
         assert_eq!(scene.holders().await, owners(&[&reader, &behind]));
-        assert_eq!(scene.end(&reader, token).await, Verdict::Released);
+        assert_eq!(scene.end(&reader, token).await, ReleaseReply::Released);
     }
 }
 
@@ -183,14 +183,14 @@ async fn g8_a_repeated_request_of_a_lease_next_to_others_is_granted_the_same_one
     let scene = Scene::new().await;
     let (reader, token) = scene.hold_limited(NO_LIMIT).await;
     scene.hold_limited(NO_LIMIT).await;
-    for mode in [Mode::Intro, Mode::Again, Mode::Try] {
-        assert_eq!(granted(scene.redis.contend(&reader, mode).await.unwrap()), token);
+    for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+        assert_eq!(granted(scene.redis.acquire(&reader, mode).await.unwrap()), token);
     }
     assert_eq!(scene.holders().await.len(), 2);
     // An owner id that has ended never comes back.
     scene.redis.release(&reader, Some(token), true).await.unwrap();
-    for mode in [Mode::Intro, Mode::Again, Mode::Try] {
-        assert_eq!(scene.redis.contend(&reader, mode).await.unwrap(), Look::Gone);
+    for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+        assert_eq!(scene.redis.acquire(&reader, mode).await.unwrap(), AcquireReply::Gone);
     }
 }
 
@@ -202,8 +202,10 @@ async fn g6_a_forced_release_ends_all_leases_that_exist() {
     assert!(scene.redis.force_release(&Name::new("n").unwrap()).await.unwrap());
     assert_eq!(scene.holders().await, owners(&[&waiting[0]]));
     // The record remembers only the newest lost lease.
-    for ((holder, token), verdict) in holders.iter().zip([Verdict::Unknown, Verdict::Lost]) {
-        assert_eq!(scene.renew_one(holder, *token).await, Renewed::NotOurs);
+    for ((holder, token), verdict) in
+        holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
+    {
+        assert_eq!(scene.renew_one(holder, *token).await, RenewReply::Lost);
         assert_eq!(scene.end(holder, *token).await, verdict);
     }
 }
@@ -217,10 +219,10 @@ async fn g7_a_full_server_lets_leases_next_to_each_other_renew_and_end() {
     let () = scene.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     let () = scene.command(&["CONFIG", "SET", "maxmemory", "1"]);
     queued(scene.again(&waiting).await);
-    assert!(matches!(scene.renew_one(&first, first_token).await, Renewed::Ours(_)));
-    assert_eq!(scene.end(&first, first_token).await, Verdict::Released);
-    let rest = scene.redis.rest(&second, second_token, true, ms(9_000)).await.unwrap();
-    assert_eq!(rest, Verdict::Released);
+    assert!(matches!(scene.renew_one(&first, first_token).await, RenewReply::Renewed(_)));
+    assert_eq!(scene.end(&first, first_token).await, ReleaseReply::Released);
+    let rest = scene.redis.release_after(&second, second_token, true, ms(9_000)).await.unwrap();
+    assert_eq!(rest, ReleaseReply::Released);
     assert_eq!(scene.known().await.holders.len(), 2);
 }
 
@@ -230,17 +232,17 @@ async fn g1_a_released_lease_can_rest_and_counts_until_its_end() {
     for limit in [1, 2] {
         let mut scene = Scene::new().await;
         let (resting, token) = scene.hold_limited(limit).await;
-        let waiting = contender("n", TTL);
+        let waiting = waiter("n", TTL);
         queued(scene.intro(&waiting).await);
-        let released = scene.redis.rest(&resting, token, false, ms(9_000)).await.unwrap();
-        assert_eq!(released, Verdict::Released);
+        let released = scene.redis.release_after(&resting, token, false, ms(9_000)).await.unwrap();
+        assert_eq!(released, ReleaseReply::Released);
         let known = scene.known().await;
         assert_eq!((known.state, known.token), (LockState::Resting, Some(token)));
         assert_eq!(known.owner, Some(resting.owner.to_string()));
         assert_just_below(known.ttl_left.unwrap().as_millis() as i64, ms(9_000));
-        assert_eq!(scene.renew_one(&resting, token).await, Renewed::NotOurs);
-        assert_eq!(scene.again(&resting).await, Look::Gone);
-        assert_eq!(scene.end(&resting, token).await, Verdict::Released, "sent again");
+        assert_eq!(scene.renew_one(&resting, token).await, RenewReply::Lost);
+        assert_eq!(scene.again(&resting).await, AcquireReply::Gone);
+        assert_eq!(scene.end(&resting, token).await, ReleaseReply::Released, "sent again");
         let look = queued(scene.again(&waiting).await);
         assert!(look.first && !look.foreign, "it looks when the rest ends");
         assert_just_below(look.remaining.unwrap().as_millis() as i64, ms(9_000));
@@ -251,8 +253,8 @@ async fn g1_a_released_lease_can_rest_and_counts_until_its_end() {
             scene.expire_lock();
         }
         // The lease ended by a release, so no later look counts it as lost.
-        scene.attempt(&contender("n", TTL)).await;
-        assert_eq!(scene.end(&resting, token).await, Verdict::Released);
+        scene.attempt(&waiter("n", TTL)).await;
+        assert_eq!(scene.end(&resting, token).await, ReleaseReply::Released);
     }
 }
 
@@ -261,7 +263,7 @@ struct Still {
     last_token: u64,
 }
 
-impl Surroundings for Still {
+impl TableEnv for Still {
     fn now(&self) -> clock::Instant {
         clock::Instant::from_nanos(1)
     }
@@ -298,38 +300,39 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
             state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % of
     };
-    // The name changes often, because a contender that doesn't look for 6 s counts as dead.
+    // The name changes often, because a waiter that doesn't look for 6 s counts as dead.
     for round in 0..60 {
         let name = Name::new(&format!("n{round}")).unwrap();
         let (mut table, mut around) = (Entry::default(), Still { last_token: 0 });
-        let mut known: VecDeque<Arc<Contender>> = VecDeque::new();
+        let mut known: VecDeque<Arc<LockRequest>> = VecDeque::new();
         for step in 0..100 {
             let what = format!("seed {seed}, round {round}, step {step}");
             let kind = if known.is_empty() { 0 } else { pick(10) };
             if kind < 5 {
-                let mode = [Mode::Intro, Mode::Intro, Mode::Intro, Mode::Try, Mode::Again][kind];
-                let contender = if mode == Mode::Again {
+                let mode =
+                    [Mode::Enqueue, Mode::Enqueue, Mode::Enqueue, Mode::Try, Mode::Poll][kind];
+                let waiter = if mode == Mode::Poll {
                     known[pick(known.len())].clone()
                 } else {
                     limited(name.as_str(), TTL, LIMITS[pick(LIMITS.len())])
                 };
-                let ours = scene.redis.contend(&contender, mode).await.unwrap();
-                let theirs = table.contend(Owner::new(&contender, client), mode, &mut around);
+                let ours = scene.redis.acquire(&waiter, mode).await.unwrap();
+                let theirs = table.acquire(Owner::new(&waiter, client), mode, &mut around);
                 let shape = |look| match look {
-                    Look::Granted(..) => "granted",
-                    Look::Queued(queued) if queued.first => "first",
-                    Look::Queued(_) => "queued",
-                    Look::Busy => "busy",
-                    Look::Gone => "gone",
-                    Look::Full => "full",
+                    AcquireReply::Granted(..) => "granted",
+                    AcquireReply::Queued(queued) if queued.first => "first",
+                    AcquireReply::Queued(_) => "queued",
+                    AcquireReply::Busy => "busy",
+                    AcquireReply::Gone => "gone",
+                    AcquireReply::Full => "full",
                 };
                 assert_eq!(shape(ours), shape(theirs), "{what}: {mode:?}");
-                known.push_back(contender);
+                known.push_back(waiter);
             } else if kind < 9 {
                 let at = pick(known.len());
-                if let Some(contender) = known.remove(at) {
-                    scene.redis.release(&contender, None, false).await.unwrap();
-                    table.release(contender.owner, None, Duration::ZERO, &mut around);
+                if let Some(waiter) = known.remove(at) {
+                    scene.redis.release(&waiter, None, false).await.unwrap();
+                    table.release(waiter.owner, None, Duration::ZERO, &mut around);
                 }
             } else {
                 let ours = scene.redis.force_release(&name).await.unwrap();
@@ -341,7 +344,7 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
                 info.holders.iter().map(|holder| (holder.owner.clone(), holder.limit)).collect()
             };
             let queue = |info: &LockInfo| -> Vec<_> {
-                info.queue.iter().map(|contender| contender.owner.clone()).collect()
+                info.queue.iter().map(|waiter| waiter.owner.clone()).collect()
             };
             assert_eq!(holders(&ours), holders(&theirs), "{what}");
             assert_eq!(queue(&ours), queue(&theirs), "{what}");
@@ -356,12 +359,12 @@ async fn g1_no_late_request_shortens_a_lease() {
     for limit in [1, 2, NO_LIMIT] {
         let mut scene = Scene::new().await;
         let (holder, token) = scene.hold_limited(limit).await;
-        for late in [None, Some(Mode::Intro), Some(Mode::Again), Some(Mode::Try)] {
+        for late in [None, Some(Mode::Enqueue), Some(Mode::Poll), Some(Mode::Try)] {
             let long = Renewal { ttl: HOUR, ..Renewal::new(holder.clone(), token) };
             scene.redis.renew(vec![long]).await.unwrap();
             match late {
-                Some(mode) => _ = granted(scene.redis.contend(&holder, mode).await.unwrap()),
-                None => assert_ne!(scene.renew_one(&holder, token).await, Renewed::NotOurs),
+                Some(mode) => _ = granted(scene.redis.acquire(&holder, mode).await.unwrap()),
+                None => assert_ne!(scene.renew_one(&holder, token).await, RenewReply::Lost),
             }
             let lease = scene.known().await.holders[0].ttl_left.unwrap();
             let keys = scene.all_keys().into_iter().map(|key| ms(scene.pttl(&key) as u64));
@@ -381,7 +384,7 @@ async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
     scene.lapse(&dead);
     // The second round repeats each release, as after a lost reply.
     for (holder, token) in healthy.iter().chain(&healthy) {
-        assert_eq!(scene.end(holder, *token).await, Verdict::Released);
+        assert_eq!(scene.end(holder, *token).await, ReleaseReply::Released);
     }
     assert!(!scene.known().await.is_in_use());
 }
@@ -393,5 +396,5 @@ async fn g8_the_newest_lease_stays_lost_after_the_release_of_an_older_one() {
         [scene.hold_limited(2).await, scene.hold_limited(2).await];
     scene.lapse(&dead);
     scene.end(&healthy, older).await;
-    assert_eq!(scene.end(&dead, newer).await, Verdict::Lost);
+    assert_eq!(scene.end(&dead, newer).await, ReleaseReply::Lost);
 }

@@ -8,8 +8,8 @@ use super::proxy::Proxy;
 use super::*;
 
 /// Tries to get the lock within `limit`, as the core does.
-async fn attempt(redis: &Redis, limit: Duration) -> Option<crate::Result<Look>> {
-    timeout(limit, redis.contend(&contender("n", TTL), Mode::Try)).await.ok()
+async fn attempt(redis: &Redis, limit: Duration) -> Option<crate::Result<AcquireReply>> {
+    timeout(limit, redis.acquire(&waiter("n", TTL), Mode::Try)).await.ok()
 }
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
         let () = scene.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
         // The client needs this time to notice.
         tokio::time::sleep(ms(50)).await;
-        scene.attempt(&contender("n", TTL)).await;
+        scene.attempt(&waiter("n", TTL)).await;
     }
 }
 
@@ -27,11 +27,11 @@ async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
 async fn g4_requests_go_on_after_a_restart_of_the_server() {
     let mut scene = Scene::new().await;
     scene.server.kill();
-    let error = scene.redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap_err();
+    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
     assert!(error.is_passing());
     scene.server.restart();
     until("a grant", || async {
-        matches!(attempt(&scene.redis, PATIENCE).await, Some(Ok(Look::Granted(..))))
+        matches!(attempt(&scene.redis, PATIENCE).await, Some(Ok(AcquireReply::Granted(..))))
     })
     .await;
 }
@@ -72,8 +72,8 @@ async fn g4_requests_given_up_on_a_connection_that_works_do_not_replace_it_slow(
     let (redis, _) = connect(&proxy.url()).await;
     for _ in 0..20 {
         // The request is sent, and given up before its answer can arrive.
-        let contender = contender("n", TTL);
-        let mut request = redis.contend(&contender, Mode::Try);
+        let waiter = waiter("n", TTL);
+        let mut request = redis.acquire(&waiter, Mode::Try);
         assert!(futures_util::poll!(request.as_mut()).is_pending());
         drop(request);
         tokio::time::sleep(ms(20)).await;
@@ -85,9 +85,9 @@ async fn g4_requests_given_up_on_a_connection_that_works_do_not_replace_it_slow(
 #[tokio::test]
 async fn g4_an_answer_that_came_while_the_runtime_was_blocked_counts() {
     let scene = Scene::new().await;
-    scene.attempt(&contender("n", TTL)).await;
-    let contender = contender("n", TTL);
-    let mut request = scene.redis.contend(&contender, Mode::Try);
+    scene.attempt(&waiter("n", TTL)).await;
+    let waiter = waiter("n", TTL);
+    let mut request = scene.redis.acquire(&waiter, Mode::Try);
     let start = Instant::now();
     // Meanwhile, no other task of this runtime runs.
     while futures_util::poll!(request.as_mut()).is_pending() {
@@ -157,9 +157,9 @@ async fn g4_giving_up_does_not_stop_an_attempt_to_connect() {
 async fn g8_a_closed_client_sends_nothing_more() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    scene.intro(&contender("n", TTL)).await;
+    scene.intro(&waiter("n", TTL)).await;
     scene.redis.close().await.unwrap();
-    let error = scene.redis.contend(&contender("n", TTL), Mode::Try).await.unwrap_err();
+    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Try).await.unwrap_err();
     assert_eq!(error.kind(), crate::ErrorKind::Closed);
     until("the end of both connections", || {
         let clients: String = scene.command(&["CLIENT", "LIST"]);
@@ -182,10 +182,10 @@ fn g8_a_backend_outlives_the_runtime_it_connected_in() {
 #[tokio::test]
 async fn idle_clients_send_nothing() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
-    let waiting = super::contender("n", TTL);
+    let (waiter, token) = scene.hold(TTL).await;
+    let waiting = super::waiter("n", TTL);
     scene.intro(&waiting).await;
-    scene.redis.release(&contender, Some(token), false).await.unwrap();
+    scene.redis.release(&waiter, Some(token), false).await.unwrap();
     scene.redis.release(&waiting, None, false).await.unwrap();
     // The subscription is ready from here on.
     let commands = |scene: &mut Scene| {

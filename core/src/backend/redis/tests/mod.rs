@@ -1,7 +1,7 @@
 //! Tests of the protocol against real servers, step by step. They cover every branch of every
 //! script, and their names begin with the guarantee.
 //!
-//! `core/tests/contract` tests the client's reaction to the answers. `tests/chaos/mutants` breaks
+//! `core/tests/contract` tests the client's reaction to the answers. `tests/chaos/mutate.py` breaks
 //! each rule of the protocol, and shows that a test fails.
 
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use redis::{Connection, FromRedisValue, ToRedisArgs};
 
 use super::{Redis, scripts, value};
 use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
-use crate::backend::{Backend, Contender, Look, Mode};
-use crate::hold::registry::Registry;
+use crate::backend::{AcquireReply, Backend, LockRequest, Mode};
+use crate::config::settings::{BackendKind, Settings};
+use crate::config::url::Target;
+use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
-use crate::owner::OwnerId;
-use crate::settings::{Family, Settings};
+use crate::protocol::owner::OwnerId;
 use crate::token::Token;
-use crate::url::Target;
 
 #[path = "../../../../tests/support/freeze.rs"]
 mod freeze;
@@ -49,7 +49,7 @@ use redis_server::RedisServer;
 
 const PREFIX: &str = "fencelock:";
 const TTL: Duration = Duration::from_secs(30);
-/// The score that separates the line of contenders from the owner ids in a queue.
+/// The score that separates the line of waiters from the owner ids in a queue.
 const BEHIND: &str = "10000000000000000";
 
 /// A server, a client's backend on it, and a separate connection to look at the data.
@@ -99,10 +99,10 @@ impl Scene {
         self.command(&["PTTL", key])
     }
 
-    /// Adds a contender to the queue, as if it had come this long ago.
-    fn enqueue(&mut self, contender: &Contender, redis: &Redis, ago: Duration) {
+    /// Adds a waiter to the queue, as if it had come this long ago.
+    fn enqueue(&mut self, waiter: &LockRequest, redis: &Redis, ago: Duration) {
         let order = self.micros() - ago.as_micros() as u64;
-        let member = owner_value(contender, redis);
+        let member = owner_value(waiter, redis);
         let () = self.command(&["ZADD", &keys("n").queue, &order.to_string(), &member]);
     }
 
@@ -128,8 +128,8 @@ impl Scene {
     }
 
     /// Returns the ms for which the queue remembers an owner id, as alive or as ended.
-    fn known_for(&mut self, contender: &Contender) -> Option<i64> {
-        let owner = contender.owner.to_string();
+    fn known_for(&mut self, waiter: &LockRequest) -> Option<i64> {
+        let owner = waiter.owner.to_string();
         let until: Option<f64> = self.command(&["ZSCORE", &keys("n").queue, &owner]);
         let behind: f64 = BEHIND.parse().unwrap();
         until.map(|until| (until - behind) as i64 / 1000 - self.micros() as i64 / 1000)
@@ -142,28 +142,32 @@ impl Scene {
         Some((parts[0].parse().unwrap(), parts[1].to_owned(), parts[2].parse().unwrap()))
     }
 
-    async fn intro(&self, contender: &Arc<Contender>) -> Look {
-        self.redis.contend(contender, Mode::Intro).await.unwrap()
+    async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        self.redis.acquire(waiter, Mode::Enqueue).await.unwrap()
     }
 
-    async fn again(&self, contender: &Arc<Contender>) -> Look {
-        self.redis.contend(contender, Mode::Again).await.unwrap()
+    async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        self.redis.acquire(waiter, Mode::Poll).await.unwrap()
     }
 
-    async fn attempt(&self, contender: &Arc<Contender>) -> Look {
-        self.redis.contend(contender, Mode::Try).await.unwrap()
+    async fn attempt(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        self.redis.acquire(waiter, Mode::Try).await.unwrap()
     }
 
-    /// Acquires the lock with a new contender.
-    async fn hold(&self, ttl: Duration) -> (Arc<Contender>, Token) {
-        let contender = contender("n", ttl);
-        let token = granted(self.intro(&contender).await);
-        (contender, token)
+    /// Acquires the lock with a new waiter.
+    async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
+        let waiter = waiter("n", ttl);
+        let token = granted(self.intro(&waiter).await);
+        (waiter, token)
     }
 }
 
 fn settings(prefix: &str) -> Settings {
-    ClientOptions::new().connect_timeout(PATIENCE).prefix(prefix).settled(Family::Redis).unwrap()
+    ClientOptions::new()
+        .connect_timeout(PATIENCE)
+        .prefix(prefix)
+        .settled(BackendKind::Redis)
+        .unwrap()
 }
 
 fn target(url: &str) -> Target {
@@ -193,13 +197,13 @@ fn raw(port: u16) -> Connection {
     raw
 }
 
-fn contender(name: &str, ttl: Duration) -> Arc<Contender> {
+fn waiter(name: &str, ttl: Duration) -> Arc<LockRequest> {
     limited(name, ttl, 1)
 }
 
-/// Creates a contender that accepts this many leases of the name at the same time.
-fn limited(name: &str, ttl: Duration, limit: u32) -> Arc<Contender> {
-    Arc::new(Contender {
+/// Creates a waiter that accepts this many leases of the name at the same time.
+fn limited(name: &str, ttl: Duration, limit: u32) -> Arc<LockRequest> {
+    Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new(name).unwrap(),
         ttl,
@@ -227,12 +231,12 @@ fn keys(name: &str) -> KeyNames {
     }
 }
 
-fn owner_value(contender: &Contender, redis: &Redis) -> String {
-    value::owner_value(contender, redis.shared.client)
+fn owner_value(waiter: &LockRequest, redis: &Redis) -> String {
+    value::owner_value(waiter, redis.shared.client)
 }
 
 #[track_caller]
-fn granted(look: Look) -> Token {
+fn granted(look: AcquireReply) -> Token {
     testing::granted(look).0
 }
 

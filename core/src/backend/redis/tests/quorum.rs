@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::backend::redis::{Prefix, Quorum};
-use crate::owner::ClientId;
+use crate::protocol::owner::ClientId;
 
 /// One server of a quorum, with the requests that a client sends for a place.
 struct Voter {
@@ -38,7 +38,7 @@ impl Voter {
         self.raw = raw(self.server.port());
     }
 
-    /// Returns the owner value of a contender that began to wait at this time.
+    /// Returns the owner value of a waiter that began to wait at this time.
     fn place(&self, ticket: u64) -> String {
         format!("fl1:{}:{}:30000:", OwnerId::with_ticket(ticket), self.client)
     }
@@ -80,7 +80,7 @@ impl Voter {
 }
 
 #[test]
-fn g1_a_vote_that_counts_stays_when_an_earlier_contender_waits() {
+fn g1_a_vote_that_counts_stays_when_an_earlier_waiter_waits() {
     let mut server = Voter::start();
     let (earlier, later) = (server.place(1), server.place(2));
     let token = server.vote(&later, 0);
@@ -90,7 +90,7 @@ fn g1_a_vote_that_counts_stays_when_an_earlier_contender_waits() {
 }
 
 #[test]
-fn g5_a_vote_that_is_given_back_goes_to_an_earlier_contender() {
+fn g5_a_vote_that_is_given_back_goes_to_an_earlier_waiter() {
     let mut server = Voter::start();
     let (earlier, later) = (server.place(1), server.place(2));
     let token = server.vote(&later, 0);
@@ -108,7 +108,7 @@ fn g1_a_vote_that_is_given_back_in_vain_comes_with_a_new_token() {
 }
 
 #[test]
-fn g1_a_late_request_to_forget_a_contender_takes_no_later_vote() {
+fn g1_a_late_request_to_forget_a_waiter_takes_no_later_vote() {
     let mut server = Voter::start();
     let (earlier, later) = (server.place(1), server.place(2));
     let old = server.vote(&earlier, 0);
@@ -130,7 +130,7 @@ fn g5_the_first_in_line_is_who_began_to_wait_first() {
     assert_eq!((&*answer[0], &*answer[4]), ("queued", "1"), "{answer:?}");
 }
 
-/// The contender may be older than tokens that the server has forgotten.
+/// The waiter may be older than tokens that the server has forgotten.
 #[test]
 fn g3_without_a_record_a_token_comes_from_the_clock() {
     let mut server = Voter::start();
@@ -185,7 +185,7 @@ fn g4_a_server_returns_to_service_and_stays_there_while_it_is_used() {
 }
 
 #[test]
-fn g4_who_came_later_hears_of_an_earlier_contender() {
+fn g4_who_came_later_hears_of_an_earlier_waiter() {
     let mut server = Voter::start();
     let (earlier, later) = (server.place(1), server.place(2));
     let channel = server.prefix.channel(server.client);
@@ -202,19 +202,19 @@ fn g4_who_came_later_hears_of_an_earlier_contender() {
 async fn g7_a_request_that_arrives_after_the_end_of_its_place_gets_no_vote_slow() {
     let servers = [0; 3].map(|_| RedisServer::start());
     let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port())).join(",");
-    let settings = ClientOptions::new().settled(Family::Quorum).unwrap();
+    let settings = ClientOptions::new().settled(BackendKind::Quorum).unwrap();
     let target = target(&format!("redis-quorum://{hosts}/"));
     let quorum = Quorum::connect(&target, &settings, Arc::<Registry>::default()).await.unwrap();
     let place = || {
-        let Contender { name, ttl, limit, about, .. } =
-            Arc::into_inner(contender("n", TTL)).unwrap();
-        Arc::new(Contender { owner: quorum.owner(), name, ttl, limit, about })
+        let LockRequest { name, ttl, limit, about, .. } =
+            Arc::into_inner(waiter("n", TTL)).unwrap();
+        Arc::new(LockRequest { owner: quorum.owner(), name, ttl, limit, about })
     };
     let (ended, live) = (place(), place());
     quorum.release(&ended, None, true).await.unwrap();
-    let look = quorum.contend(&ended, Mode::Intro).await;
-    assert!(!matches!(look, Ok(Look::Granted(..))), "{look:?}");
-    granted(quorum.contend(&live, Mode::Intro).await.unwrap());
+    let look = quorum.acquire(&ended, Mode::Enqueue).await;
+    assert!(!matches!(look, Ok(AcquireReply::Granted(..))), "{look:?}");
+    granted(quorum.acquire(&live, Mode::Enqueue).await.unwrap());
 }
 
 #[test]

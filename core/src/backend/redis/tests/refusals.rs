@@ -3,43 +3,43 @@
 
 use super::*;
 use crate::ErrorKind;
-use crate::backend::{Renewal, Renewed, Verdict};
-use crate::period::Term;
+use crate::backend::{ReleaseReply, RenewReply, Renewal};
+use crate::protocol::timing::Term;
 
 #[tokio::test]
 async fn g7_out_of_memory_refuses_new_leases_and_nothing_else() {
     let mut scene = Scene::new().await;
     let (first, first_token) = scene.hold(TTL).await;
-    let [waiting, leaving] = [contender("n", TTL), contender("n", TTL)];
+    let [waiting, leaving] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&waiting).await;
     scene.intro(&leaving).await;
-    let other = contender("other", TTL);
+    let other = waiter("other", TTL);
     let other_token = granted(scene.intro(&other).await);
     let () = scene.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     let () = scene.command(&["CONFIG", "SET", "maxmemory", "1"]);
 
-    for mode in [Mode::Intro, Mode::Try] {
-        let error = scene.redis.contend(&contender("new", TTL), mode).await.unwrap_err();
+    for mode in [Mode::Enqueue, Mode::Try] {
+        let error = scene.redis.acquire(&waiter("new", TTL), mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(!error.is_passing(), "raised at once");
         assert!(error.to_string().contains("out of memory"), "{error}");
     }
-    let error = scene.redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap_err();
+    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
     assert!(error.to_string().contains("out of memory"), "{error}");
 
-    // Holders and queued contenders keep their places, and can give them back.
+    // Holders and queued waiters keep their places, and can give them back.
     queued(scene.again(&waiting).await);
     scene.redis.release(&leaving, None, true).await.unwrap();
-    for (contender, token) in [(&first, first_token), (&other, other_token)] {
-        let lease = Renewal::new(contender.clone(), token);
+    for (waiter, token) in [(&first, first_token), (&other, other_token)] {
+        let lease = Renewal::new(waiter.clone(), token);
         let renewed = scene.redis.renew(vec![lease]).await.unwrap().remove(0).unwrap();
-        assert_eq!(renewed, Renewed::Ours(Term::FullTtl));
-        let verdict = scene.redis.release(contender, Some(token), true).await.unwrap();
-        assert_eq!(verdict, Verdict::Released);
+        assert_eq!(renewed, RenewReply::Renewed(Term::FullTtl));
+        let verdict = scene.redis.release(waiter, Some(token), true).await.unwrap();
+        assert_eq!(verdict, ReleaseReply::Released);
     }
     let handed = granted(scene.again(&waiting).await);
     let verdict = scene.redis.release(&waiting, Some(handed), false).await.unwrap();
-    assert_eq!(verdict, Verdict::Released);
+    assert_eq!(verdict, ReleaseReply::Released);
 }
 
 #[tokio::test]
@@ -48,8 +48,8 @@ async fn g10_a_read_only_replica_is_named_as_such() {
     let port = primary.port().to_string();
     let replica = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
     let scene = Scene::on(replica).await;
-    for mode in [Mode::Intro, Mode::Try] {
-        let error = scene.redis.contend(&contender("n", TTL), mode).await.unwrap_err();
+    for mode in [Mode::Enqueue, Mode::Try] {
+        let error = scene.redis.acquire(&waiter("n", TTL), mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(!error.is_passing());
         assert!(error.to_string().contains("read-only replica"), "{error}");
@@ -64,7 +64,7 @@ async fn g10_a_read_only_replica_is_named_as_such() {
 async fn g10_a_primary_without_its_replicas_is_unavailable_for_a_while() {
     let mut scene = Scene::new().await;
     let () = scene.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    let error = scene.redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap_err();
+    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.is_passing() && error.to_string().contains("replicas"), "{error}");
 }
@@ -81,7 +81,7 @@ async fn g10_a_server_that_cannot_save_is_named_as_such() {
         std::future::ready(info.contains("rdb_last_bgsave_status:err"))
     })
     .await;
-    let error = scene.redis.contend(&contender("n", TTL), Mode::Intro).await.unwrap_err();
+    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(!error.is_passing() && error.to_string().contains("save"), "{error}");
 }
@@ -96,9 +96,9 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
         let mut raw = raw(port);
         redis::cmd("EVAL").arg("while true do end").arg(0).query::<()>(&mut raw)
     });
-    let contender = contender("n", TTL);
+    let waiter = waiter("n", TTL);
     until("the script", || async {
-        matches!(scene.redis.contend(&contender, Mode::Intro).await, Err(error) if {
+        matches!(scene.redis.acquire(&waiter, Mode::Enqueue).await, Err(error) if {
             assert_eq!(error.kind(), ErrorKind::Unavailable);
             assert!(error.is_passing() && error.to_string().contains("busy"), "{error}");
             true
@@ -107,5 +107,5 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
     .await;
     let () = scene.command(&["SCRIPT", "KILL"]);
     assert!(script.join().unwrap().is_err());
-    assert!(queued(scene.intro(&contender).await).floor > token.get());
+    assert!(queued(scene.intro(&waiter).await).floor > token.get());
 }

@@ -2,23 +2,23 @@
 //! past.
 
 use super::*;
-use crate::backend::Verdict::{self, Lost, Released, Unknown};
+use crate::backend::ReleaseReply::{self, Lost, Released, Unknown};
 
 impl Scene {
     async fn release(
         &self,
-        contender: &Arc<Contender>,
+        waiter: &Arc<LockRequest>,
         token: impl Into<Option<Token>>,
-    ) -> Verdict {
-        self.redis.release(contender, token.into(), false).await.unwrap()
+    ) -> ReleaseReply {
+        self.redis.release(waiter, token.into(), false).await.unwrap()
     }
 }
 
 #[tokio::test]
 async fn g7_a_release_leaves_only_the_token_record_for_ten_minutes() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
-    assert_eq!(scene.release(&contender, token).await, Released);
+    let (waiter, token) = scene.hold(TTL).await;
+    assert_eq!(scene.release(&waiter, token).await, Released);
     let names = keys("n");
     assert_eq!(scene.record(), Some((token.get(), "R".to_owned(), token.get() - 1)));
     assert_just_below(scene.pttl(&names.record), ms(600_000) + TTL);
@@ -77,15 +77,15 @@ async fn g8_the_verdict_goes_by_token() {
         (false, GIVEN_BACK, 1, Unknown),
     ] {
         let () = scene.command(&["FLUSHALL"]);
-        let contender = contender("n", TTL);
+        let waiter = waiter("n", TTL);
         let names = keys("n");
-        let holder = if ours { owner_value(&contender, &scene.redis) } else { "other".to_owned() };
+        let holder = if ours { owner_value(&waiter, &scene.redis) } else { "other".to_owned() };
         let () = scene.command(&["SET", &names.lock, &holder, "PX", "30000"]);
         let record = flag.map(|flag| text(100, flag, 50));
         if let Some(record) = &record {
             scene.set(&names.record, record);
         }
-        let verdict = scene.redis.release(&contender, Token::new(token), true).await.unwrap();
+        let verdict = scene.redis.release(&waiter, Token::new(token), true).await.unwrap();
         let row = format!("ours {ours}, flag {flag:?}, token {token}");
         assert_eq!(verdict, expected, "{row}");
         assert_eq!(scene.get(&names.lock), (!ours).then_some(holder), "{row}");
@@ -101,24 +101,24 @@ async fn g8_the_verdict_goes_by_token() {
 #[tokio::test]
 async fn g8_after_loss_of_the_data_an_old_token_is_unknown() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let () = scene.command(&["FLUSHALL"]);
-    assert_eq!(scene.release(&contender, token).await, Unknown);
+    assert_eq!(scene.release(&waiter, token).await, Unknown);
     // The verdict stays the same after another client took the lock. A lost lease never counts as
     // released.
     scene.hold(TTL).await;
-    assert_eq!(scene.release(&contender, token).await, Unknown);
+    assert_eq!(scene.release(&waiter, token).await, Unknown);
 }
 
 #[tokio::test]
 async fn g8_a_lease_that_ran_out_is_lost_also_after_the_next_grant() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(ms(100)).await;
+    let (waiter, token) = scene.hold(ms(100)).await;
     let lock = keys("n").lock;
     until("the end of the lease", || std::future::ready(scene.pttl(&lock) == -2)).await;
-    assert_eq!(scene.release(&contender, token).await, Lost);
+    assert_eq!(scene.release(&waiter, token).await, Lost);
     let (_, next) = scene.hold(TTL).await;
-    assert_eq!(scene.release(&contender, token).await, Lost);
+    assert_eq!(scene.release(&waiter, token).await, Lost);
     assert_eq!(scene.record().unwrap(), (next.get(), "H".to_owned(), token.get()));
 }
 
@@ -126,9 +126,9 @@ async fn g8_a_lease_that_ran_out_is_lost_also_after_the_next_grant() {
 async fn g6_a_release_of_somebody_else_changes_nothing() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
+    let waiting = waiter("n", TTL);
     scene.intro(&waiting).await;
-    let stranger = contender("n", TTL);
+    let stranger = waiter("n", TTL);
     for token in [None, Some(token), Token::new(token.get() + 1)] {
         scene.release(&stranger, token).await;
     }
@@ -138,13 +138,13 @@ async fn g6_a_release_of_somebody_else_changes_nothing() {
 }
 
 #[tokio::test]
-async fn g7_a_contender_that_leaves_is_in_the_queue_no_more() {
+async fn g7_a_waiter_that_leaves_is_in_the_queue_no_more() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let [leaving, staying] = [contender("n", TTL), contender("n", TTL)];
-    for contender in [&leaving, &staying] {
-        scene.intro(contender).await;
-        scene.again(contender).await;
+    let [leaving, staying] = [waiter("n", TTL), waiter("n", TTL)];
+    for waiter in [&leaving, &staying] {
+        scene.intro(waiter).await;
+        scene.again(waiter).await;
     }
     scene.release(&leaving, None).await;
     assert_eq!(scene.queue(), [owner_value(&staying, &scene.redis)]);
@@ -153,10 +153,10 @@ async fn g7_a_contender_that_leaves_is_in_the_queue_no_more() {
 }
 
 #[tokio::test]
-async fn g7_a_contender_that_was_granted_while_it_left_hands_the_lock_on() {
+async fn g7_a_waiter_that_was_granted_while_it_left_hands_the_lock_on() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [leaving, next] = [contender("n", TTL), contender("n", TTL)];
+    let [leaving, next] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&leaving).await;
     scene.intro(&next).await;
     scene.release(&holder, token).await;
@@ -173,9 +173,9 @@ async fn g7_a_contender_that_was_granted_while_it_left_hands_the_lock_on() {
 #[tokio::test]
 async fn g7_a_leave_without_a_record_writes_none_that_could_not_be_read() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let () = scene.command(&["DEL", &keys("n").record]);
-    scene.release(&contender, None).await;
+    scene.release(&waiter, None).await;
     assert!(scene.all_keys().is_empty());
     let (_, next) = scene.hold(TTL).await;
     assert!(next > token);
@@ -185,7 +185,7 @@ async fn g7_a_leave_without_a_record_writes_none_that_could_not_be_read() {
 async fn g4_a_leave_hands_a_free_lock_on() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let [leaving, next] = [contender("n", TTL), contender("n", TTL)];
+    let [leaving, next] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&leaving).await;
     scene.intro(&next).await;
     scene.expire_lock();
@@ -196,27 +196,27 @@ async fn g4_a_leave_hands_a_free_lock_on() {
 #[tokio::test]
 async fn g7_a_late_intro_that_took_the_lock_once_more_is_cleaned_up_by_the_same_owner_id() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     scene.expire_lock();
-    let again = granted(scene.intro(&contender).await);
+    let again = granted(scene.intro(&waiter).await);
     assert!(again > token);
     // This releases the first lease, which was lost. Nothing stays behind.
-    assert_eq!(scene.redis.release(&contender, Some(token), true).await.unwrap(), Lost);
+    assert_eq!(scene.redis.release(&waiter, Some(token), true).await.unwrap(), Lost);
     assert_eq!(scene.get(&keys("n").lock), None);
     assert_eq!(scene.record().unwrap(), (again.get(), "R".to_owned(), token.get()));
-    assert_eq!(scene.intro(&contender).await, Look::Gone);
+    assert_eq!(scene.intro(&waiter).await, AcquireReply::Gone);
 }
 
 #[tokio::test]
 async fn g7_every_key_has_an_end() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     scene.intro(&first).await;
     scene.again(&first).await;
     scene.intro(&second).await;
     scene.intro(&second).await;
-    scene.redis.release(&contender("n", TTL), None, true).await.unwrap();
+    scene.redis.release(&waiter("n", TTL), None, true).await.unwrap();
     let assert_limited = |scene: &mut Scene| {
         for key in scene.all_keys() {
             let left = scene.pttl(&key);
@@ -228,14 +228,14 @@ async fn g7_every_key_has_an_end() {
     scene.release(&holder, token).await;
     assert_limited(&mut scene);
     scene.expire_lock();
-    scene.intro(&contender("n", TTL)).await;
+    scene.intro(&waiter("n", TTL)).await;
     assert_limited(&mut scene);
 }
 
 #[tokio::test]
 async fn g7_a_tombstone_expires() {
     let mut scene = Scene::new().await;
-    scene.redis.release(&contender("n", TTL), None, true).await.unwrap();
+    scene.redis.release(&waiter("n", TTL), None, true).await.unwrap();
     let keys = scene.all_keys();
     assert_eq!(keys.len(), 1, "{keys:?}");
     assert_just_below(scene.pttl(&keys[0]), ms(120_000));

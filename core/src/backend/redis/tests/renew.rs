@@ -1,28 +1,28 @@
 //! Tests of every branch of `renew.lua`, and of the separate results in a batch.
 
 use super::*;
-use crate::backend::{Renewal, Renewed};
-use crate::period::Term;
+use crate::backend::{RenewReply, Renewal};
+use crate::protocol::timing::Term;
 use crate::{ErrorKind, Result};
 
 impl Scene {
-    async fn renew(&self, contender: &Arc<Contender>, token: Token) -> Renewed {
-        let mut results = self.renew_all(vec![Renewal::new(contender.clone(), token)]).await;
+    async fn renew(&self, waiter: &Arc<LockRequest>, token: Token) -> RenewReply {
+        let mut results = self.renew_all(vec![Renewal::new(waiter.clone(), token)]).await;
         assert_eq!(results.len(), 1);
         results.remove(0).unwrap()
     }
 
-    async fn renew_all(&self, leases: Vec<Renewal>) -> Vec<Result<Renewed>> {
+    async fn renew_all(&self, leases: Vec<Renewal>) -> Vec<Result<RenewReply>> {
         self.redis.renew(leases).await.unwrap()
     }
 
     /// Acquires many locks at once.
     async fn hold_many(&self, count: usize) -> Vec<Renewal> {
-        let places: Vec<_> = (0..count).map(|n| contender(&format!("n{n}"), TTL)).collect();
-        let looks = places.iter().map(|contender| self.redis.contend(contender, Mode::Intro));
+        let places: Vec<_> = (0..count).map(|n| waiter(&format!("n{n}"), TTL)).collect();
+        let looks = places.iter().map(|waiter| self.redis.acquire(waiter, Mode::Enqueue));
         let looks = futures_util::future::join_all(looks).await;
-        let renewal = |(contender, look): (Arc<Contender>, Result<Look>)| {
-            Renewal::new(contender, granted(look.unwrap()))
+        let renewal = |(waiter, look): (Arc<LockRequest>, Result<AcquireReply>)| {
+            Renewal::new(waiter, granted(look.unwrap()))
         };
         places.into_iter().zip(looks).map(renewal).collect()
     }
@@ -31,13 +31,13 @@ impl Scene {
 #[tokio::test]
 async fn g6_a_renewal_sets_lease_and_record_to_their_full_time() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let names = keys("n");
     let record = scene.record();
     for key in [&names.lock, &names.record] {
         let () = scene.command(&["PEXPIRE", key, "20000"]);
     }
-    assert_eq!(scene.renew(&contender, token).await, Renewed::Ours(Term::FullTtl));
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Renewed(Term::FullTtl));
     assert_just_below(scene.pttl(&names.lock), TTL);
     assert_just_below(scene.pttl(&names.record), ms(600_000) + TTL);
     assert_eq!(scene.record(), record);
@@ -46,14 +46,14 @@ async fn g6_a_renewal_sets_lease_and_record_to_their_full_time() {
 #[tokio::test]
 async fn g6_a_renewal_never_creates_the_lock_again() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     scene.expire_lock();
     let before = scene.all_keys();
-    assert_eq!(scene.renew(&contender, token).await, Renewed::NotOurs);
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Lost);
     assert_eq!(scene.all_keys(), before);
     let (other, _) = scene.hold(TTL).await;
     let () = scene.command(&["PEXPIRE", &keys("n").lock, "20000"]);
-    assert_eq!(scene.renew(&contender, token).await, Renewed::NotOurs);
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Lost);
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&other, &scene.redis)));
     assert!(scene.pttl(&keys("n").lock) <= 20_000);
 }
@@ -61,18 +61,18 @@ async fn g6_a_renewal_never_creates_the_lock_again() {
 #[tokio::test]
 async fn g6_a_renewal_does_not_touch_a_foreign_holder() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     scene.set(keys("n").lock, "foreign");
-    assert_eq!(scene.renew(&contender, token).await, Renewed::NotOurs);
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Lost);
     assert_eq!(scene.pttl(&keys("n").lock), -1);
 }
 
 #[tokio::test]
 async fn g3_a_renewal_restores_a_record_that_was_lost() {
     let mut scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let () = scene.command(&["DEL", &keys("n").record]);
-    assert_eq!(scene.renew(&contender, token).await, Renewed::Ours(Term::FullTtl));
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Renewed(Term::FullTtl));
     assert_eq!(scene.record(), Some((token.get(), "H".to_owned(), token.get() - 1)));
     assert_just_below(scene.pttl(&keys("n").record), ms(600_000) + TTL);
 }
@@ -93,9 +93,9 @@ async fn g6_each_lease_of_a_batch_is_judged_alone() {
     assert_eq!(results.len(), 1100);
     for (n, result) in results.into_iter().enumerate() {
         match n {
-            0 | 499 | 500 | 1099 => assert_eq!(result.unwrap(), Renewed::NotOurs, "{n}"),
+            0 | 499 | 500 | 1099 => assert_eq!(result.unwrap(), RenewReply::Lost, "{n}"),
             7 | 1000 => assert_eq!(result.unwrap_err().kind(), ErrorKind::Conflict, "{n}"),
-            _ => assert_eq!(result.unwrap(), Renewed::Ours(Term::FullTtl), "{n}"),
+            _ => assert_eq!(result.unwrap(), RenewReply::Renewed(Term::FullTtl), "{n}"),
         }
     }
 }
@@ -107,14 +107,16 @@ async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
     for _ in 0..2 {
         let () = scene.command(&["SCRIPT", "FLUSH"]);
         let results = scene.renew_all(leases.clone()).await;
-        assert!(results.into_iter().all(|result| result.unwrap() == Renewed::Ours(Term::FullTtl)));
+        assert!(
+            results.into_iter().all(|result| result.unwrap() == RenewReply::Renewed(Term::FullTtl))
+        );
     }
     let () = scene.command(&["SCRIPT", "FLUSH"]);
     let (held, token) = scene.hold(TTL).await;
     let () = scene.command(&["SCRIPT", "FLUSH"]);
     assert_eq!(
         scene.redis.release(&held, Some(token), false).await.unwrap(),
-        crate::backend::Verdict::Released
+        crate::backend::ReleaseReply::Released
     );
     // The server knows the script from here on, so one call is one command.
     let calls = |scene: &mut Scene| {
@@ -122,7 +124,7 @@ async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
         let calls = stats.lines().find_map(|l| l.strip_prefix("cmdstat_eval:calls=")).unwrap();
         calls.split(',').next().unwrap().parse::<u64>().unwrap()
     };
-    let other = contender("m", TTL);
+    let other = waiter("m", TTL);
     let mut before = 0;
     for round in 0..2 {
         before = calls(&mut scene);

@@ -4,8 +4,8 @@ use tokio::time::timeout;
 
 use super::proxy::Proxy;
 use super::*;
-use crate::hold::registry::Inbox;
-use crate::wait::Notice;
+use crate::leases::registry::Inbox;
+use crate::protocol::waiter::Notice;
 
 /// Returns the number of clients that listen on this client's channel.
 fn listeners(scene: &mut Scene) -> u64 {
@@ -31,12 +31,12 @@ async fn next_mail(inbox: &Inbox) -> Notice {
 async fn g4_the_first_queued_answer_subscribes_and_then_everybody_looks() {
     let mut scene = Scene::new().await;
     let (place_held, token) = scene.hold(TTL).await;
-    scene.attempt(&contender("n", TTL)).await;
+    scene.attempt(&waiter("n", TTL)).await;
     tokio::time::sleep(ms(50)).await;
     assert_eq!(listeners(&mut scene), 0, "not before it is needed");
-    let [first, second] = [contender("n", TTL), contender("n", TTL)];
+    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_mail, second_mail] =
-        [&first, &second].map(|contender| scene.registry.add_contender(contender.owner));
+        [&first, &second].map(|waiter| scene.registry.add_waiter(waiter.owner));
     queued(scene.intro(&first).await);
     assert_eq!(next_mail(&first_mail).await, Notice::Changed);
     assert_eq!(next_mail(&second_mail).await, Notice::Changed);
@@ -53,8 +53,8 @@ async fn g4_the_first_queued_answer_subscribes_and_then_everybody_looks() {
 async fn g4_a_broken_subscription_is_made_again_and_then_everybody_looks() {
     let mut scene = Scene::new().await;
     scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
     for _ in 0..3 {
         assert_eq!(next_mail(&inbox).await, Notice::Changed);
@@ -72,15 +72,15 @@ async fn g4_a_subscription_that_died_without_a_word_is_found_by_the_first_lost_m
     let (redis, registry) = connect(&proxy.url()).await;
     let scene = Scene::on(server).await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = registry.add_contender(waiting.owner);
-    queued(redis.contend(&waiting, Mode::Intro).await.unwrap());
+    let waiting = waiter("n", TTL);
+    let inbox = registry.add_waiter(waiting.owner);
+    queued(redis.acquire(&waiting, Mode::Enqueue).await.unwrap());
     assert_eq!(next_mail(&inbox).await, Notice::Changed);
     proxy.black_hole();
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     // The first look finds that its own connection is dead. The next look finds the grant.
-    assert!(timeout(ms(300), redis.contend(&waiting, Mode::Again)).await.is_err());
-    let look = soon("an answer", redis.contend(&waiting, Mode::Again)).await;
+    assert!(timeout(ms(300), redis.acquire(&waiting, Mode::Poll)).await.is_err());
+    let look = soon("an answer", redis.acquire(&waiting, Mode::Poll)).await;
     granted(look.unwrap());
     assert_eq!(next_mail(&inbox).await, Notice::Changed, "subscribed again");
 }
@@ -89,8 +89,8 @@ async fn g4_a_subscription_that_died_without_a_word_is_found_by_the_first_lost_m
 async fn g4_malformed_messages_are_ignored() {
     let mut scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
-    let waiting = contender("n", TTL);
-    let inbox = scene.registry.add_contender(waiting.owner);
+    let waiting = waiter("n", TTL);
+    let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
     assert_eq!(next_mail(&inbox).await, Notice::Changed);
     let channel = scene.redis.shared.prefix.channel(scene.redis.shared.client);

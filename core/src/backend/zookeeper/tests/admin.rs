@@ -2,7 +2,7 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::info::LockState;
+use crate::diagnostics::info::LockState;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g6_inspect_shows_foreign_holders_and_waiters() {
@@ -53,20 +53,20 @@ async fn g6_a_forced_release_ends_the_holder_whoever_it_is() {
 async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
     let scene = Scene::new().await;
     let closed = scene.other().await;
-    let holder = contender(TTL);
-    granted(closed.contend(&holder, Mode::Intro).await.unwrap());
+    let holder = waiter(TTL);
+    granted(closed.acquire(&holder, Mode::Enqueue).await.unwrap());
     let waiting = scene.queue(TTL).await;
     soon("the end", closed.close()).await.unwrap();
     scene.turn(&waiting).await;
-    assert_eq!(closed.contend(&holder, Mode::Again).await.unwrap(), Look::Gone);
+    assert_eq!(closed.acquire(&holder, Mode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_client_that_is_dropped_ends_its_sessions() {
     let scene = Scene::new().await;
     let dropped = scene.other().await;
-    let holder = contender(TTL);
-    granted(dropped.contend(&holder, Mode::Intro).await.unwrap());
+    let holder = waiter(TTL);
+    granted(dropped.acquire(&holder, Mode::Enqueue).await.unwrap());
     let waiting = scene.queue(TTL).await;
     drop(dropped);
     scene.turn(&waiting).await;

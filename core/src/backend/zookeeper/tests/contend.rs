@@ -1,8 +1,8 @@
-//! Tests for new contenders: their nodes, numbers and parent nodes.
+//! Tests for new waiters: their nodes, numbers and parent nodes.
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::Verdict;
+use crate::backend::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g5_the_list_is_asked_for_after_the_node_is_created() {
@@ -11,8 +11,8 @@ async fn g5_the_list_is_asked_for_after_the_node_is_created() {
     scene.release(&first).await;
     scene.proxy.log();
     scene.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
-    let contender = contender(TTL);
-    let asked = tokio::spawn(scene.contend(&contender, Mode::Intro));
+    let waiter = waiter(TTL);
+    let asked = tokio::spawn(scene.acquire(&waiter, Mode::Enqueue));
     scene.proxy.holds().await;
     // The client sends both requests at once, without waiting for an answer in between.
     let mut requests = scene.proxy.requests();
@@ -30,12 +30,12 @@ async fn g5_the_list_is_asked_for_after_the_node_is_created() {
 async fn g3_the_token_is_the_transaction_that_created_the_node() {
     for layout in ["curator", "kazoo", "plain"] {
         let scene = Scene::with_layout(layout).await;
-        let (contender, token) = scene.hold(TTL).await;
+        let (waiter, token) = scene.hold(TTL).await;
         let [node] = scene.nodes().await.try_into().unwrap();
         let path = format!("{}/{node}", scene.directory());
         let stat = scene.raw.check_stat(&path).await.unwrap().unwrap();
         assert_eq!(token.get(), stat.czxid as u64, "{layout}");
-        scene.release(&contender).await;
+        scene.release(&waiter).await;
         let (_, next) = scene.hold(TTL).await;
         assert!(next > token);
     }
@@ -47,18 +47,18 @@ async fn g1_children_of_other_libraries_count_by_their_number() {
     for prefix in ["", "lock-", "x__lock__", "_c_0-lock-"] {
         let theirs = scene.foreign(prefix).await;
         let waiting = scene.queue(TTL).await;
-        let attempt = contender(TTL);
-        let look = soon("an answer", scene.contend(&attempt, Mode::Try)).await.unwrap();
-        assert_eq!(look, Look::Busy, "{prefix}");
+        let attempt = waiter(TTL);
+        let look = soon("an answer", scene.acquire(&attempt, Mode::Try)).await.unwrap();
+        assert_eq!(look, AcquireReply::Busy, "{prefix}");
         scene.raw.delete(&theirs, None).await.unwrap();
         scene.turn(&waiting).await;
-        assert_eq!(scene.release(&waiting).await, Verdict::Released);
+        assert_eq!(scene.release(&waiting).await, ReleaseReply::Released);
     }
     until("nothing left", || async { scene.nodes().await.is_empty() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_children_that_are_no_contenders_do_not_count() {
+async fn g1_children_that_are_no_waiters_do_not_count() {
     let scene = Scene::new().await;
     let (first, _) = scene.hold(TTL).await;
     scene.release(&first).await;
@@ -66,9 +66,9 @@ async fn g1_children_that_are_no_contenders_do_not_count() {
     for name in ["foo", "x-1", "0000000000x", "9999999999"] {
         scene.raw.create(&format!("{}/{name}", scene.directory()), b"", &options).await.unwrap();
     }
-    let (contender, _) = scene.hold(TTL).await;
+    let (waiter, _) = scene.hold(TTL).await;
     scene.queue(TTL).await;
-    assert_eq!(scene.release(&contender).await, Verdict::Released);
+    assert_eq!(scene.release(&waiter).await, ReleaseReply::Released);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,9 +76,9 @@ async fn g7_a_try_that_is_not_served_leaves_no_node() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
     for _ in 0..10 {
-        let attempt = contender(TTL);
-        let look = soon("an answer", scene.contend(&attempt, Mode::Try)).await.unwrap();
-        assert_eq!(look, Look::Busy);
+        let attempt = waiter(TTL);
+        let look = soon("an answer", scene.acquire(&attempt, Mode::Try)).await.unwrap();
+        assert_eq!(look, AcquireReply::Busy);
         assert_eq!(scene.node(&attempt).await, None);
     }
     assert_eq!(scene.nodes().await.len(), 1);
@@ -94,13 +94,13 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
             Frame::Request(Op::Create) => Fate::Hold,
             _ => Fate::Pass,
         });
-        let places: Vec<_> = (0..20).map(|_| contender(TTL)).collect();
-        for contender in &places {
-            drop(scene.contend(contender, Mode::Intro));
+        let places: Vec<_> = (0..20).map(|_| waiter(TTL)).collect();
+        for waiter in &places {
+            drop(scene.acquire(waiter, Mode::Enqueue));
         }
         scene.proxy.holds().await;
         let releases: Vec<_> =
-            places.iter().map(|contender| scene.zookeeper.release(contender, None, true)).collect();
+            places.iter().map(|waiter| scene.zookeeper.release(waiter, None, true)).collect();
         scene.proxy.pass();
         scene.proxy.open();
         for release in releases {
@@ -135,7 +135,7 @@ async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_live
         });
         futures_util::future::join_all(attempts).await;
     }
-    // This contender comes after all cancelled ones, even those that don't have a node yet.
+    // This waiter comes after all cancelled ones, even those that don't have a node yet.
     let lease = soon("the turn", client.lock("n").unwrap().acquire()).await.unwrap();
     lease.release().await.unwrap();
     until("the end of all nodes", || async { scene.nodes().await.is_empty() }).await;
@@ -164,8 +164,8 @@ async fn g7_a_lock_whose_node_vanishes_again_and_again_is_made_anew() {
         }
         _ => Fate::Pass,
     });
-    let contender = contender(TTL);
-    let asked = tokio::spawn(scene.contend(&contender, Mode::Intro));
+    let waiter = waiter(TTL);
+    let asked = tokio::spawn(scene.acquire(&waiter, Mode::Enqueue));
     while vanished < 3 {
         scene.proxy.holds().await;
         if vanished > 0 {
@@ -185,6 +185,6 @@ async fn g10_an_ephemeral_node_in_the_place_of_the_lock_is_a_conflict() {
     scene.raw.create(&scene.root, b"", &zk::CreateMode::Container.with_acls(acls)).await.unwrap();
     let ephemeral = zk::CreateMode::Ephemeral.with_acls(acls);
     scene.raw.create(&scene.directory(), b"", &ephemeral).await.unwrap();
-    let error = soon("an answer", scene.contend(&contender(TTL), Mode::Intro)).await.unwrap_err();
+    let error = soon("an answer", scene.acquire(&waiter(TTL), Mode::Enqueue)).await.unwrap_err();
     assert_eq!(error.kind().code(), "CONFLICT", "{error}");
 }

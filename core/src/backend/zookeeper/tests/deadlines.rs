@@ -2,8 +2,8 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::{Renewal, Renewed};
-use crate::clock;
+use crate::backend::{RenewReply, Renewal};
+use crate::runtime::clock;
 
 /// Loses all writes of a session. The server answers everything else.
 fn lose_writes(frame: Frame) -> Fate {
@@ -22,8 +22,8 @@ async fn sleep_until(when: clock::Instant) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
     let scene = Scene::new().await;
-    let (contender, _) = scene.hold(ms(2_000)).await;
-    let keeper = scene.keeper(&contender);
+    let (waiter, _) = scene.hold(ms(2_000)).await;
+    let keeper = scene.keeper(&waiter);
     scene.proxy.rule(lose_writes);
     // By then, the server has answered the requests that were on their way.
     tokio::time::sleep(ms(100)).await;
@@ -44,8 +44,8 @@ async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     let scene = Scene::new().await;
-    let (contender, _) = scene.hold(ms(2_400)).await;
-    let keeper = scene.keeper(&contender);
+    let (waiter, _) = scene.hold(ms(2_400)).await;
+    let keeper = scene.keeper(&waiter);
     scene.proxy.log();
     for _ in 0..20 {
         tokio::time::sleep(ms(240)).await;
@@ -54,7 +54,7 @@ async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     let requests = scene.proxy.requests();
     assert!(requests.iter().all(|op| *op == Op::Multi), "{requests:?}");
     assert!((5..=10).contains(&requests.len()), "{requests:?}");
-    scene.release(&contender).await;
+    scene.release(&waiter).await;
     scene.proxy.log();
     tokio::time::sleep(ms(2_400)).await;
     let requests = scene.proxy.requests();
@@ -73,7 +73,7 @@ async fn g1_a_turn_that_comes_after_the_deadline_is_no_grant_before_a_write_is_a
     sleep_until(keeper.deadline()).await;
     scene.raw.delete(&theirs, None).await.unwrap();
     let looked = tokio::time::timeout(ms(500), async {
-        while let Look::Queued(_) = scene.again(&waiting).await {
+        while let AcquireReply::Queued(_) = scene.again(&waiting).await {
             tokio::time::sleep(ms(2)).await;
         }
     });
@@ -81,7 +81,7 @@ async fn g1_a_turn_that_comes_after_the_deadline_is_no_grant_before_a_write_is_a
     scene.proxy.pass();
     scene.proxy.cut();
     let look = scene.again(&waiting).await;
-    let Look::Granted(_, Term::Until(until)) = look else { panic!("{look:?}") };
+    let AcquireReply::Granted(_, Term::Until(until)) = look else { panic!("{look:?}") };
     assert!(clock::Instant::now() < until);
 }
 
@@ -89,16 +89,16 @@ async fn g1_a_turn_that_comes_after_the_deadline_is_no_grant_before_a_write_is_a
 async fn g2_renew_is_one_write_now_and_tells_of_a_node_that_is_gone() {
     let scene = Scene::new().await;
     let (kept, token) = scene.hold(TTL).await;
-    let renew = async |contender: &Arc<Contender>| {
-        let lease = Renewal::new(contender.clone(), token);
+    let renew = async |waiter: &Arc<LockRequest>| {
+        let lease = Renewal::new(waiter.clone(), token);
         let mut renewed = soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
         renewed.pop().unwrap().unwrap()
     };
     scene.proxy.log();
-    assert!(matches!(renew(&kept).await, Renewed::Ours(Term::Until(_))));
+    assert!(matches!(renew(&kept).await, RenewReply::Renewed(Term::Until(_))));
     assert_eq!(scene.proxy.requests(), [Op::Multi]);
     scene.delete_node_of(&kept).await;
-    assert_eq!(renew(&kept).await, Renewed::NotOurs);
+    assert_eq!(renew(&kept).await, RenewReply::Lost);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,7 +106,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
     let scene = Scene::new().await;
     let places: Vec<_> = (0..450)
         .map(|number| {
-            Arc::new(Contender {
+            Arc::new(LockRequest {
                 owner: OwnerId::random(),
                 name: Name::new(&format!("n{number}")).unwrap(),
                 ttl: TTL,
@@ -116,9 +116,9 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
         })
         .collect();
     let mut leases = Vec::new();
-    for contender in &places {
-        let token = granted(scene.intro(contender).await);
-        leases.push(Renewal::new(contender.clone(), token));
+    for waiter in &places {
+        let token = granted(scene.intro(waiter).await);
+        leases.push(Renewal::new(waiter.clone(), token));
     }
     for number in [7, 299] {
         let directory = format!("{}/n{number}", scene.root);
@@ -127,7 +127,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
     }
     let renewed = soon("the renewals", scene.zookeeper.renew(leases)).await.unwrap();
     for (number, renewed) in renewed.into_iter().enumerate() {
-        let is_lost = renewed.unwrap() == Renewed::NotOurs;
+        let is_lost = renewed.unwrap() == RenewReply::Lost;
         assert_eq!(is_lost, [7, 299].contains(&number), "{number}");
     }
 }
@@ -135,7 +135,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
     let scene = Scene::new().await;
-    let other_name = Arc::new(Contender {
+    let other_name = Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new("other").unwrap(),
         ttl: ms(20_000),
@@ -145,7 +145,7 @@ async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
     let (first, _) = scene.hold(ms(20_000)).await;
     granted(scene.intro(&other_name).await);
     let second = scene.queue(ms(40_000)).await;
-    let id = |contender: &Contender| scene.keeper(contender).session.id();
+    let id = |waiter: &LockRequest| scene.keeper(waiter).session.id();
     assert_eq!(id(&first), id(&other_name));
     assert_ne!(id(&first), id(&second));
     assert_eq!(scene.keeper(&first).session.timeout(), ms(20_000));

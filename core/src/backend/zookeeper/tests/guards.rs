@@ -3,9 +3,9 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::clock;
 use crate::options::LockOptions;
-use crate::period;
+use crate::protocol::timing;
+use crate::runtime::clock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_a_session_counts_from_before_it_was_asked_for() {
@@ -26,13 +26,13 @@ async fn g2_a_session_counts_from_before_it_was_asked_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_an_answered_write_counts_from_when_it_was_sent() {
     let scene = Scene::new().await;
-    let (contender, _) = scene.hold(TTL).await;
-    let keeper = scene.keeper(&contender);
+    let (waiter, _) = scene.hold(TTL).await;
+    let keeper = scene.keeper(&waiter);
     // This is far later than the session's own beats, so they don't interfere.
     let first = clock::Instant::now().plus(ms(100_000));
     keeper.written(first);
     keeper.written(first.plus(TTL));
-    assert_eq!(keeper.deadline(), period::deadline(first, TTL));
+    assert_eq!(keeper.deadline(), timing::deadline(first, TTL));
 }
 
 /// Some imitations of ZooKeeper answer a reconnect with another session, and the client crate
@@ -40,18 +40,19 @@ async fn g2_an_answered_write_counts_from_when_it_was_sent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_session_without_our_nodes_after_a_reconnect_is_given_up() {
     let scene = Scene::new().await;
-    let (contender, _) = scene.hold(TTL).await;
-    let keeper = scene.keeper(&contender);
+    let (waiter, _) = scene.hold(TTL).await;
+    let keeper = scene.keeper(&waiter);
     scene.proxy.rule(|frame| match frame {
         Frame::Request(Op::Connect) => Fate::Cut,
         _ => Fate::Pass,
     });
     scene.proxy.cut();
     until("the end of the line", || async { !keeper.is_connected() }).await;
-    scene.delete_node_of(&contender).await;
+    scene.delete_node_of(&waiter).await;
     scene.proxy.pass();
     soon("the end of the session", keeper.over()).await;
-    until("the end of the place", || async { scene.again(&contender).await == Look::Gone }).await;
+    until("the end of the place", || async { scene.again(&waiter).await == AcquireReply::Gone })
+        .await;
     assert!(scene.nodes().await.is_empty());
 }
 
@@ -64,6 +65,6 @@ async fn g1_a_created_node_of_another_session_is_no_grant() {
     let keeper = scene.keeper(&first);
     scene.release(&first).await;
     scene.proxy.once(Frame::Answer(Op::Create), Fate::Disown);
-    assert_eq!(scene.intro(&contender(TTL)).await, Look::Gone);
+    assert_eq!(scene.intro(&waiter(TTL)).await, AcquireReply::Gone);
     soon("the end of the session", keeper.over()).await;
 }

@@ -6,17 +6,17 @@ use crate::LockState;
 use crate::options::NO_LIMIT;
 
 impl Scene {
-    /// Adds a waiting contender with this limit.
-    async fn queue_limited(&self, limit: u32) -> Arc<Contender> {
-        let contender = limited(limit, TTL);
-        queued(self.intro(&contender).await);
-        contender
+    /// Adds a waiting waiter with this limit.
+    async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
+        let waiter = limited(limit, TTL);
+        queued(self.intro(&waiter).await);
+        waiter
     }
 
-    async fn hold_limited(&self, limit: u32) -> (Arc<Contender>, Token) {
-        let contender = limited(limit, TTL);
-        let token = granted(self.intro(&contender).await);
-        (contender, token)
+    async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
+        let waiter = limited(limit, TTL);
+        let token = granted(self.intro(&waiter).await);
+        (waiter, token)
     }
 }
 
@@ -27,8 +27,8 @@ async fn g1_g5_readers_share_a_writer_excludes_them_and_a_later_reader_does_not_
     assert!(second.1 > first.1);
     let writer = scene.queue(TTL).await;
     let readers = [scene.queue_limited(NO_LIMIT).await, scene.queue_limited(NO_LIMIT).await];
-    let attempt = scene.contend(&limited(NO_LIMIT, TTL), Mode::Try);
-    assert_eq!(soon("an answer", attempt).await.unwrap(), Look::Busy);
+    let attempt = scene.acquire(&limited(NO_LIMIT, TTL), Mode::Try);
+    assert_eq!(soon("an answer", attempt).await.unwrap(), AcquireReply::Busy);
     // The readers can leave in any order.
     scene.release(&second.0).await;
     queued(scene.again(&writer).await);
@@ -55,7 +55,7 @@ async fn g4_readers_behind_a_writer_that_gives_up_come_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_contender_of_a_semaphore_comes_in_when_any_holder_leaves() {
+async fn g4_a_waiter_of_a_semaphore_comes_in_when_any_holder_leaves() {
     for leaving in 0..3 {
         let scene = Scene::new().await;
         let mut holders = Vec::new();
@@ -78,9 +78,9 @@ async fn g4_a_semaphore_watches_each_node_once() {
     let other = scene.other().await;
     let mut before = Vec::new();
     for _ in 0..6 {
-        let contender = limited(3, TTL);
-        soon("an answer", other.contend(&contender, Mode::Intro)).await.unwrap();
-        before.push(contender);
+        let waiter = limited(3, TTL);
+        soon("an answer", other.acquire(&waiter, Mode::Enqueue)).await.unwrap();
+        before.push(waiter);
     }
     let last = scene.queue_limited(3).await;
     let mut watched = 0;
@@ -116,7 +116,8 @@ async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
     scene.turn(&waiting[0]).await;
     queued(scene.again(&waiting[1]).await);
     for (holder, _) in &holders {
-        until("the end of the lease", || async { scene.again(holder).await == Look::Gone }).await;
+        until("the end of the lease", || async { scene.again(holder).await == AcquireReply::Gone })
+            .await;
     }
 }
 

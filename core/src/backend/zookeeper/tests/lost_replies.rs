@@ -3,12 +3,12 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::Verdict;
-use crate::clock;
-use crate::hold::held::Held;
-use crate::hold::registry::Renewals;
+use crate::backend::ReleaseReply;
+use crate::leases::held::Held;
+use crate::leases::registry::Renewals;
 use crate::options::LockOptions;
-use crate::wait::Grant;
+use crate::protocol::waiter::Grant;
+use crate::runtime::clock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_node_whose_create_got_no_reply_is_found_again() {
@@ -17,11 +17,11 @@ async fn g7_a_node_whose_create_got_no_reply_is_found_again() {
         let (first, _) = scene.hold(TTL).await;
         scene.release(&first).await;
         scene.proxy.once(Frame::Answer(Op::Create), Fate::Cut);
-        let (contender, token) = scene.hold(TTL).await;
+        let (waiter, token) = scene.hold(TTL).await;
         let [node] = scene.nodes().await.try_into().unwrap();
         let path = format!("{}/{node}", scene.directory());
         assert_eq!(token.get(), scene.raw.check_stat(&path).await.unwrap().unwrap().czxid as u64);
-        assert_eq!(scene.release(&contender).await, Verdict::Released);
+        assert_eq!(scene.release(&waiter).await, ReleaseReply::Released);
         assert!(scene.nodes().await.is_empty(), "{layout}");
     }
 }
@@ -43,10 +43,10 @@ async fn g7_a_cancelled_create_whose_reply_is_lost_leaves_no_node() {
         let (first, _) = scene.hold(TTL).await;
         scene.release(&first).await;
         scene.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
-        let contender = contender(TTL);
-        drop(scene.contend(&contender, Mode::Intro));
+        let waiter = waiter(TTL);
+        drop(scene.acquire(&waiter, Mode::Enqueue));
         scene.proxy.holds().await;
-        let release = scene.zookeeper.release(&contender, None, true);
+        let release = scene.zookeeper.release(&waiter, None, true);
         scene.proxy.cut();
         soon("the withdrawal", release).await.unwrap();
         assert!(scene.nodes().await.is_empty(), "{layout}");
@@ -76,10 +76,10 @@ async fn g1_a_node_of_another_session_is_never_ours() {
     let scene = Scene::new().await;
     let (first, _) = scene.hold(TTL).await;
     scene.release(&first).await;
-    let contender = contender(TTL);
-    scene.foreign(&format!("_c_{}-lock-", contender.owner)).await;
+    let waiter = waiter(TTL);
+    scene.foreign(&format!("_c_{}-lock-", waiter.owner)).await;
     scene.proxy.once(Frame::Request(Op::Create), Fate::Cut);
-    assert_eq!(scene.intro(&contender).await, Look::Gone);
+    assert_eq!(scene.intro(&waiter).await, AcquireReply::Gone);
     assert_eq!(scene.nodes().await.len(), 1, "theirs was deleted");
 }
 
@@ -91,10 +91,11 @@ async fn g1_an_owner_id_is_not_carried_over_to_another_session() {
     let waiting = scene.queue(ttl).await;
     let session = scene.keeper(&waiting).session.id();
     end_session(&scene, &waiting).await;
-    until("the end of the place", || async { scene.again(&waiting).await == Look::Gone }).await;
-    assert_eq!(scene.again(&waiting).await, Look::Gone);
+    until("the end of the place", || async { scene.again(&waiting).await == AcquireReply::Gone })
+        .await;
+    assert_eq!(scene.again(&waiting).await, AcquireReply::Gone);
     assert_eq!(scene.node(&waiting).await, None);
-    // The next contender gets a new session.
+    // The next waiter gets a new session.
     let next = scene.queue(ttl).await;
     assert_ne!(scene.keeper(&next).session.id(), session);
     scene.release(&holder).await;
@@ -106,7 +107,8 @@ async fn g2_a_session_that_was_ended_from_outside_loses_its_leases() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
     end_session(&scene, &holder).await;
-    until("the end of the lease", || async { scene.again(&holder).await == Look::Gone }).await;
+    until("the end of the lease", || async { scene.again(&holder).await == AcquireReply::Gone })
+        .await;
     let (_, token) = scene.hold(TTL).await;
     assert!(token.get() > 0);
 }
@@ -116,12 +118,12 @@ async fn g2_a_session_that_was_ended_from_outside_loses_its_leases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_the_end_of_a_session_is_told_to_its_holders_at_once() {
     let scene = Scene::new().await;
-    let (contender, token) = scene.hold(TTL).await;
+    let (waiter, token) = scene.hold(TTL).await;
     let now = clock::Instant::now();
     let deadline = now.plus(10 * TTL);
     let grant = Grant { token, sent: now, deadline, handed_over: false };
     let held = Arc::new(Held::new(
-        contender.clone(),
+        waiter.clone(),
         grant,
         &LockOptions::new(),
         TTL,
@@ -130,13 +132,13 @@ async fn g2_the_end_of_a_session_is_told_to_its_holders_at_once() {
         Arc::default(),
     ));
     scene.registry.add_lease(&held, Renewals::Never, false);
-    end_session(&scene, &contender).await;
+    end_session(&scene, &waiter).await;
     until("the loss of the lease", || std::future::ready(!held.is_held())).await;
 }
 
 /// Ends the session like any program that knows its password: connects to it and closes it.
-async fn end_session(scene: &Scene, contender: &Contender) {
-    let info = scene.keeper(contender).session.info();
+async fn end_session(scene: &Scene, waiter: &LockRequest) {
+    let info = scene.keeper(waiter).session.info();
     let client = soon("a connection", async {
         loop {
             // The session's own client reconnects at once, and the server then drops this

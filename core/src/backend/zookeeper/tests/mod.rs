@@ -14,15 +14,15 @@ use self::proxy::Proxy;
 use super::ZooKeeper;
 use super::keeper::Keeper;
 use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
-use crate::backend::{Backend, Contender, Look, Mode, Request};
-use crate::hold::registry::Registry;
+use crate::backend::{AcquireReply, Backend, LockRequest, Mode, Request};
+use crate::config::settings::{BackendKind, Settings};
+use crate::config::url::Target;
+use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
-use crate::owner::OwnerId;
-use crate::period::Term;
-use crate::settings::{Family, Settings};
+use crate::protocol::owner::OwnerId;
+use crate::protocol::timing::Term;
 use crate::token::Token;
-use crate::url::Target;
 
 mod admin;
 mod contend;
@@ -85,15 +85,15 @@ impl Scene {
         }
     }
 
-    /// Returns the node of this contender, if it has one.
-    async fn node(&self, contender: &Contender) -> Option<String> {
-        let owner = contender.owner.to_string();
+    /// Returns the node of this waiter, if it has one.
+    async fn node(&self, waiter: &LockRequest) -> Option<String> {
+        let owner = waiter.owner.to_string();
         self.nodes().await.into_iter().find(|node| node.contains(&owner))
     }
 
-    /// Deletes the node of a contender, like an administrator.
-    async fn delete_node_of(&self, contender: &Contender) {
-        let node = self.node(contender).await.expect("its node");
+    /// Deletes the node of a waiter, like an administrator.
+    async fn delete_node_of(&self, waiter: &LockRequest) {
+        let node = self.node(waiter).await.expect("its node");
         self.raw.delete(&format!("{}/{node}", self.directory()), None).await.unwrap();
     }
 
@@ -112,52 +112,54 @@ impl Scene {
         format!("{prefix}{sequence}")
     }
 
-    fn contend(&self, contender: &Arc<Contender>, mode: Mode) -> Request<Look> {
-        self.zookeeper.contend(contender, mode)
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+        self.zookeeper.acquire(waiter, mode)
     }
 
-    async fn intro(&self, contender: &Arc<Contender>) -> Look {
-        soon("an answer", self.contend(contender, Mode::Intro)).await.unwrap()
+    async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        soon("an answer", self.acquire(waiter, Mode::Enqueue)).await.unwrap()
     }
 
-    async fn again(&self, contender: &Arc<Contender>) -> Look {
-        soon("an answer", self.contend(contender, Mode::Again)).await.unwrap()
+    async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        soon("an answer", self.acquire(waiter, Mode::Poll)).await.unwrap()
     }
 
-    /// Acquires the lock with a new contender.
-    async fn hold(&self, ttl: Duration) -> (Arc<Contender>, Token) {
-        let contender = contender(ttl);
-        let token = granted(self.intro(&contender).await);
-        (contender, token)
+    /// Acquires the lock with a new waiter.
+    async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
+        let waiter = waiter(ttl);
+        let token = granted(self.intro(&waiter).await);
+        (waiter, token)
     }
 
-    /// Adds a new contender behind the holder.
-    async fn queue(&self, ttl: Duration) -> Arc<Contender> {
-        let contender = contender(ttl);
-        queued(self.intro(&contender).await);
-        contender
+    /// Adds a new waiter behind the holder.
+    async fn queue(&self, ttl: Duration) -> Arc<LockRequest> {
+        let waiter = waiter(ttl);
+        queued(self.intro(&waiter).await);
+        waiter
     }
 
-    /// Looks until this contender gets the lock.
-    async fn turn(&self, contender: &Arc<Contender>) -> Token {
+    /// Looks until this waiter gets the lock.
+    async fn turn(&self, waiter: &Arc<LockRequest>) -> Token {
         let start = Instant::now();
         loop {
-            match self.again(contender).await {
-                Look::Granted(token, _) => return token,
-                Look::Queued(_) if start.elapsed() < PATIENCE => tokio::time::sleep(ms(2)).await,
+            match self.again(waiter).await {
+                AcquireReply::Granted(token, _) => return token,
+                AcquireReply::Queued(_) if start.elapsed() < PATIENCE => {
+                    tokio::time::sleep(ms(2)).await
+                }
                 look => panic!("no turn: {look:?}"),
             }
         }
     }
 
-    /// Returns the session of a contender.
-    fn keeper(&self, contender: &Contender) -> Arc<Keeper> {
+    /// Returns the session of a waiter.
+    fn keeper(&self, waiter: &LockRequest) -> Arc<Keeper> {
         let seats = self.zookeeper.shared.seats();
-        seats[&contender.owner].keeper().expect("a session")
+        seats[&waiter.owner].keeper().expect("a session")
     }
 
-    async fn release(&self, contender: &Arc<Contender>) -> crate::backend::Verdict {
-        soon("a release", self.zookeeper.release(contender, None, false)).await.unwrap()
+    async fn release(&self, waiter: &Arc<LockRequest>) -> crate::backend::ReleaseReply {
+        soon("a release", self.zookeeper.release(waiter, None, false)).await.unwrap()
     }
 }
 
@@ -172,7 +174,7 @@ fn server() -> String {
 fn parsed(url: &str) -> (Target, Settings) {
     let (target, options) = Target::parse(url).unwrap();
     let patient = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
-    (target, options.or(patient).settled(Family::ZooKeeper).unwrap())
+    (target, options.or(patient).settled(BackendKind::ZooKeeper).unwrap())
 }
 
 async fn try_connect(url: &str) -> crate::Result<ZooKeeper> {
@@ -184,13 +186,13 @@ async fn connect(url: &str) -> ZooKeeper {
     soon("a session", try_connect(url)).await.unwrap()
 }
 
-fn contender(ttl: Duration) -> Arc<Contender> {
+fn waiter(ttl: Duration) -> Arc<LockRequest> {
     limited(1, ttl)
 }
 
-/// Returns a contender that allows at most `limit` leases of the name at the same time.
-fn limited(limit: u32, ttl: Duration) -> Arc<Contender> {
-    Arc::new(Contender {
+/// Returns a waiter that allows at most `limit` leases of the name at the same time.
+fn limited(limit: u32, ttl: Duration) -> Arc<LockRequest> {
+    Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new("n").unwrap(),
         ttl,
@@ -200,7 +202,7 @@ fn limited(limit: u32, ttl: Duration) -> Arc<Contender> {
 }
 
 #[track_caller]
-fn granted(look: Look) -> Token {
+fn granted(look: AcquireReply) -> Token {
     let (token, term) = testing::granted(look);
     assert!(matches!(term, Term::Until(_)), "{term:?}");
     token

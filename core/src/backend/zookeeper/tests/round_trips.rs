@@ -15,11 +15,11 @@ async fn g4_a_free_lock_costs_two_round_trips_at_most_and_its_release_one_slow()
     let mut least = [f64::MAX; 2];
     // Takes the best of three attempts, because the machine may be busy.
     for _ in 0..3 {
-        let contender = contender(TTL);
+        let waiter = waiter(TTL);
         let start = Instant::now();
-        granted(scene.intro(&contender).await);
+        granted(scene.intro(&waiter).await);
         let acquired = Instant::now();
-        scene.release(&contender).await;
+        scene.release(&waiter).await;
         let taken = [acquired - start, acquired.elapsed()];
         for (least, taken) in least.iter_mut().zip(taken) {
             *least = least.min(taken.as_secs_f64() / (DELAY * 2).as_secs_f64());

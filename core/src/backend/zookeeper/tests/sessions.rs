@@ -7,7 +7,7 @@ use tracing::span;
 
 use super::proxy::{Frame, Op};
 use super::*;
-use crate::backend::{Renewal, Renewed};
+use crate::backend::{RenewReply, Renewal};
 
 /// Collects the messages of this thread at WARN and above.
 #[derive(Clone, Default)]
@@ -65,13 +65,13 @@ async fn g2_a_session_that_the_ensemble_keeps_for_another_time_is_warned_of_and_
     assert!(!told().iter().any(|text| text.contains("asked_ms")), "30 s are granted");
     for (ttl, granted_ms, longest) in [(5_000, 4_000, 4_000), (6_000, 9_000, 6_000)] {
         grant(&scene, granted_ms);
-        let (contender, _) = scene.hold(ms(ttl)).await;
+        let (waiter, _) = scene.hold(ms(ttl)).await;
         let said = told();
         let expected = format!("asked_ms={ttl} granted_ms={granted_ms} ");
         assert!(said.iter().any(|text| text.contains(&expected)), "{said:?}");
-        let left = crate::clock::Instant::now().until(scene.keeper(&contender).deadline());
+        let left = crate::runtime::clock::Instant::now().until(scene.keeper(&waiter).deadline());
         assert!(left < ms(longest), "{left:?}");
-        scene.release(&contender).await;
+        scene.release(&waiter).await;
     }
 }
 
@@ -91,16 +91,16 @@ async fn g1_another_session_after_a_reconnect_is_none_of_ours() {
     });
     scene.proxy.cut();
     soon("the end of the session", keeper.over()).await;
-    assert_eq!(scene.again(&holder).await, Look::Gone);
+    assert_eq!(scene.again(&holder).await, AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
     let mut renewed = soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
-    assert_eq!(renewed.pop().unwrap().unwrap(), Renewed::NotOurs);
+    assert_eq!(renewed.pop().unwrap().unwrap(), RenewReply::Lost);
     scene.proxy.edit(|_, _| {});
-    // The old session ends by itself, and its node comes first until then. A contender that still
+    // The old session ends by itself, and its node comes first until then. A waiter that still
     // gets the old session has to start again.
-    let mut next = contender(TTL);
-    while scene.intro(&next).await == Look::Gone {
-        next = contender(TTL);
+    let mut next = waiter(TTL);
+    while scene.intro(&next).await == AcquireReply::Gone {
+        next = waiter(TTL);
     }
     queued(scene.again(&next).await);
     assert_ne!(scene.keeper(&next).session.id(), keeper.session.id());
@@ -110,7 +110,7 @@ async fn g1_another_session_after_a_reconnect_is_none_of_ours() {
 async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not_slow() {
     let scene = Scene::new().await;
     let (used, _) = scene.hold(ms(6_000)).await;
-    let unused = Arc::new(Contender {
+    let unused = Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new("other").unwrap(),
         ttl: ms(4_000),
@@ -126,7 +126,7 @@ async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not_slow() {
     drop(idle);
     soon("the end of the session", lines.ended()).await;
     assert!(start.elapsed() >= ms(10_000), "{:?}", start.elapsed());
-    assert!(kept.is_connected() && crate::clock::Instant::now() < kept.deadline());
+    assert!(kept.is_connected() && crate::runtime::clock::Instant::now() < kept.deadline());
     let again = scene.queue(ms(4_000)).await;
     assert_ne!(scene.keeper(&again).session.id(), session);
 }

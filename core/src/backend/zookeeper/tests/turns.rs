@@ -1,14 +1,14 @@
-//! Tests for waiting contenders: the nodes that they watch, and the end of these nodes.
+//! Tests for waiting waiters: the nodes that they watch, and the end of these nodes.
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_contender_whose_predecessor_is_gone_sends_one_request() {
+async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
     let scene = Scene::new().await;
     let other = scene.other().await;
-    let holder = contender(TTL);
-    granted(other.contend(&holder, Mode::Intro).await.unwrap());
+    let holder = waiter(TTL);
+    granted(other.acquire(&holder, Mode::Enqueue).await.unwrap());
     let waiting = scene.queue(TTL).await;
     until("the watch", || async { scene.proxy.log().contains(&Frame::Answer(Op::Exists)) }).await;
     scene.proxy.log();
@@ -18,7 +18,7 @@ async fn g4_a_contender_whose_predecessor_is_gone_sends_one_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_contender_whose_node_was_deleted_with_its_predecessor_holds_nothing() {
+async fn g1_a_waiter_whose_node_was_deleted_with_its_predecessor_holds_nothing() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
     let waiting = scene.queue(TTL).await;
@@ -31,16 +31,16 @@ async fn g1_a_contender_whose_node_was_deleted_with_its_predecessor_holds_nothin
     let end = soon("the end of the place", async {
         loop {
             match scene.again(&waiting).await {
-                Look::Queued(_) => tokio::time::sleep(ms(2)).await,
+                AcquireReply::Queued(_) => tokio::time::sleep(ms(2)).await,
                 look => break look,
             }
         }
     });
-    assert_eq!(end.await, Look::Gone);
+    assert_eq!(end.await, AcquireReply::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_contender_whose_predecessor_gives_up_waits_for_the_holder() {
+async fn g1_a_waiter_whose_predecessor_gives_up_waits_for_the_holder() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
     let between = scene.queue(TTL).await;
@@ -56,7 +56,7 @@ async fn g1_a_contender_whose_predecessor_gives_up_waits_for_the_holder() {
     };
     watches(2).await;
     scene.release(&between).await;
-    // Now the last contender watches the holder.
+    // Now the last waiter watches the holder.
     watches(1).await;
     queued(scene.again(&last).await);
     scene.release(&holder).await;
@@ -112,14 +112,15 @@ async fn g4_a_reconnect_with_the_holder_still_there_goes_on_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_a_contender_whose_node_was_deleted_starts_again() {
+async fn g5_a_waiter_whose_node_was_deleted_starts_again() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
     let between = scene.queue(TTL).await;
     let waiting = scene.queue(TTL).await;
     scene.delete_node_of(&waiting).await;
     scene.release(&between).await;
-    until("the end of the place", || async { scene.again(&waiting).await == Look::Gone }).await;
+    until("the end of the place", || async { scene.again(&waiting).await == AcquireReply::Gone })
+        .await;
     assert!(scene.node(&waiting).await.is_none());
     scene.release(&holder).await;
 }

@@ -104,7 +104,7 @@ fn g1_a_vote_that_may_be_given_away_counts_no_more() {
     place.answered(0, Answer::Vote(7), at(1));
     place.answered(1, queued(8), at(1));
     place.answered(2, queued(8), at(1));
-    // An earlier contender waits at node 0.
+    // An earlier waiter waits at node 0.
     place.changed(0, at(2));
     assert_eq!(asks(&mut place, 2), [(0, vote(8))]);
     place.pushed(1, 8, at(3));
@@ -186,7 +186,7 @@ fn g4_who_reaches_no_majority_gives_back_what_it_has() {
     let late = 2_500;
     assert_eq!(place.standing(at(late)), Standing::Alone);
     assert!(asks(&mut place, late).contains(&(0, Ask::Forget { floor: 8 })));
-    place.answered(0, Answer::NotOurs, at(late + 1));
+    place.answered(0, Answer::Lost, at(late + 1));
     assert!(!asks(&mut place, late + 2).iter().any(|(node, _)| *node == 0), "for a while");
 }
 
@@ -198,13 +198,13 @@ fn g1_a_vote_counts_no_more_from_the_moment_it_is_given_back() {
     let late = 2_500;
     assert!(asks(&mut place, late).contains(&(0, Ask::Forget { floor: 8 })));
     place.answered(1, Answer::Vote(7), at(late));
-    assert_eq!(won(&place, late), None, "node 0 may vote for another contender by now");
-    place.answered(0, Answer::NotOurs, at(late + 1));
+    assert_eq!(won(&place, late), None, "node 0 may vote for another waiter by now");
+    place.answered(0, Answer::Lost, at(late + 1));
     place.answered(2, Answer::Vote(7), at(late + 1));
     assert_eq!(won(&place, late + 1), Some(7));
 }
 
-/// The request to forget a contender may arrive after the node has voted for it again.
+/// The request to forget a waiter may arrive after the node has voted for it again.
 #[test]
 fn g1_no_vote_counts_that_a_late_request_to_forget_can_take() {
     let mut place = place(3);
@@ -229,7 +229,7 @@ fn g4_no_lease_begins_with_a_node_that_is_asked_to_forget_it() {
     assert_eq!(asks(&mut place, late), [(0, Ask::Forget { floor: 8 })]);
     place.pushed(0, 8, at(late));
     place.answered(1, Answer::Vote(8), at(late));
-    place.answered(0, Answer::NotOurs, at(late + 1));
+    place.answered(0, Answer::Lost, at(late + 1));
     assert!(!place.is_lost(at(late + 1)));
 }
 
@@ -245,10 +245,10 @@ fn g2_a_renewal_counts_no_vote_that_an_older_request_can_take() {
     assert_eq!(won(&place, 3), Some(7));
     assert_eq!(place.renewed(0, true, at(1_000), TTL, at(1_001)), None);
     place.renewed(1, false, at(1_000), TTL, at(1_001));
-    assert!(place.is_lost(at(1_001)), "node 0 may vote for another contender by now");
+    assert!(place.is_lost(at(1_001)), "node 0 may vote for another waiter by now");
 }
 
-/// Node 0 gave the vote to another contender, and then loaded a snapshot from before that.
+/// Node 0 gave the vote to another waiter, and then loaded a snapshot from before that.
 #[test]
 fn g1_a_renewal_counts_no_vote_that_a_snapshot_brought_back() {
     let mut place = place(3);
@@ -263,7 +263,7 @@ fn g1_a_renewal_counts_no_vote_that_a_snapshot_brought_back() {
 }
 
 #[test]
-fn g5_a_try_ends_when_an_earlier_contender_is_in_its_way() {
+fn g5_a_try_ends_when_an_earlier_waiter_is_in_its_way() {
     let mut place = Place::new(3, TTL, Duration::ZERO, true, at(0));
     asks(&mut place, 0);
     place.answered(0, Answer::Vote(7), at(1));

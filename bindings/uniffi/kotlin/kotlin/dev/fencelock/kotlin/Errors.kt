@@ -17,7 +17,7 @@ public sealed class FencelockException(
  *
  * @property holder the holder of the lock at the end of the wait; null if the lock was just free,
  *   or the backend didn't answer in time
- * @property ahead the number of contenders ahead of this one in the queue; null if the backend
+ * @property ahead the number of waiters ahead of this one in the queue; null if the backend
  *   didn't answer in time
  */
 public class LockTimeoutException internal constructor(

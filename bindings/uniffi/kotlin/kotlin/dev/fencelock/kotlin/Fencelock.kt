@@ -153,7 +153,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          *   quorum of Redis servers, experimental); 3 s to 24 h, 30 s by default
          * @param collection the collection that keeps the locks, as `database.collection` (MongoDB)
          * @param root the parent node of the locks, an absolute path (ZooKeeper)
-         * @param nodeLayout the naming scheme for the nodes of contenders: `curator`, `kazoo`,
+         * @param nodeLayout the naming scheme for the nodes of waiters: `curator`, `kazoo`,
          *   `curator-rw`, `kazoo-rw` or `plain` (ZooKeeper)
          * @param tlsCa a PEM file with trusted authorities, which replace those of the system
          *   (Redis, ZooKeeper)

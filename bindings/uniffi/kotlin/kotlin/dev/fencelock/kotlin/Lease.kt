@@ -87,7 +87,7 @@ public class Lease internal constructor(
     public suspend fun renew(): Unit = calling { lease.renew() }
 
     /**
-     * Releases the lock and hands it to the next contender. [isHeld] is false from the call on.
+     * Releases the lock and hands it to the next waiter. [isHeld] is false from the call on.
      * After a success, another call does nothing. After an error, it tries again. A cancelled
      * coroutine also completes the release.
      *

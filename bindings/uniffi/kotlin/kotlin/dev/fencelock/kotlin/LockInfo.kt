@@ -21,7 +21,7 @@ import dev.fencelock.kotlin.ffi.LockState as FfiState
  * @property metadata the text that the holder gave; null if none
  * @property holders all leases of the name, oldest first; [owner], [token] and the like belong to
  *   the first one
- * @property queue the contenders in the order of service; only the first ones if the queue is very
+ * @property queue the waiters in the order of service; only the first ones if the queue is very
  *   long
  */
 @ConsistentCopyVisibility
@@ -104,11 +104,11 @@ public data class LockInfo internal constructor(
     }
 
     /**
-     * One contender of a queue.
+     * One waiter of a queue.
      *
      * @property owner the owner id, 32 hexadecimal digits
      * @property waiting the time for which it has been waiting
-     * @property metadata the text that the contender gave; null if none
+     * @property metadata the text that the waiter gave; null if none
      * @property unit the unit of work that waits, a thread or task of some process; null if unknown
      * @property trace the trace in which it waits, in the format of the header `traceparent`
      */

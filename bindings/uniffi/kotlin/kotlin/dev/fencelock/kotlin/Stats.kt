@@ -9,7 +9,7 @@ import kotlin.time.Duration.Companion.milliseconds
  * The numbers of one group of locks, since the client connected.
  *
  * @property group the option `group` of the locks, or their names up to the last slash
- * @property waiting the number of contenders that wait now
+ * @property waiting the number of waiters that wait now
  * @property held the number of leases that are held now
  * @property expired the number of leases that ended because no renewal came in time, or because
  *   their time was limited

@@ -28,7 +28,7 @@ class ConformanceTest {
 
     @TestFactory
     fun cases(): List<DynamicTest> {
-        val script = ProcessBuilder("../../../tests/conformance/cases", "kotlin")
+        val script = ProcessBuilder("../../../tests/conformance/cases.py", "kotlin")
             .redirectError(ProcessBuilder.Redirect.INHERIT)
             .start()
         val cases = JSON.readTree(script.inputStream)

@@ -1,0 +1,100 @@
+#!/usr/bin/env bash
+# One check of the installed package. Silent when it is fine.
+#
+# usage: PREFIX=target/install bindings/c/tests/package.sh CHECK
+set -euo pipefail
+
+here=$(cd "$(dirname "$0")" && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+strict=(-Wall -Wextra -Wpedantic -Werror)
+export PKG_CONFIG_PATH=$PREFIX/lib/pkgconfig
+unset LD_LIBRARY_PATH
+
+header() { # COMPILER LANGUAGE STANDARD
+    "$1" -x "$2" -std="$3" "${strict[@]}" -I"$PREFIX/include" -fsyntax-only "$PREFIX/include/fencelock.h" \
+        -Wno-pragma-once-outside-header
+    "$1" -x "$2" -std="$3" "${strict[@]}" -I"$PREFIX/include" -c "$here/consumer.c" -o "$work/consumer.o"
+}
+
+with_pkg_config() { # PREFIX
+    local flags
+    export PKG_CONFIG_PATH=$1/lib/pkgconfig
+    read -ra flags <<<"$(pkg-config --cflags --libs fencelock)"
+    cc "$here/consumer.c" "${strict[@]}" "${flags[@]}" "-Wl,-rpath,$1/lib" -o "$work/consumer"
+    "$work/consumer"
+}
+
+with_cmake() { # TARGET
+    mkdir "$work/project"
+    cp "$here/consumer.c" "$work/project/"
+    cat >"$work/project/CMakeLists.txt" <<END
+cmake_minimum_required(VERSION 3.13)
+project(consumer C)
+find_package(fencelock $(version) REQUIRED CONFIG)
+add_executable(consumer consumer.c)
+target_link_libraries(consumer PRIVATE fencelock::$1)
+END
+    cmake -S "$work/project" -B "$work/built" -DCMAKE_PREFIX_PATH="$PREFIX" >"$work/log" &&
+        cmake --build "$work/built" >>"$work/log" || {
+        cat "$work/log"
+        exit 1
+    }
+    "$work/built/consumer"
+}
+
+version() {
+    sed -n 's/^#define FENCELOCK_VERSION "\(.*\)"$/\1/p' "$PREFIX/include/fencelock.h"
+}
+
+exported() {
+    nm -D --defined-only "$PREFIX/lib/libfencelock.so" | awk '$2 != "A" { print $3 }' | sort
+}
+
+case $1 in
+header_c11_gcc) header gcc c c11 ;;
+header_c11_clang) header clang c c11 ;;
+header_cpp17_gcc) header g++ c++ c++17 ;;
+header_cpp17_clang) header clang++ c++ c++17 ;;
+pkg_config_shared)
+    with_pkg_config "$PREFIX"
+    [[ $(pkg-config --modversion fencelock) == "$(version)" ]]
+    readelf -d "$work/consumer" | grep -q 'NEEDED.*libfencelock\.so\.'
+    ;;
+pkg_config_static)
+    # Both libraries are there, so the linker must be told which; the README says how.
+    read -ra flags <<<"$(pkg-config --cflags --libs --static fencelock | sed s/-lfencelock/-l:libfencelock.a/)"
+    cc "$here/consumer.c" "${strict[@]}" "${flags[@]}" -o "$work/consumer"
+    "$work/consumer"
+    ! readelf -d "$work/consumer" | grep -q libfencelock
+    ;;
+cmake_shared) with_cmake fencelock ;;
+cmake_static) with_cmake fencelock_static ;;
+moved_elsewhere)
+    cp -a "$PREFIX" "$work/moved"
+    with_pkg_config "$work/moved"
+    ;;
+only_our_symbols) ! exported | grep -v '^fencelock_' ;;
+no_test_hooks) ! exported | grep '^fencelock_test' ;;
+soname_has_the_version)
+    IFS=. read -r major minor _ <<<"$(version)"
+    # Before 1.0 another minor version may have another interface.
+    abi=$major
+    ((major > 0)) || abi=$major.$minor
+    readelf -d "$PREFIX/lib/libfencelock.so" | grep -q "SONAME.*\[libfencelock\.so\.${abi/./\\.}\]"
+    [[ $(readlink -f "$PREFIX/lib/libfencelock.so.$abi") == "$PREFIX/lib/libfencelock.so.$(version)" ]]
+    ;;
+every_function_of_the_header_is_exported)
+    # A prototype starts at the beginning of a line; comments and types do not end in `name(`.
+    grep -v '^ \*' "$PREFIX/include/fencelock.h" | grep -v '^typedef' |
+        grep -o 'fencelock_[a-z0-9_]*(' | tr -d '(' | sort -u | diff - <(exported)
+    ;;
+everything_in_the_header_has_a_comment)
+    ! awk '/^(#define|typedef|[a-z].*\()/ && !/FENCELOCK_(H$|VERSION_)/ && before != " */"; { before = $0 }' \
+        "$PREFIX/include/fencelock.h" | grep .
+    ;;
+*)
+    echo "no such check: $1" >&2
+    exit 2
+    ;;
+esac

@@ -1,0 +1,4 @@
+//! The URL and the settings of a client.
+
+pub(crate) mod settings;
+pub(crate) mod url;

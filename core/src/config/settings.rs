@@ -1,0 +1,249 @@
+//! Client options after checking, and the features of each kind of backend.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::{ClientOptions, NodeLayout, TTL};
+use crate::protocol::timing::PollSchedule;
+
+const CLIENT_TIMEOUT: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_secs(3600);
+const MOST_REPLICAS: u32 = 100;
+/// With a shorter one, a quorum's server that lost its data twice could give the same token again.
+const LEAST_LONGEST_TTL: Duration = Duration::from_secs(3);
+
+/// The kinds of backends. Each has its own options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BackendKind {
+    Memory,
+    File,
+    Redis,
+    /// Several independent Redis servers.
+    Quorum,
+    MongoDb,
+    ZooKeeper,
+}
+
+impl BackendKind {
+    /// Returns how often waiters look, and how long a look counts as a sign of life.
+    pub(crate) fn poll_schedule(self) -> PollSchedule {
+        if self == BackendKind::MongoDb { PollSchedule::SLOW } else { PollSchedule::FAST }
+    }
+
+    /// Returns true if leases live as long as a session that the backend itself keeps alive.
+    ///
+    /// The backend reports this by [`Events::extended`](crate::backend::Events::extended). So the
+    /// watchdog renews none of these leases.
+    pub(crate) fn keeps_sessions(self) -> bool {
+        self == BackendKind::ZooKeeper
+    }
+}
+
+impl std::fmt::Display for BackendKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            BackendKind::Memory => "memory:",
+            BackendKind::File => "file:",
+            BackendKind::Redis => "Redis",
+            BackendKind::Quorum => "a quorum of Redis servers",
+            BackendKind::MongoDb => "MongoDB",
+            BackendKind::ZooKeeper => "ZooKeeper",
+        })
+    }
+}
+
+/// PEM files for TLS.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TlsFiles {
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ca.is_none() && self.cert.is_none() && self.key.is_none()
+    }
+
+    pub(crate) fn or(self, other: TlsFiles) -> Self {
+        TlsFiles {
+            ca: self.ca.or(other.ca),
+            cert: self.cert.or(other.cert),
+            key: self.key.or(other.key),
+        }
+    }
+}
+
+/// The credentials for the sentinels.
+#[derive(Clone, Default)]
+pub(crate) struct SentinelUser {
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+}
+
+impl SentinelUser {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.user.is_none() && self.password.is_none()
+    }
+
+    pub(crate) fn or(self, other: SentinelUser) -> Self {
+        SentinelUser { user: self.user.or(other.user), password: self.password.or(other.password) }
+    }
+}
+
+impl std::fmt::Debug for SentinelUser {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if self.is_empty() { "none" } else { "given" })
+    }
+}
+
+impl ClientOptions {
+    /// Checks the options for this kind of backend.
+    ///
+    /// An option that the backend doesn't have is an error. Ignoring it would promise a missing
+    /// feature.
+    pub(crate) fn settled(self, backend_kind: BackendKind) -> Result<Settings> {
+        use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
+        for (option, is_given, families) in [
+            ("prefix", self.prefix.is_some(), &[Memory, File, Redis, Quorum] as &[BackendKind]),
+            ("collection", self.collection.is_some(), &[MongoDb]),
+            ("root", self.root.is_some(), &[ZooKeeper]),
+            ("node_layout", self.node_layout.is_some(), &[ZooKeeper]),
+            ("replicas", self.replicas.is_some_and(|n| n > 0), &[Redis]),
+            ("longest_ttl", self.longest_ttl.is_some(), &[Quorum]),
+            ("tls_*", !self.tls.is_empty(), &[Redis, Quorum, ZooKeeper]),
+            ("sentinel_*", !self.sentinel.is_empty(), &[Redis]),
+        ] {
+            if is_given && !families.contains(&backend_kind) {
+                return Err(Error::invalid(format!(
+                    "{option} is no option of {backend_kind}, which the URL names"
+                )));
+            }
+        }
+        let longest_ttl = match (backend_kind, self.longest_ttl) {
+            (Quorum, longest) => longest.unwrap_or(Duration::from_secs(30)),
+            _ => *TTL.end(),
+        };
+        if !(LEAST_LONGEST_TTL..=*TTL.end()).contains(&longest_ttl) {
+            return Err(Error::invalid(format!(
+                "longest_ttl is {longest_ttl:?}; allowed are 3 s to 24 h"
+            )));
+        }
+        let settings = Settings {
+            backend_kind,
+            longest_ttl,
+            connect_timeout: self.connect_timeout.unwrap_or(Duration::from_secs(5)),
+            request_timeout: self.request_timeout.unwrap_or(Duration::from_secs(2)),
+            prefix: self.prefix.unwrap_or_else(|| "fencelock:".to_owned()),
+            collection: self.collection.unwrap_or_else(|| "fencelock.locks".to_owned()),
+            root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
+            node_layout: self.node_layout.unwrap_or_default(),
+            replicas: self.replicas.unwrap_or(0),
+            tls: self.tls,
+            sentinel: self.sentinel,
+            lazy: self.lazy.unwrap_or(false),
+            language: self.language.unwrap_or("rust"),
+        };
+        for (what, value) in [
+            ("connect_timeout", settings.connect_timeout),
+            ("request_timeout", settings.request_timeout),
+        ] {
+            if !CLIENT_TIMEOUT.contains(&value) {
+                return Err(Error::invalid(format!(
+                    "{what} is {value:?}; allowed are 1 ms to 1 h"
+                )));
+            }
+        }
+        if settings.replicas > MOST_REPLICAS {
+            return Err(Error::invalid(format!(
+                "replicas is {}; allowed are 0 to {MOST_REPLICAS}",
+                settings.replicas
+            )));
+        }
+        Ok(settings)
+    }
+}
+
+/// Client options after checking, with the defaults filled in.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) backend_kind: BackendKind,
+    /// The longest ttl that a lock may have.
+    pub(crate) longest_ttl: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) request_timeout: Duration,
+    pub(crate) prefix: String,
+    pub(crate) collection: String,
+    pub(crate) root: String,
+    pub(crate) node_layout: NodeLayout,
+    pub(crate) replicas: u32,
+    pub(crate) tls: TlsFiles,
+    pub(crate) sentinel: SentinelUser,
+    pub(crate) lazy: bool,
+    language: &'static str,
+}
+
+impl Settings {
+    /// Checks the ttl and returns it in whole milliseconds, as the backends count it.
+    ///
+    /// The local deadline must not count more than they do.
+    pub(crate) fn check_ttl(&self, ttl: Duration) -> Result<Duration> {
+        if !TTL.contains(&ttl) {
+            return Err(Error::invalid(format!("ttl is {ttl:?}; allowed are 100 ms to 24 h")));
+        }
+        let ttl = Duration::from_millis(ttl.as_millis() as u64);
+        if ttl > self.longest_ttl {
+            return Err(Error::invalid(format!(
+                "ttl is {ttl:?}; allowed are 100 ms to {:?}, the option longest_ttl of the client",
+                self.longest_ttl
+            )));
+        }
+        Ok(ttl)
+    }
+
+    /// Checks `min_hold` and returns it in whole milliseconds.
+    pub(crate) fn check_min_hold(&self, min_hold: Duration) -> Result<Duration> {
+        if min_hold.is_zero() {
+            return Ok(min_hold);
+        }
+        if self.backend_kind == BackendKind::ZooKeeper {
+            return Err(Error::new(
+                ErrorKind::Unsupported,
+                "min_hold doesn't work with ZooKeeper, where a lease can't outlast its holder's session",
+            ));
+        }
+        // A quorum's server that lost its data gives no votes for `longest_ttl`. No rest may last
+        // longer.
+        if min_hold > self.longest_ttl {
+            return Err(Error::invalid(format!(
+                "min_hold is {min_hold:?}; allowed are up to {:?}",
+                self.longest_ttl
+            )));
+        }
+        Ok(Duration::from_millis(min_hold.as_millis() as u64))
+    }
+
+    /// Checks that several leases of a name can exist at the same time.
+    pub(crate) fn check_limits(&self) -> Result<()> {
+        let why = match self.backend_kind {
+            BackendKind::Quorum => {
+                "a majority of the servers can only tell one holder from all others"
+            }
+            BackendKind::ZooKeeper if self.node_layout == NodeLayout::Plain => {
+                "the names of the node layout \"plain\" have no room for a limit"
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::new(ErrorKind::Unsupported, format!("only exclusive locks work here: {why}")))
+    }
+
+    /// Returns the metadata for locks of this process that have none of their own.
+    pub(crate) fn default_metadata(&self) -> Arc<str> {
+        let uname = rustix::system::uname();
+        let host = uname.nodename().to_string_lossy();
+        let host: String = host.chars().filter(|c| !c.is_control()).take(64).collect();
+        format!("host={host} pid={} lang={}", std::process::id(), self.language).into()
+    }
+}

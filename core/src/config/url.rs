@@ -1,0 +1,122 @@
+//! Splits a URL into the backend's own part and the client options that begin with `fl.`.
+
+use percent_encoding::percent_decode_str;
+
+use crate::config::settings::BackendKind;
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::ClientOptions;
+
+/// The supported URLs, for error messages.
+pub(crate) const SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS), mongodb://, mongodb+srv:// and zookeeper://";
+
+/// The server or space that a client connects to. Its `Debug` output shows no password.
+#[derive(Clone)]
+pub(crate) struct Target {
+    /// The scheme in lower case, without the colon.
+    pub(crate) scheme: String,
+    /// The whole URL, except the options that begin with `fl.`.
+    pub(crate) url: String,
+}
+
+impl Target {
+    pub(crate) fn parse(url: &str) -> Result<(Target, ClientOptions)> {
+        let Some((scheme, _)) = url.split_once(':') else {
+            return Err(Error::invalid(format!("the URL has no scheme; allowed are {SCHEMES}")));
+        };
+        let mut options = ClientOptions::new();
+        let url = match url.split_once('?') {
+            None => url.to_owned(),
+            Some((base, query)) => {
+                let mut rest = Vec::new();
+                for pair in query.split('&') {
+                    let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+                    let key = decode(key);
+                    match key.strip_prefix("fl.") {
+                        Some(name) => options = options.set(name, &decode(value))?,
+                        None => rest.push(pair),
+                    }
+                }
+                if rest.is_empty() { base.to_owned() } else { format!("{base}?{}", rest.join("&")) }
+            }
+        };
+        Ok((Target { scheme: scheme.to_ascii_lowercase(), url }, options))
+    }
+
+    /// Returns the kind of backend for this scheme.
+    pub(crate) fn backend_kind(&self) -> Result<BackendKind> {
+        match self.scheme.as_str() {
+            "memory" => Ok(BackendKind::Memory),
+            "file" => Ok(BackendKind::File),
+            "redis" | "rediss" | "redis+unix" | "redis-cluster" | "rediss-cluster"
+            | "redis-sentinel" | "rediss-sentinel" => Ok(BackendKind::Redis),
+            "redis-quorum" | "rediss-quorum" => Ok(BackendKind::Quorum),
+            "mongodb" | "mongodb+srv" => Ok(BackendKind::MongoDb),
+            "zookeeper" => Ok(BackendKind::ZooKeeper),
+            scheme => Err(Error::new(
+                ErrorKind::Unsupported,
+                format!("URL scheme {scheme:?} is not known; supported are {SCHEMES}"),
+            )),
+        }
+    }
+
+    /// Returns the backend's own options: each name with its value.
+    pub(crate) fn options(&self) -> impl Iterator<Item = (String, String)> {
+        let query = self.url.split_once('?').map_or("", |(_, query)| query);
+        let query = query.split('#').next().unwrap_or_default();
+        query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (decode(name), decode(value))
+        })
+    }
+
+    /// Returns the rest of the URL after the scheme and its colon.
+    pub(crate) fn after_scheme(&self) -> &str {
+        self.url.split_once(':').map_or("", |(_, rest)| rest)
+    }
+}
+
+impl std::fmt::Debug for Target {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:…", self.scheme)
+    }
+}
+
+/// Decodes a key or value of a query. A plus means a space.
+fn decode(text: &str) -> String {
+    percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn g10_own_options_are_taken_out_and_the_drivers_stay() {
+        let (target, options) = Target::parse(
+            "redis://u:p@h:1/2?fl.prefix=a%3A&protocol=resp3&fl.request_timeout_ms=50",
+        )
+        .unwrap();
+        assert_eq!(target.url, "redis://u:p@h:1/2?protocol=resp3");
+        assert_eq!(target.scheme, "redis");
+        assert_eq!(options.prefix.as_deref(), Some("a:"));
+        assert_eq!(options.request_timeout, Some(Duration::from_millis(50)));
+        assert!(!format!("{target:?}").contains('p'));
+        for (query, prefix) in [
+            ("fl.prefix=", ""),
+            ("fl.prefix", ""),
+            ("fl%2Eprefix=a+b%2Bc=%C3%A9", "a b+c=é"),
+            ("fl.prefix=50%&fl.request_timeout_ms=50", "50%"),
+        ] {
+            let (target, options) = Target::parse(&format!("memory:?{query}")).unwrap();
+            assert_eq!((target.url.as_str(), options.prefix.as_deref()), ("memory:", Some(prefix)));
+        }
+    }
+
+    #[test]
+    fn g10_unknown_and_malformed_options_are_refused() {
+        for url in ["", "localhost", "memory:?fl.ttl=3", "memory:?fl.request_timeout_ms=1.5"] {
+            assert_eq!(Target::parse(url).unwrap_err().kind().code(), "INVALID_ARGUMENT", "{url}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The state of locks, as `inspect` and `list` return it.
+
+use std::time::Duration;
+
+use crate::runtime::caller::split_caller;
+use crate::token::Token;
+
+/// The state of a name as the backend sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LockState {
+    /// The name has no lease.
+    #[default]
+    Free,
+    /// A fencelock lease holds the name.
+    Held,
+    /// The last lease was released, but the name stays taken until its
+    /// [`min_hold`](crate::LockOptions::min_hold) is over.
+    Resting,
+    /// A client of another kind holds the name.
+    Foreign,
+}
+
+impl LockState {
+    /// Returns `"free"`, `"held"`, `"resting"` or `"foreign"`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            LockState::Free => "free",
+            LockState::Held => "held",
+            LockState::Resting => "resting",
+            LockState::Foreign => "foreign",
+        }
+    }
+}
+
+/// The state of one name in the backend at one instant.
+///
+/// It may be out of date when you get it. Use it for inspection, never for decisions.
+///
+/// Fields such as `owner` and `token` belong to the first holder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockInfo {
+    /// The name of the lock.
+    pub name: String,
+    /// The state. A name rests only if all its leases rest.
+    pub state: LockState,
+    /// The owner id of the holder, 32 hexadecimal digits. For a foreign holder, it is the stored
+    /// value.
+    pub owner: Option<String>,
+    /// The fencing token of the lease. `None` for a foreign holder.
+    pub token: Option<Token>,
+    /// The time for which the lease has been held.
+    pub held: Option<Duration>,
+    /// The time until the lease ends without a renewal. `None` if it never ends, or if the name is
+    /// free.
+    pub ttl_left: Option<Duration>,
+    /// The metadata of the holder.
+    pub metadata: Option<String>,
+    /// All leases of the name, oldest first.
+    pub holders: Vec<HolderInfo>,
+    /// The waiters, in the order in which they get the lock.
+    pub queue: Vec<WaiterInfo>,
+}
+
+impl LockInfo {
+    /// Creates the state of a name from its leases and waiters.
+    pub(crate) fn new(
+        name: &str,
+        mut holders: Vec<HolderInfo>,
+        mut queue: Vec<WaiterInfo>,
+    ) -> Self {
+        for holder in &mut holders {
+            if let Some(caller) = split_caller(&mut holder.metadata) {
+                (holder.unit, holder.trace) = caller;
+            }
+        }
+        for waiter in &mut queue {
+            if let Some(caller) = split_caller(&mut waiter.metadata) {
+                (waiter.unit, waiter.trace) = caller;
+            }
+        }
+        let first = holders.first();
+        let is_awake = |holder: &&HolderInfo| holder.state != LockState::Resting;
+        LockInfo {
+            name: name.to_owned(),
+            state: holders.iter().find(is_awake).or(first).map_or(LockState::Free, |h| h.state),
+            owner: first.map(|holder| holder.owner.clone()),
+            token: first.and_then(|holder| holder.token),
+            held: first.and_then(|holder| holder.held),
+            ttl_left: first.and_then(|holder| holder.ttl_left),
+            metadata: first.and_then(|holder| holder.metadata.clone()),
+            holders,
+            queue,
+        }
+    }
+
+    /// Returns true if the name has a lease or a waiter.
+    pub(crate) fn is_in_use(&self) -> bool {
+        !self.holders.is_empty() || !self.queue.is_empty()
+    }
+}
+
+/// One lease of a name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HolderInfo {
+    /// The state: held, resting or foreign.
+    pub state: LockState,
+    /// The owner id, 32 hexadecimal digits. For a foreign holder, it is the stored value.
+    pub owner: String,
+    /// The fencing token. `None` for a foreign holder.
+    pub token: Option<Token>,
+    /// The time for which the lease has been held.
+    pub held: Option<Duration>,
+    /// The time until the lease ends without a renewal. `None` if it never ends.
+    pub ttl_left: Option<Duration>,
+    /// The number of leases that this one allows at the same time, itself included. `None` if it is
+    /// shared.
+    pub limit: Option<u32>,
+    /// The metadata of the holder.
+    pub metadata: Option<String>,
+    /// The unit of work that acquired the lease, such as a thread or a task.
+    pub unit: Option<String>,
+    /// The trace in which the lease was acquired, in the format of the header `traceparent`.
+    pub trace: Option<String>,
+}
+
+/// A waiter in the queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WaiterInfo {
+    /// The owner id, 32 hexadecimal digits.
+    pub owner: String,
+    /// The time for which the waiter has been waiting.
+    pub waiting: Duration,
+    /// The metadata of the waiter.
+    pub metadata: Option<String>,
+    /// The unit of work that waits, such as a thread or a task.
+    pub unit: Option<String>,
+    /// The trace in which the waiter waits, in the format of the header `traceparent`.
+    pub trace: Option<String>,
+}

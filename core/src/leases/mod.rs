@@ -1,0 +1,285 @@
+//! The state that the locks and leases of one client share: backend, registry and watchdog.
+
+use std::future::Future;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::backend::{self, Backend, ReleaseReply, Request};
+use crate::config::settings::Settings;
+use crate::config::url::Target;
+use crate::diagnostics::deadlock::Deadlock;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
+use crate::diagnostics::stats::Groups;
+use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
+use crate::runtime::clock::{Alarm, within};
+use crate::runtime::engine::Engine;
+use crate::runtime::fork;
+
+pub(crate) mod held;
+pub(crate) mod home;
+mod joined;
+pub(crate) mod parts;
+pub(crate) mod registry;
+pub(crate) mod release;
+pub(crate) mod suspicion;
+mod watchdog;
+
+use held::Held;
+use joined::SingleFlight;
+use registry::{Registry, Renewals};
+
+/// The longest time that closing waits for releases.
+const CLOSING: Duration = Duration::from_millis(450);
+
+/// The state that a client's locks and leases share.
+pub(crate) struct Shared {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) settings: Settings,
+    /// The metadata of locks that have none of their own.
+    pub(crate) metadata: Arc<str>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) groups: Groups,
+    inspections: SingleFlight<Name, LockInfo>,
+    /// The searches for deadlocks under way.
+    searches: SingleFlight<(), Vec<Deadlock>>,
+    engine: &'static Engine,
+    /// The releases, withdrawals and waits under way.
+    tasks: TaskTracker,
+    closed: AtomicBool,
+    /// Cancelled when closing is done.
+    shut: CancellationToken,
+    /// The process that created this state.
+    ///
+    /// A forked child has none of its threads, so the child must not touch anything that they may
+    /// have locked (G9).
+    pub(crate) pid: u32,
+}
+
+impl Shared {
+    async fn connect(
+        engine: &'static Engine,
+        target: &Target,
+        settings: &Settings,
+    ) -> Result<Arc<Self>> {
+        let registry = Arc::<Registry>::default();
+        let backend = if settings.lazy {
+            backend::select::check(target, settings, registry.clone())?;
+            backend::select::lazy(target, settings, registry.clone())
+        } else {
+            let limit = settings.connect_timeout;
+            let backend =
+                within(limit, backend::select::connect(target, settings, registry.clone()))
+                    .await
+                    .unwrap_or_else(|| Err(Error::no_answer(limit)))?;
+            engine.spawn(warn_of_eviction(backend.eviction()));
+            backend
+        };
+        Self::new(engine, settings, registry, backend)
+    }
+
+    /// Creates the state in a forked child of the process that connected.
+    fn in_child(
+        engine: &'static Engine,
+        target: &Target,
+        settings: &Settings,
+    ) -> Result<Arc<Self>> {
+        let registry = Arc::<Registry>::default();
+        let backend = backend::select::lazy(target, settings, registry.clone());
+        Self::new(engine, settings, registry, backend)
+    }
+
+    fn new(
+        engine: &'static Engine,
+        settings: &Settings,
+        registry: Arc<Registry>,
+        backend: Arc<dyn Backend>,
+    ) -> Result<Arc<Self>> {
+        let alarm = Alarm::new().map_err(|e| {
+            Error::new(ErrorKind::Internal, "the system can't make a timer").with_source(e)
+        })?;
+        engine.spawn(watchdog::run(
+            registry.clone(),
+            backend.clone(),
+            alarm,
+            settings.request_timeout,
+        ));
+        Ok(Arc::new(Shared {
+            backend,
+            settings: settings.clone(),
+            metadata: settings.default_metadata(),
+            registry,
+            groups: Groups::default(),
+            inspections: SingleFlight::default(),
+            searches: SingleFlight::default(),
+            engine,
+            tasks: TaskTracker::new(),
+            closed: AtomicBool::new(false),
+            shut: CancellationToken::new(),
+            pid: fork::id(),
+        }))
+    }
+
+    /// Returns the engine. Fails in a forked child, which could wait forever for the engine's
+    /// threads.
+    pub(crate) fn engine(&self) -> Result<&'static Engine> {
+        self.check_fork()?;
+        Ok(self.engine)
+    }
+
+    pub(crate) fn is_forked(&self) -> bool {
+        self.pid != fork::id()
+    }
+
+    pub(crate) fn check_fork(&self) -> Result<()> {
+        if self.is_forked() { Err(Error::forked()) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn check_usable(&self) -> Result<()> {
+        self.check_fork()?;
+        if self.is_closed() { Err(Error::closed()) } else { Ok(()) }
+    }
+
+    /// Runs the work of a public call in the caller's task; see [`Engine::call`].
+    pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
+        self.engine.call(work).await
+    }
+
+    /// Returns the state of a name in the backend, for a waiter that gives up.
+    ///
+    /// Waiters that give up at the same moment share one request.
+    pub(crate) async fn look_at(&self, name: &Name) -> Option<Arc<LockInfo>> {
+        let answer = self.inspections.ask(name.clone(), || self.backend.inspect(name));
+        within(release::WITHDRAWAL, answer).await.flatten()
+    }
+
+    /// Hands a lease over to the watchdog.
+    pub(crate) fn add_lease(&self, held: &Arc<Held>, handed_over: bool) {
+        let renewals = if self.settings.backend_kind.keeps_sessions() {
+            Renewals::Never
+        } else if held.renews {
+            Renewals::Always
+        } else if handed_over {
+            Renewals::Once
+        } else {
+            Renewals::Never
+        };
+        self.registry.add_lease(held, renewals, handed_over);
+    }
+
+    /// Runs a release or withdrawal in the background. Closing the client waits for it.
+    fn spawn(&self, work: impl Future<Output = Result<ReleaseReply>> + Send + 'static) {
+        let work = async {
+            match work.await {
+                // A closed client can't clean up any more, so that needs no warning.
+                Err(error) if error.kind() != ErrorKind::Closed => {
+                    tracing::warn!(
+                        %error,
+                        "cleanup failed; the backend drops the lease or waiter when its time is over"
+                    );
+                }
+                _ => {}
+            }
+        };
+        drop(self.engine.release(self.tasks.track_future(work)));
+    }
+
+    /// Returns a token. Closing the client waits until you drop it.
+    pub(crate) fn track(&self) -> TaskTrackerToken {
+        self.tasks.token()
+    }
+
+    /// Returns true if no release or withdrawal is under way.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// Waits until no release or withdrawal is under way.
+    pub(crate) async fn settled(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    /// Releases all leases, ends all waits and closes the connections.
+    ///
+    /// Closing runs in its own task, so it completes even if the caller stops waiting.
+    pub(crate) async fn close(self: &Arc<Self>) {
+        if !self.closed.swap(true, Ordering::AcqRel) {
+            let shared = self.clone();
+            // The guard is dropped with the task, even if the task panics.
+            let done = self.shut.clone().drop_guard();
+            self.engine.spawn(async move {
+                shared.shut_down().await;
+                drop(done);
+            });
+        }
+        self.shut.cancelled().await;
+    }
+
+    async fn shut_down(self: &Arc<Self>) {
+        self.registry.wake_waiters();
+        for held in self.registry.leases() {
+            release::release_in_background(self, &held);
+        }
+        let _ = timeout(CLOSING, self.settled()).await;
+        let _ = timeout(Duration::from_millis(20), self.backend.close()).await;
+        watchdog::finish(&self.registry);
+    }
+}
+
+/// Warns about a setting that makes the server delete held locks.
+///
+/// There is no warning if the server refuses to answer.
+async fn warn_of_eviction(eviction: Request<Option<Guarantee>>) {
+    if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
+        tracing::warn!(detail = text, remedy, "the server can delete locks that are held");
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.registry.stop();
+    }
+}
+
+/// A counted reference to the shared state of a client.
+///
+/// A forked child never drops it. Dropping the last reference would close connections that the
+/// parent still uses. It could also wait forever for a lock that a thread of the parent held at the
+/// fork.
+#[derive(Clone)]
+pub(crate) struct SharedRef(Arc<Shared>);
+
+impl SharedRef {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        SharedRef(shared)
+    }
+}
+
+impl Deref for SharedRef {
+    type Target = Arc<Shared>;
+
+    fn deref(&self) -> &Arc<Shared> {
+        &self.0
+    }
+}
+
+impl Drop for SharedRef {
+    fn drop(&mut self) {
+        if self.0.is_forked() {
+            std::mem::forget(self.0.clone());
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! SQL statements that make your database keep the holders of a lock apart until the commit.
+//!
+//! They work even if the lock expires too early.
+//!
+//! Create the table once. Then begin each transaction under a lock with the statement, and read
+//! nothing before it:
+//!
+//! ```
+//! use fencelock::fence::Database;
+//!
+//! let statement = Database::Postgresql.fence_sql(None);
+//! // Bind `:name` and `:token`: the lock's name and the lease's token.
+//! # assert!(statement.contains(":name") && statement.contains(":token"));
+//! ```
+//!
+//! The statement keeps the lock's row locked until the commit, so a newer holder waits.
+//!
+//! It fails if a newer holder came first. The message then contains [`REFUSED`]. Roll back, release
+//! the lock and start again: your transaction has done nothing yet.
+//!
+//! The bindings do all of that with one call.
+//!
+//! You need an exclusive lock. The tokens of readers, or of a semaphore's holders, don't tell which
+//! holder is newer.
+
+use std::time::Duration;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
+
+/// The name of the constraint that rejects a late holder.
+///
+/// All drivers include this name in their message, while their error codes differ.
+pub const REFUSED: &str = "fencelock_lock_lost";
+
+/// A kind of SQL database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Database {
+    /// PostgreSQL.
+    Postgresql,
+    /// MySQL 8.0.16 or later and MariaDB 10.3 or later.
+    Mysql,
+    /// SQLite 3.24 or later.
+    Sqlite,
+}
+
+impl Database {
+    /// Returns the database with this name, as tools write it: `postgresql`, `mysql`, `mariadb`,
+    /// `sqlite`.
+    ///
+    /// # Errors
+    ///
+    /// `Unsupported` for any other name.
+    pub fn named(name: &str) -> Result<Self> {
+        match name {
+            "postgresql" => Ok(Database::Postgresql),
+            "mysql" | "mariadb" => Ok(Database::Mysql),
+            "sqlite" => Ok(Database::Sqlite),
+            _ => {
+                let allowed = "postgresql, mysql (also for MariaDB) and sqlite";
+                let text = format!("the database is {name:?}; supported are {allowed}");
+                Err(Error::new(ErrorKind::Unsupported, text))
+            }
+        }
+    }
+
+    /// Returns the statement that creates the table, for your migrations.
+    pub const fn create_table(self) -> &'static str {
+        match self {
+            Database::Postgresql | Database::Sqlite => {
+                "CREATE TABLE fencelock_fence (
+  name text PRIMARY KEY,
+  token bigint NOT NULL,
+  CONSTRAINT fencelock_lock_lost CHECK (token > 0)
+)"
+            }
+            // A text column would treat names as equal that differ only in case or accents.
+            //
+            // MySQL 5.7 ignores a CHECK. The word ENFORCED makes it reject the table instead, and
+            // MariaDB doesn't know that word.
+            Database::Mysql => {
+                "CREATE TABLE fencelock_fence (
+  name varbinary(1024) PRIMARY KEY,
+  token bigint NOT NULL,
+  CONSTRAINT fencelock_lock_lost CHECK (token > 0) /*!50700 ENFORCED */
+) ENGINE=InnoDB"
+            }
+        }
+    }
+
+    /// Returns the first statement of each transaction under a lock.
+    ///
+    /// Its parameters are `:name` and `:token`. On MySQL and MariaDB, pass the name as bytes.
+    ///
+    /// The statement waits for an earlier holder's transaction, but at most for `limit`. Without a
+    /// limit, the connection's own settings decide. On MySQL and SQLite they always do.
+    pub fn fence_sql(self, limit: Option<Duration>) -> String {
+        let table = "INSERT INTO fencelock_fence";
+        let newest = "ON CONFLICT (name) DO UPDATE SET token = \
+                      CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END";
+        match (self, limit) {
+            (Database::Postgresql, Some(limit)) => format!(
+                "{table} AS f (name, token) SELECT CAST(:name AS text), CAST(:token AS bigint) FROM \
+                 (SELECT set_config('fencelock.was', current_setting('lock_timeout'), true), \
+                 set_config('lock_timeout', '{}', true)) AS wait {newest} \
+                 RETURNING set_config('lock_timeout', current_setting('fencelock.was'), true)",
+                // 0 would mean no limit.
+                limit.as_millis().clamp(1, i32::MAX as u128)
+            ),
+            (Database::Postgresql | Database::Sqlite, _) => {
+                format!("{table} AS f (name, token) VALUES (:name, :token) {newest}")
+            }
+            (Database::Mysql, limit) => {
+                let seconds = limit.map(|limit| limit.as_secs_f64().ceil());
+                // Only MariaDB runs this part. MySQL treats it as a comment.
+                let wait = seconds.map_or_else(String::new, |seconds| {
+                    format!("/*M! SET STATEMENT innodb_lock_wait_timeout={seconds} FOR */ ")
+                });
+                format!(
+                    "{wait}{table} (name, token) VALUES (:name, :token) \
+                     ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token)"
+                )
+            }
+        }
+    }
+}
+
+/// Checks that a lock can protect a transaction.
+///
+/// The database accepts only the newest holder of a name. Holders that exist at the same time would
+/// reject each other.
+pub(crate) fn check_transaction(names: &[Name], limit: u32) -> Result<()> {
+    match names {
+        [_] if limit == 1 => Ok(()),
+        [name, ..] => Err(Error::invalid(
+            "a transaction needs an exclusive lock of one name; this lock is shared, has a limit above 1, or has several names",
+        )
+        .of_lock(name)),
+        [] => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_database_is_found_by_its_name_and_others_are_refused() {
+        assert_eq!(Database::named("mariadb").unwrap(), Database::Mysql);
+        let error = Database::named("oracle").unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unsupported);
+        assert!(error.to_string().contains("postgresql, mysql"), "{error}");
+    }
+
+    #[test]
+    fn the_page_has_the_table_of_today() {
+        let page = include_str!("../../docs/transactions.md");
+        assert!(page.contains(Database::Postgresql.create_table()));
+    }
+
+    #[test]
+    fn a_limit_of_the_wait_is_never_rounded_to_none() {
+        let moment = Some(Duration::from_micros(1));
+        assert!(Database::Postgresql.fence_sql(moment).contains("'lock_timeout', '1'"));
+        assert!(Database::Mysql.fence_sql(moment).contains("timeout=1 "));
+        let years = Some(Duration::from_secs(10 * 365 * 24 * 3600));
+        assert!(Database::Postgresql.fence_sql(years).contains("'2147483647'"));
+    }
+}

@@ -1,0 +1,20 @@
+//! All code that differs between operating systems. Each system's module has the same items.
+
+pub(crate) mod blocked;
+pub(crate) mod event_loop;
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+
+#[cfg(target_vendor = "apple")]
+mod apple;
+#[cfg(target_vendor = "apple")]
+pub(crate) use apple::*;
+
+#[cfg(any(target_vendor = "apple", test))]
+mod polling_alarm;
+
+#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
+compile_error!("fencelock supports only Linux and macOS");

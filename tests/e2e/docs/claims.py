@@ -1,0 +1,108 @@
+"""A table of the code blocks that other tests run. Look here when you add a block.
+
+test_blocks.py runs all other blocks, if it knows the language.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+
+from pages import Block
+
+# Info strings of blocks that aren't programs: output, settings, files of other tools.
+NO_PROGRAM = {"text", "toml", "xml", "yaml", "json", "mermaid", "gradle"}
+
+
+@dataclass(frozen=True)
+class Claim:
+    """Blocks that another test runs. `by` is the test's file, and `word` occurs in it."""
+
+    pages: str
+    languages: Sequence[str]
+    by: str
+    word: str
+    headings: str = "*"
+
+    def covers(self, block: Block) -> bool:
+        return (
+            fnmatchcase(block.page, self.pages)
+            and block.language in self.languages
+            and fnmatchcase(block.heading, self.headings)
+        )
+
+
+CLAIMS = [
+    Claim(
+        "core/docs/fencing.md", ["python", "sql", "lua"], "tests/e2e/docs/test_fencing.py", "fencing.md"
+    ),
+    Claim(
+        "core/docs/transactions.md",
+        ["python"],
+        "bindings/python/tests/django_shop.py",
+        "with atomic(lock):",
+        "Django",
+    ),
+    Claim("core/README.md", ["rust"], "core/src/lib.rs", "README.md"),
+    Claim("bindings/cli/README.md", ["sh"], "bindings/cli/tests/cli/readme.rs", "Usage", "Usage"),
+    Claim(
+        "bindings/java/README.md",
+        ["java"],
+        "bindings/java/tests/dev/fencelock/PagesTest.java",
+        "README.md",
+    ),
+    Claim(
+        "bindings/java/spring/README.md",
+        ["java"],
+        "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
+        "README.md",
+    ),
+    Claim(
+        "README.md",
+        ["java"],
+        "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
+        "../../../README.md",
+        "Sell the last unit once",
+    ),
+    Claim(
+        "core/docs/recipes/webflux.md",
+        ["java"],
+        "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
+        "webflux.md",
+    ),
+    Claim(
+        "core/docs/recipes/nestjs.md", ["ts"], "bindings/node/tests/nestjs.test.mjs", "nestjs.md"
+    ),
+    Claim("core/docs/migrate/*.md", ["java"], "tests/e2e/interop/test_java_pages.py", "migrate"),
+    Claim("core/docs/migrate/*.md", ["js"], "bindings/node/tests/migrate.test.mjs", "migrate"),
+    Claim(
+        "core/docs/migrate/*.md",
+        ["python"],
+        "bindings/python/tests/test_migrate_pages.py",
+        "migrate",
+    ),
+    Claim(
+        "bindings/uniffi/README.md",
+        ["kotlin"],
+        "bindings/uniffi/kotlin/tests/dev/fencelock/kotlin/PagesTest.kt",
+        "README",
+    ),
+    Claim("bindings/c/README.md", ["cmake"], "bindings/c/tests/package.sh", "find_package"),
+]
+
+# Commands for a clone. They build and test the repository itself, or a step of `make test` runs
+# them with more arguments. So they aren't run here, but their files and targets must exist.
+CLONE = [
+    Claim("README.md", ["sh"], "Makefile", "demo:", "Try fencelock"),
+    Claim("CONTRIBUTING.md", ["sh"], "Makefile", "test:"),
+    Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Installation"),
+    Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Testing"),
+    Claim("examples/README.md", ["sh"], "examples/on-each-backend", "URL"),
+]
+
+
+def claim(block: Block) -> Claim | None:
+    return next((claim for claim in CLAIMS if claim.covers(block)), None)
+
+
+def in_clone(block: Block) -> bool:
+    return any(claim.covers(block) for claim in CLONE)

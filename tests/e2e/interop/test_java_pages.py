@@ -1,0 +1,125 @@
+"""The Java code from the pages on replacing a lock compiles, and runs next to the old lock.
+
+The blocks are bodies of methods. ``AROUND`` makes a class of each, and ``pages/`` has the programs
+that call them.
+"""
+
+import os
+import re
+import subprocess
+import uuid
+from pathlib import Path
+
+import pytest
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[2]
+INTEROP = ROOT / "target" / "interop"
+JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
+LIMIT = 120
+NAME = f"migrate-{uuid.uuid4()}"
+REDIS = os.environ["FENCELOCK_TEST_REDIS_URL"].rstrip("/")
+ZOOKEEPER = os.environ["FENCELOCK_TEST_ZOOKEEPER_URL"].removeprefix("zookeeper://").split("/")[0]
+
+IMPORTS = "package page;\nimport dev.fencelock.*;\n"
+AROUND = {
+    "README.md": """
+public final class Release1 {
+    public static void locked(
+            java.util.concurrent.locks.Lock old,
+            NamedLock lock,
+            java.util.function.LongConsumer work) {
+        %s
+    }
+}
+""",
+    "shedlock.md": """
+public final class Nightly {
+    @interface Scheduled { String cron(); }
+    @interface SchedulerLock { String name(); String lockAtMostFor(); }
+    private final NamedLock lock;
+    private final Runnable report;
+    public Nightly(NamedLock lock, Runnable report) {
+        this.lock = lock;
+        this.report = report;
+    }
+    private void report() {
+        report.run();
+    }
+    %s
+}
+""",
+    "zookeeper.md": """
+public final class ZooKeeper {
+    public static NamedLock lock() {
+        %s
+        return lock;
+    }
+}
+""",
+}
+
+
+@pytest.fixture(scope="session")
+def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """Compiles all pages at once and returns the class path."""
+    libraries = (INTEROP / "classpath").read_text(encoding="utf-8")
+    sources, built = tmp_path_factory.mktemp("sources"), tmp_path_factory.mktemp("classes")
+    for page, around in AROUND.items():
+        text = (ROOT / "core" / "docs" / "migrate" / page).read_text(encoding="utf-8")
+        (code,) = re.findall(r"^```java\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+        code = code.replace("127.0.0.1:2181", ZOOKEEPER).replace(
+            "fl.root=/locks", f"fl.root=/{NAME}"
+        )
+        title = re.findall(r"class (\w+)", around)[0]
+        (sources / f"{title}.java").write_text(IMPORTS + around % code)
+    path = f"{JAR}:{libraries}:{built}"
+    files = [*sources.glob("*.java"), *(HERE / "pages").glob("*.java")]
+    lint = ["-Xlint:all,-try,-processing,-classfile,-path", "-Werror", "-proc:none"]
+    subprocess.run(["javac", *lint, "-cp", path, "-d", built, *files], check=True)
+    return path
+
+
+def run(path: str, program: str, *arguments: str) -> list[str]:
+    """Returns the output of the program, which must succeed and log nothing but lost leases."""
+    # The program only lives for seconds, so a quick start matters more than speed.
+    options = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    options += ["-XX:+IgnoreUnrecognizedVMOptions", "--enable-native-access=ALL-UNNAMED"]
+    options += ["-Dhazelcast.logging.type=none"]
+    ended = subprocess.run(
+        ["java", *options, "-cp", path, program, *arguments],
+        capture_output=True,
+        text=True,
+        timeout=LIMIT,
+        check=False,
+    )
+    assert ended.returncode == 0, ended.stderr
+    lost = r"(?m)^(.* dev.fencelock.Call log|WARNING: lease lost .*)\n"
+    assert re.sub(lost, "", ended.stderr) == ""
+    return ended.stdout.splitlines()
+
+
+def test_g1_redisson_and_hazelcast_are_replaced_in_two_releases(classes: str) -> None:
+    """No increment is lost, except where the page says that the two don't exclude each other."""
+    expected = []
+    for name in "Redisson", "Hazelcast":
+        expected += [f"{name}, 0 next to 1 loses 0", f"{name}, 1 next to 2 loses 0"]
+        expected += [f"{name}, 0 next to 2 loses some: true", "its tokens are lower: true"]
+    expected += ["on one key: CONFLICT", "on one key: WRONGTYPE"]
+    assert run(classes, "TwoReleases", REDIS) == expected
+
+
+def test_g1_shedlock_is_replaced_in_two_releases(classes: str) -> None:
+    printed = run(classes, "ShedLockPage", REDIS, NAME)
+    apart = {(0, 2), (2, 0)}
+    assert printed[:9] == [
+        f"{holder} excludes {other}: {str((holder, other) not in apart).lower()}"
+        for holder in range(3)
+        for other in range(3)
+    ]
+    # ShedLock's Redis record can have the same key as fencelock's. Its unlock deletes any record.
+    assert printed[9:] == ["the same key: true", "ours: true", "its unlock deletes ours: FREE"]
+
+
+def test_g1_curator_is_replaced_in_one_release(classes: str) -> None:
+    assert run(classes, "CuratorPage", ZOOKEEPER, f"/{NAME}/product-123") == ["lost: 0"]

@@ -1,0 +1,134 @@
+"""One process of each language contends for one name.
+
+A program is called with URL NAME ROUNDS FILE LIMIT, where 0 is a reader. It prints "ready" and
+waits for the end of its input. Then it writes into the file when it gets and releases the lock.
+"""
+
+import os
+import subprocess
+import sys
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[2]
+BUILT = Path(os.environ["FENCELOCK_TEST_BUILT"])
+INSTALLED = ROOT / "target" / "test-install"
+JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
+ROUNDS = 200
+# 1,000 turns take seconds. The limit is for a busy machine.
+LIMIT = 240
+
+
+@pytest.fixture(scope="session")
+def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
+    """Returns the command of each language's program."""
+    folder = tmp_path_factory.mktemp("peers")
+    flags = subprocess.run(
+        ["pkg-config", "--cflags", "--libs", "fencelock"],
+        env=os.environ | {"PKG_CONFIG_PATH": str(INSTALLED / "lib" / "pkgconfig")},
+        check=True,
+        capture_output=True,
+        text=True,
+    ).stdout.split()
+    built = [str(folder / "peer"), f"-Wl,-rpath,{INSTALLED / 'lib'}"]
+    warnings = ["-std=c11", "-Wall", "-Wextra", "-Werror"]
+    subprocess.run(["cc", *warnings, HERE / "peer.c", *flags, "-o", *built], check=True)
+    subprocess.run(["javac", "-cp", JAR, "-d", folder, HERE / "Peer.java"], check=True)
+    return {
+        "rust": [str(BUILT / "peer")],
+        "python": [sys.executable, str(HERE / "peer.py")],
+        "node": ["node", str(HERE / "peer.mjs")],
+        "java": [
+            "java",
+            "-XX:+IgnoreUnrecognizedVMOptions",
+            "--enable-native-access=ALL-UNNAMED",
+            "-cp",
+            f"{JAR}:{folder}",
+            "Peer",
+        ],
+        "c": [built[0]],
+    }
+
+
+def contend(
+    programs: dict[str, list[str]], backend: str, limits: dict[str, int], file: Path
+) -> list[tuple[str, str]]:
+    """Lets all processes contend. Returns each token and each end of a turn, in their order."""
+    url = os.environ[f"FENCELOCK_TEST_{backend.upper()}_URL"]
+    name = f"five-languages/{file}"
+    file.touch()
+    peers = {
+        language: subprocess.Popen(
+            [*program, url, name, str(ROUNDS), str(file), str(limits[language])],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        for language, program in programs.items()
+    }
+    try:
+        for language, peer in peers.items():
+            assert peer.stdout is not None
+            assert peer.stdout.readline() == "ready\n", (language, peer.communicate()[1])
+        for peer in peers.values():
+            assert peer.stdin is not None
+            peer.stdin.close()
+            peer.stdin = None
+        for language, peer in peers.items():
+            output, errors = peer.communicate(timeout=LIMIT)
+            assert (peer.returncode, output, errors) == (0, "", ""), language
+    finally:
+        for peer in peers.values():
+            peer.kill()
+            peer.wait()
+    events = []
+    for line in file.read_text().splitlines():
+        language, event = line.split()
+        events.append((language, event))
+    assert [events.count((language, "end")) for language in programs] == [ROUNDS] * 5
+    return events
+
+
+def most_at_once(events: list[tuple[str, str]], limits: dict[str, int]) -> int:
+    """Returns the largest number of holders. Fails if it ever exceeds a holder's limit."""
+    holders: set[str] = set()
+    most = 0
+    for language, event in events:
+        if event == "end":
+            holders.remove(language)
+            continue
+        holders.add(language)
+        allowed = min(limits[holder] or len(limits) for holder in holders)
+        assert len(holders) <= allowed, (holders, event)
+        most = max(most, len(holders))
+    return most
+
+
+BACKENDS = pytest.mark.parametrize("backend", ["redis", "mongodb", "zookeeper"])
+
+
+@BACKENDS
+def test_g1_g3_one_lock_in_five_languages(
+    programs: dict[str, list[str]], backend: str, tmp_path: Path
+) -> None:
+    limits = dict.fromkeys(programs, 1)
+    events = contend(programs, backend, limits, tmp_path / "turns")
+    assert most_at_once(events, limits) == 1
+    turns = [(language, int(event)) for language, event in events if event != "end"]
+    assert all(earlier[1] < later[1] for earlier, later in pairwise(turns)), "tokens do not rise"
+    # The processes did contend: in turn, the lock nearly always goes to another language.
+    handed_over = sum(a[0] != b[0] for a, b in pairwise(turns))
+    assert handed_over > len(turns) // 2
+
+
+@BACKENDS
+def test_g1_readers_writers_and_semaphores_of_five_languages(
+    programs: dict[str, list[str]], backend: str, tmp_path: Path
+) -> None:
+    limits = {"rust": 1, "python": 2, "node": 0, "java": 3, "c": 0}
+    events = contend(programs, backend, limits, tmp_path / "turns")
+    assert most_at_once(events, limits) >= 2, "nobody shared the lock"

@@ -1,0 +1,143 @@
+#!/usr/bin/env bash
+# Gets the tools that this machine lacks. Fails with their names if they can't be had.
+#
+# usage: tests/scripts/tools.sh GROUP...
+#        tests/scripts/tools.sh conda FOLDER PACKAGE...    (makes a conda-forge environment, unless it exists)
+#
+# A tool on PATH is used as it is. For root on Debian, apt installs the others. Otherwise they come
+# from conda-forge, and stay below target/tools. Debian's packages of most servers would enable a
+# system service, so those servers never come from apt.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+tools=$PWD/target/tools
+PATH=$tools/bin:$PATH
+rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+
+# Each row has: groups, programs, Debian's packages, conda-forge's packages, and an optional check.
+# Without a check, the programs have to be on PATH.
+table() {
+    need rust cc "gcc libc6-dev" ""
+    need "python node redis mongodb postgresql" python3 python3-venv python=3.11 \
+        python3 -c 'import ensurepip, tomllib'
+    need rust "cargo rustc rustdoc cargo-fmt rustfmt cargo-clippy clippy-driver" \
+        "rustc-web cargo-web" rust=1.96 at_least "$rust" cargo --version
+    need lint "cargo-fmt cargo-clippy" "rustfmt-web rust-web-clippy" ""
+    need node "node npm" "" nodejs=20 eval 'at_least 20.9 node --version && on_path npm'
+    need java "java javac javadoc jar" default-jdk-headless openjdk=17 at_least 17 javac --version
+    need java mvn maven "maven=3.9 openjdk=17"
+    need c pkg-config "pkg-config libjansson-dev" "pkg-config jansson" pkg-config --exists jansson
+    need c readelf binutils ""
+    need packages "c++ clang" "g++ clang" ""
+    need packages cmake cmake cmake
+    need docs jq jq jq
+    need bench hiredis "pkg-config libhiredis-dev" "" pkg-config --exists hiredis
+    need chaos valgrind "valgrind libc6-dbg" "" valgrind true
+    need redis "redis-server redis-cli" "" redis-server=7.0 \
+        eval 'at_least 7.0 redis-server --version && on_path redis-cli'
+    need mongodb mongod "" mongodb=6.0.16 at_least 6.0 mongod --version
+    need postgresql postgres "" postgresql=15 \
+        eval 'on_path postgres || ls /usr/lib/postgresql/*/bin/postgres'
+    need mariadb mariadbd "mariadb-server-core mariadb-client-core" "" \
+        eval 'PATH=$PATH:/usr/sbin on_path mariadbd mariadb'
+    need toxiproxy go golang-go go-nocgo
+}
+
+on_path() { # PROGRAM...
+    hash -r && hash "$@"
+}
+
+at_least() { # VERSION COMMAND...: succeeds if the command prints this version or a newer one
+    local printed
+    printed=$("${@:2}" 2>&1) && [[ $printed =~ [0-9]+(\.[0-9]+)+ ]] &&
+        printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort -V -C
+}
+
+need() { # ROW: calls $action with the programs and packages, if they are wanted and missing
+    local group check=("${@:5}")
+    (($# > 4)) || check=(on_path $2)
+    for group in $1; do
+        if [[ " $groups " == *" $group "* ]]; then
+            ("${check[@]}") >/dev/null 2>&1 || "$action" "$2" "$3" "$4"
+            return
+        fi
+    done
+}
+
+# A fresh machine lacks the list of security updates, which has the newer Rust. This call adds it.
+# Each row is installed alone, because another distribution may lack some packages.
+apt_install() { # ROWS: one line of packages for each
+    local lists targets packages
+    lists=$(mktemp -d)
+    cp -r /etc/apt/sources.list.d/. "$lists"
+    targets=$(apt-get indextargets --format '$(REPO_URI) $(RELEASE)' 'Created-By: Packages' | sort -u)
+    [[ $targets == *-security* ]] ||
+        sed -nE 's|^(.*/debian)/ ([a-z]+)$|deb \1-security \2-security main|p' <<<"$targets" >"$lists/security.list"
+    export DEBIAN_FRONTEND=noninteractive
+    apt-get -q -o Dir::Etc::SourceParts="$lists" update
+    while read -r packages; do
+        echo "installing from Debian: $packages"
+        apt-get -q -o Dir::Etc::SourceParts="$lists" install -y --no-install-recommends --no-remove $packages </dev/null
+    done <<<"$1"
+    rm -r "$lists"
+}
+
+# An installed conda comes first, because it knows the user's mirrors.
+conda_create() { # FOLDER PACKAGE...
+    [[ ! -e $1/.complete ]] || return 0
+    echo "fetching from conda-forge: ${*:2}"
+    rm -rf "$1"
+    local conda
+    conda=$(type -P micromamba || type -P mamba || type -P conda || true)
+    if [[ $conda ]]; then
+        "$conda" create --yes --quiet --prefix "$1" --override-channels -c conda-forge "${@:2}"
+    else
+        { [[ -x $tools/rattler/bin/pip ]] || python3 -m venv "$tools/rattler"; } &&
+            "$tools/rattler/bin/pip" install --quiet --disable-pip-version-check py-rattler==0.28.0 &&
+            "$tools/rattler/bin/python" tests/services/conda.py "$@"
+    fi && touch "$1/.complete"
+}
+
+debian_packages() { # PROGRAMS DEBIAN CONDA
+    [[ -z $2 ]] || echo "$2"
+}
+
+from_conda_forge() { # PROGRAMS DEBIAN CONDA
+    local folder=$tools/${1%% *} program real
+    if [[ $3 ]] && conda_create "$folder" $3; then
+        for program in $1; do
+            # A script around PROGRAM.bin wouldn't find that file through a link.
+            real=$folder/bin/$program.bin
+            [[ -e $real ]] || real=${real%.bin}
+            ln -sf "$real" "$tools/bin/$program"
+        done
+        hash -r
+        # conda-forge's JDK lacks the authorities of this system, such as that of a company's proxy.
+        if [[ -d $folder/lib/jvm && -e /etc/ssl/certs/java/cacerts ]]; then
+            ln -sf /etc/ssl/certs/java/cacerts "$folder/lib/jvm/lib/security/"
+        fi
+    fi
+}
+
+complaint() { # PROGRAMS DEBIAN CONDA
+    echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
+}
+
+exec </dev/null >&2
+mkdir -p "$tools/bin"
+if [[ $1 == conda ]]; then
+    conda_create "${@:2}"
+    exit
+fi
+
+groups=$*
+[[ $(action=complaint table) ]] || exit 0
+debian=$(action=debian_packages table)
+if [[ $debian ]] && ((EUID == 0)) && on_path apt-get 2>/dev/null; then
+    apt_install "$debian" || true
+fi
+action=from_conda_forge table
+missing=$(action=complaint table)
+if [[ $missing ]]; then
+    echo "$missing"
+    exit 1
+fi
