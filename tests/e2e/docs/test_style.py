@@ -20,11 +20,11 @@ WORDS = {
     "somebody": "another program",
     "anybody": "any program",
     "whoever": "name the program",
-    "forever": "forever",
+    "for ever": "forever",
     "belongs into": "belongs in",
     "time-out": "timeout",
     "time-outs": "timeouts",
-    "handover": "handover",
+    "hand-off": "handover",
     "hand-over": "handover",
     "beside": "next to",
 }
