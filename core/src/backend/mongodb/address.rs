@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mongodb::options::{ClientOptions, ConnectionString};
 
-use super::fault::Server;
+use super::error::Server;
 use crate::config::settings::Settings;
 use crate::config::url::Target;
 use crate::error::{Error, Result};
@@ -120,7 +120,7 @@ pub(super) async fn driver_options(target: &Target, settings: &Settings) -> Resu
     let mut options =
         parse(&url).await.map_err(|error| Server::of_url().explain_url(&error, &target.url))?;
     if options.load_balanced == Some(true) {
-        return Err(super::fault::routers());
+        return Err(super::error::routers());
     }
     options.retry_writes = Some(false);
     options.retry_reads = Some(false);

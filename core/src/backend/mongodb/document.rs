@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, RawDocumentBuf, rawdoc};
 
-use super::steps;
+use super::pipeline;
 use crate::backend::{AcquireReply, LockRequest, Mode, Queued, ReleaseReply};
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::owner::{ClientId, OwnerId};
@@ -51,7 +51,7 @@ pub(super) struct Ended {
 pub(super) fn look_fields(owner: OwnerId) -> RawDocumentBuf {
     let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1 };
     for entries in ["h", "q"] {
-        let own = format!("{entries}.{}", steps::key(owner));
+        let own = format!("{entries}.{}", pipeline::key(owner));
         if let Ok(path) = mongodb::bson::raw::CString::try_from(own) {
             fields.append(path, 1);
         }
@@ -97,7 +97,7 @@ fn parse_looked(
     let time = |field| document.get_datetime(field).ok().map(|at| at.timestamp_millis());
     let left = time("u")?.min(time("d")?).saturating_sub(time("z")?);
     let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-    let key = steps::key(waiter.owner);
+    let key = pipeline::key(waiter.owner);
     let look = if let Ok(lease) = document.get_document("h").ok()?.get_document(&key) {
         let token = u64::try_from(lease.get_i64("t").ok()?).ok()?;
         AcquireReply::Granted(Token::new(token)?, Term::FullTtl)

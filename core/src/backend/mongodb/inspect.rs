@@ -6,8 +6,8 @@ use futures_util::TryStreamExt;
 use mongodb::bson::{Bson, DateTime, Document, RawDocumentBuf, rawdoc};
 
 use super::document::{self, LAYOUT};
-use super::fault::Fault;
-use super::{Shared, steps};
+use super::error::Fault;
+use super::{Shared, pipeline};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -103,7 +103,7 @@ impl Shared {
             "v": LAYOUT,
             "$expr": { "$anyElementTrue": is_meant },
         };
-        let pipeline = steps::force_release(self.client, newest);
+        let pipeline = pipeline::force_release(self.client, newest);
         let fields = rawdoc! { "_id": 1 };
         let step = self.store.step(filter, pipeline, false, fields, self.request_timeout);
         Ok(step.await.map_err(|fault| self.store.explain(&fault))?.is_some())
@@ -115,7 +115,7 @@ impl Shared {
             "pipeline": [{ "$match": { "_id": name.as_str() } }, with_server_time()],
             "cursor": {},
             "readConcern": { "level": "majority" },
-            "maxTimeMS": steps::millis(self.request_timeout).max(1),
+            "maxTimeMS": pipeline::millis(self.request_timeout).max(1),
         };
         let answer = self.store.run(command).await.map_err(|fault| self.store.explain(&fault))?;
         let batch = answer.get_document("cursor").and_then(|c| c.get_array("firstBatch"));

@@ -1,12 +1,12 @@
 //! Locks in MongoDB 4.4 or later: a replica set, or a standalone server for development.
 //!
 //! Each name has one document (`document.rs`). Every step is one command on that document
-//! (`steps.rs`). The command decides by the server's time, and counts only when a majority has it.
+//! (`pipeline.rs`). The command decides by the server's time, and counts only when a majority has it.
 //!
 //! A release gives the lock to the next waiter in the same step. The waiter's client reads
-//! the handover from a change stream (`watch.rs`). The event is the grant itself, because a change
+//! the handover from a change stream (`change_stream.rs`). The event is the grant itself, because a change
 //! stream shows only changes that a majority has. A look is a write, so waiters look rarely.
-//! Reads in between show when a look is worth its write (`peek.rs`).
+//! Reads in between show when a look is worth its write (`monitor.rs`).
 //!
 //! Each call is one command. A second command follows only in three cases:
 //!
@@ -22,13 +22,13 @@ use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use tokio::runtime::Handle;
 
 use self::address::Namespace;
-use self::fault::{Fault, Server};
-use self::index::Index;
-use self::peek::Peeker;
-use self::short::UncontendedCache;
+use self::change_stream::Watch;
+use self::error::{Fault, Server};
+use self::fast_path::UncontendedCache;
+use self::monitor::Peeker;
 use self::store::Store;
-use self::waiting::Waiting;
-use self::watch::Watch;
+use self::ttl_index::Index;
+use self::waiters::Waiting;
 use crate::backend::{
     AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
 };
@@ -44,20 +44,20 @@ use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 mod address;
+mod change_stream;
 mod document;
-mod fault;
+mod error;
+mod fast_path;
 mod guarantees;
-mod index;
 mod inspect;
-mod peek;
+mod monitor;
+mod pipeline;
 mod renew;
-mod short;
-mod steps;
 mod store;
 #[cfg(test)]
 mod tests;
-mod waiting;
-mod watch;
+mod ttl_index;
+mod waiters;
 
 /// The first version of the wire protocol of MongoDB 4.4, the oldest that the driver supports.
 const OLDEST_WIRE_VERSION: i32 = 9;
@@ -167,10 +167,10 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
         };
         let hello = hello.map_err(|fault| store.explain(&fault))?;
         if hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid") {
-            return Err(fault::routers());
+            return Err(error::routers());
         }
         if hello.get_i32("maxWireVersion").is_ok_and(|version| version < OLDEST_WIRE_VERSION) {
-            return Err(fault::too_old());
+            return Err(error::too_old());
         }
         let flag = |field: &str| hello.get_bool(field).unwrap_or(false);
         if flag("isWritablePrimary") || flag("ismaster") {
@@ -289,7 +289,7 @@ impl Shared {
 
     async fn look(&self, waiter: &LockRequest, mode: Mode) -> Result<Option<Document>, Fault> {
         let fields = document::look_fields(waiter.owner);
-        let pipeline = || steps::contend(waiter, self.client, mode);
+        let pipeline = || pipeline::contend(waiter, self.client, mode);
         self.step(waiter, pipeline, mode != Mode::Poll, fields).await
     }
 
@@ -312,7 +312,7 @@ impl Shared {
             }
             self.uncontended.remove(&waiter.name);
         }
-        let pipeline = || steps::release(waiter, self.client, mark, rest);
+        let pipeline = || pipeline::release(waiter, self.client, mark, rest);
         let ending = self.step(waiter, pipeline, mark, document::release_fields(token)).await;
         let answer = ending.map_err(|fault| self.store.explain(&fault))?;
         let ended = document::ended(answer.as_ref(), waiter.name.as_str(), token)?;

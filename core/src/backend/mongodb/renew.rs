@@ -9,7 +9,7 @@ use mongodb::bson::raw::CString;
 use mongodb::bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 
 use super::document::LAYOUT;
-use super::{Shared, steps};
+use super::{Shared, pipeline};
 use crate::backend::{LockRequest, RenewReply, Renewal};
 use crate::error::Result;
 use crate::protocol::timing::Term;
@@ -62,12 +62,12 @@ impl Shared {
 /// Returns the update for one lease. It changes nothing if the lease has ended.
 fn statement(lease: &Renewal) -> RawDocumentBuf {
     let Renewal { waiter, token, ttl } = lease;
-    rawdoc! { "q": of_lease(waiter, *token), "u": steps::renew(waiter.owner, *ttl) }
+    rawdoc! { "q": of_lease(waiter, *token), "u": pipeline::renew(waiter.owner, *ttl) }
 }
 
 /// Returns the filter for the document that has this lease.
 pub(super) fn of_lease(waiter: &LockRequest, token: Token) -> RawDocumentBuf {
-    let lease = format!("h.{}", steps::key(waiter.owner));
+    let lease = format!("h.{}", pipeline::key(waiter.owner));
     let mut filter = rawdoc! {
         "_id": waiter.name.as_str(),
         "v": LAYOUT,

@@ -6,8 +6,8 @@ use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use mongodb::{ClientSession, Database};
 
 use super::address::Namespace;
-use super::fault::{Fault, Server};
-use super::steps;
+use super::error::{Fault, Server};
+use super::pipeline;
 use crate::error::{Error, Result};
 
 /// The collection with the locks.
@@ -40,7 +40,7 @@ impl Store {
             "upsert": upsert,
             "fields": fields,
             "writeConcern": majority(),
-            "maxTimeMS": steps::millis(limit).max(1),
+            "maxTimeMS": pipeline::millis(limit).max(1),
         };
         let mut answer = self.run(command).await?;
         match answer.remove("value") {
@@ -60,7 +60,7 @@ impl Store {
             "updates": statements,
             "ordered": false,
             "writeConcern": majority(),
-            "maxTimeMS": steps::millis(limit).max(1),
+            "maxTimeMS": pipeline::millis(limit).max(1),
         };
         let answer = self.run(command).await?;
         Ok(usize::try_from(answer.get_i32("n").unwrap_or(0)).unwrap_or(0))

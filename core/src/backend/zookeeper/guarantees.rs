@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Shared;
-use super::fault::Fault;
+use super::error::Fault;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;

@@ -6,9 +6,9 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Shared;
+use super::error::Fault;
 use super::escape::unescape;
-use super::fault::Fault;
-use super::keeper::Keeper;
+use super::heartbeat::Keeper;
 use super::layout::{Note, limit};
 use super::sequence::{holding, in_order};
 use super::session::Node;

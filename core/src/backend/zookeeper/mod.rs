@@ -5,7 +5,7 @@
 //! keeps the session alive, regardless of the number of leases. `deadline.rs` calculates how long
 //! its leases are certain to last.
 //!
-//! A task ([`seat`]) takes care of each waiter's node until the node's end, so a cancelled call
+//! A task ([`node`]) takes care of each waiter's node until the node's end, so a cancelled call
 //! leaves nothing behind. Only `session.rs` uses the client crate.
 
 use std::collections::HashMap;
@@ -15,10 +15,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 
 use self::address::{Address, Root};
-use self::fault::{Ensemble, Fault};
-use self::seat::{Layout, Seat, Standing};
+use self::error::{Ensemble, Fault};
+use self::node::{Layout, Seat, Standing};
+use self::pool::Sessions;
 use self::session::Approach;
-use self::sessions::Sessions;
 use crate::backend::{
     AcquireReply, Backend, Events, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
     Request,
@@ -34,18 +34,18 @@ use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Term;
 
 mod address;
+mod create;
 mod deadline;
-mod entry;
+mod error;
 mod escape;
-mod fault;
 mod guarantees;
+mod heartbeat;
 mod inspect;
-mod keeper;
 mod layout;
-mod seat;
+mod node;
+mod pool;
 mod sequence;
 mod session;
-mod sessions;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -198,7 +198,7 @@ impl Shared {
         let session = self.sessions.take(ttl);
         match session.keeper().await {
             Ok(keeper) => {
-                seat::occupy(&seat, &keeper, &self.layout, mode, &*self.events).await;
+                node::occupy(&seat, &keeper, &self.layout, mode, &*self.events).await;
             }
             Err(fault) => seat.refuse(fault),
         }

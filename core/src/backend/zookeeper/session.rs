@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use zookeeper_client as zk;
 
 use super::address::Address;
-use super::fault::Fault;
+use super::error::Fault;
 use super::tls;
 use crate::config::settings::Settings;
 use crate::runtime::clock::Instant;

@@ -26,16 +26,16 @@ use crate::options::ClientOptions;
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
+mod acquire;
 mod admin;
-mod contend;
+mod fast_path;
 mod foreign;
-mod hand_off;
+mod handover;
 mod handshake;
 mod limits;
 mod release;
 mod renew;
-mod short;
-mod watch;
+mod wakeups;
 
 const TTL: Duration = Duration::from_secs(30);
 

@@ -12,7 +12,7 @@ use zookeeper_client as zk;
 
 use self::proxy::Proxy;
 use super::ZooKeeper;
-use super::keeper::Keeper;
+use super::heartbeat::Keeper;
 use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
 use crate::backend::{AcquireReply, Backend, LockRequest, Mode, Request};
 use crate::config::settings::{BackendKind, Settings};
@@ -24,17 +24,17 @@ use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Term;
 use crate::token::Token;
 
+mod acquire;
 mod admin;
-mod contend;
 mod deadlines;
-mod guards;
 mod limits;
 mod lost_replies;
 mod proxy;
 mod release;
 mod round_trips;
+mod session_safety;
 mod sessions;
-mod turns;
+mod waiting;
 
 const TTL: Duration = ms(30_000);
 /// A client's backend behind its own proxy, and a separate session for direct access to the nodes.

@@ -14,8 +14,8 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::document;
-use super::fault::Fault;
-use super::peek::Peeker;
+use super::error::Fault;
+use super::monitor::Peeker;
 use crate::runtime::clock::Instant;
 
 /// The time that the server waits for events before it answers `getMore`.
@@ -63,7 +63,7 @@ impl Watch {
     }
 
     /// Starts the task that listens, unless it runs. Call this after a waiter was entered in
-    /// [`Waiting`](super::waiting::Waiting).
+    /// [`Waiting`](super::waiters::Waiting).
     pub(super) fn start(&self) {
         let mut state = self.watcher.state();
         if state.ended {
@@ -224,7 +224,7 @@ impl Watcher {
                 } },
             ],
             "cursor": {},
-            "maxTimeMS": super::steps::millis(self.peeker.limit).max(1),
+            "maxTimeMS": super::pipeline::millis(self.peeker.limit).max(1),
         }
     }
 
@@ -239,7 +239,7 @@ impl Watcher {
             let command = rawdoc! {
                 "getMore": cursor,
                 "collection": self.peeker.store.collection.as_str(),
-                "maxTimeMS": super::steps::millis(AWAIT),
+                "maxTimeMS": super::pipeline::millis(AWAIT),
             };
             let asked = self.peeker.store.run_in(&mut session, command);
             match timeout(AWAIT + GRACE, asked).await {

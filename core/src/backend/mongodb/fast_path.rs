@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mongodb::bson::{RawArrayBuf, cstr, rawdoc};
 
 use super::document::LAYOUT;
-use super::fault::Fault;
+use super::error::Fault;
 use super::renew::of_lease;
-use super::{Shared, document, steps};
+use super::{Shared, document, pipeline};
 use crate::backend::LockRequest;
 use crate::error::Result;
 use crate::name::Name;
@@ -73,7 +73,7 @@ impl Shared {
             "x": [],
             "t": { "$gt": 0_i64 },
         };
-        let pipeline = steps::short_grant(waiter, self.client);
+        let pipeline = pipeline::short_grant(waiter, self.client);
         let fields = rawdoc! { "v": 1, "t": 1 };
         let limit = self.limit(waiter.ttl);
         let Some(found) = self.store.step(filter, pipeline, false, fields, limit).await? else {
@@ -97,7 +97,7 @@ impl Shared {
         let mut statements = RawArrayBuf::new();
         let mut filter = of_lease(waiter, token);
         filter.append(cstr!("q"), rawdoc! {});
-        statements.push(rawdoc! { "q": filter, "u": steps::short_release() });
+        statements.push(rawdoc! { "q": filter, "u": pipeline::short_release() });
         Ok(self.store.update(statements, self.limit(waiter.ttl)).await? == 1)
     }
 }

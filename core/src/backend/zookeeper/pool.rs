@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::address::Root;
-use super::fault::Fault;
-use super::keeper::Keeper;
+use super::error::Fault;
+use super::heartbeat::Keeper;
 use super::session::Approach;
 use crate::backend::Events;
 use crate::runtime::clock::Instant;

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
-use super::fault::Fault;
-use super::keeper::Keeper;
+use super::error::Fault;
+use super::heartbeat::Keeper;
 use super::layout::Note;
 use super::sequence::{Rank, rank};
 use super::session::Session;

@@ -194,7 +194,7 @@ async fn g3_tokens_grow_by_count_when_the_clock_does_not_and_by_the_clock_withou
 async fn g5_a_full_queue_takes_nobody_and_grows_no_further_slow() {
     let scene = Scene::new().await;
     scene.hold(TTL).await;
-    let entries: Vec<_> = (0..super::super::steps::LONGEST_QUEUE)
+    let entries: Vec<_> = (0..super::super::pipeline::LONGEST_QUEUE)
         .map(|n| {
             doc! { "k": format!("o{n:032x}"), "v": {
                 "c": "c", "ttl": 30_000_i64, "s": "$$NOW", "e": "$$NOW", "m": "", "n": 1_i64,
@@ -204,7 +204,7 @@ async fn g5_a_full_queue_takes_nobody_and_grows_no_further_slow() {
     scene.set(doc! { "q": { "$arrayToObject": [entries] } }).await;
     let late = waiter("n", TTL);
     assert_eq!(scene.intro(&late).await, AcquireReply::Full);
-    assert_eq!(scene.queue().await.len(), super::super::steps::LONGEST_QUEUE as usize);
+    assert_eq!(scene.queue().await.len(), super::super::pipeline::LONGEST_QUEUE as usize);
     assert_eq!(scene.attempt(&late).await, AcquireReply::Busy);
 }
 

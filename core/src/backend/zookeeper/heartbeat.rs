@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
 use super::deadline::Stamps;
-use super::fault::Fault;
-use super::seat::Seat;
+use super::error::Fault;
+use super::node::Seat;
 use super::session::{Line, Node, Session};
 use crate::backend::Events;
 use crate::protocol::owner::OwnerId;

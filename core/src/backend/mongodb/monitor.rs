@@ -11,9 +11,9 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::document;
-use super::fault::Fault;
+use super::error::Fault;
 use super::store::Store;
-use super::waiting::{Peeked, Waiting};
+use super::waiters::{Peeked, Waiting};
 use crate::backend::Events;
 use crate::name::Name;
 use crate::protocol::owner::{ClientId, OwnerId};
@@ -147,7 +147,7 @@ impl Peeker {
                     } },
                 ],
                 "cursor": { "batchSize": NAMES as i32 },
-                "maxTimeMS": super::steps::millis(self.limit).max(1),
+                "maxTimeMS": super::pipeline::millis(self.limit).max(1),
             })
             .await?;
         let rows = answer.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch"));

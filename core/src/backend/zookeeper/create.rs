@@ -5,10 +5,10 @@ use std::future::pending;
 
 use futures_util::future::{join, join_all};
 
-use super::fault::Fault;
-use super::keeper::NOBODY;
+use super::error::Fault;
+use super::heartbeat::NOBODY;
 use super::layout::{self, Note};
-use super::seat::{Standing, Visit};
+use super::node::{Standing, Visit};
 use super::sequence::sequence;
 use super::session::Node;
 use crate::options::NodeLayout;
