@@ -184,14 +184,12 @@ test-cli: tools-rust ## the tests of the command, with real servers
 	cargo test $(LOCKED) -p fencelock-cli --no-run
 	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast -- $(CARGO_K) $(RUST_SLOW)
 
-# Runs Swift's own tests too, if Swift is installed.
 test-uniffi: $(call dev,uniffi) ## the Kotlin tests, with a real Redis
 	@mkdir -p $(LOGS)
 	@rm -rf bindings/uniffi/kotlin/target/surefire-reports
 	code=0; tests/services/run redis $(MVN) -f bindings/uniffi/kotlin/pom.xml \
 		kotlin:test-compile@test-compile surefire:test $(MVN_K) || code=$$?; \
 		bindings/java/tests/keep-reports $(LOGS)/test-uniffi bindings/uniffi/kotlin; exit $$code
-	@if command -v swift >/dev/null; then $(call SWIFT,test,$(DEV_OUT)); fi
 
 test-languages: $(call dev,python node java c) interop ## one process of each language contends for one lock, over each server
 	@mkdir -p $(LOGS)
@@ -280,9 +278,6 @@ c: tools-rust ## build the C library and install it in PREFIX, which is target/i
 	cargo build $(CARGO_FLAGS) -p fencelock-c
 	bindings/c/install.sh $(BUILD_OUT) $(PREFIX)
 
-SWIFT = LD_LIBRARY_PATH=$(2) swift $(1) --package-path bindings/uniffi/swift \
-	-Xlinker -L$(2)
-
 # The generator is built on its own, because the features of uniffi that it needs would make the
 # library larger. It has its own folder, because it takes two minutes, and other builds would have to
 # wait.
@@ -290,12 +285,10 @@ uniffi-generator: tools-rust
 	cargo build $(LOCKED) -p fencelock-uniffi-bindgen --target-dir target/uniffi-bindgen
 
 # The generator reads the library's symbols, so the library is only stripped afterwards.
-uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository; the Swift package too
+uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository
 	cargo rustc $(CARGO_FLAGS) -p fencelock-uniffi --lib -- -C strip=none
 	bindings/uniffi/generate.sh $(BUILD_OUT)
 	$(MVN) -f bindings/uniffi/kotlin/pom.xml $(MVN_GOAL) -Dmaven.test.skip=true
-	@if command -v swift >/dev/null; then $(call SWIFT,build,$(BUILD_OUT)); \
-	else echo "swift is not installed: the Swift package is generated, not compiled"; fi
 
 cli: tools-rust ## build the command and install it in PREFIX, with manual and completions
 	cargo build $(CARGO_FLAGS) -p fencelock-cli

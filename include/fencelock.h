@@ -146,7 +146,7 @@
 /**
  * The last lease was released, but the name stays taken until its min_hold is over.
  */
-#define FENCELOCK_STATE_RESTING 3
+#define FENCELOCK_STATE_COOLDOWN 3
 
 /**
  * A warning for operators, such as a lost lease or a release without an answer.
@@ -998,11 +998,11 @@ uint32_t fencelock_info_holder_limit(const fencelock_info *info, size_t index);
 const char *fencelock_info_holder_metadata(const fencelock_info *info, size_t index);
 
 /**
- * Returns the unit of work that acquired one lease, such as a thread of a process.
+ * Returns the id of the thread or task that acquired one lease.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
  */
-const char *fencelock_info_holder_unit(const fencelock_info *info, size_t index);
+const char *fencelock_info_holder_task_id(const fencelock_info *info, size_t index);
 
 /**
  * Returns the trace in which one lease was acquired, in the format of the header traceparent.
@@ -1044,11 +1044,11 @@ int64_t fencelock_info_waiter_waiting_ms(const fencelock_info *info, size_t inde
 const char *fencelock_info_waiter_metadata(const fencelock_info *info, size_t index);
 
 /**
- * Returns the unit of work that waits, such as a thread of a process.
+ * Returns the id of the thread or task that waits.
  *
  * @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
  */
-const char *fencelock_info_waiter_unit(const fencelock_info *info, size_t index);
+const char *fencelock_info_waiter_task_id(const fencelock_info *info, size_t index);
 
 /**
  * Returns the trace in which a waiter waits, in the format of the header traceparent.

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Generates the Kotlin and the Swift code for the native library, and copies the library to where
-# each of them finds it.
+# Generates the Kotlin code for the native library, and copies the library to where JNA finds it.
 #
 # usage: bindings/uniffi/generate.sh FOLDER
 #
@@ -22,22 +21,13 @@ case $(uname -m) in
     *) processor=$(uname -m) ;;
 esac
 
-generate() { # LANGUAGE FOLDER
-    rm -rf "$2"
-    ../../target/uniffi-bindgen/debug/fencelock-uniffi-bindgen "$1" "$built/$library" uniffi.toml "$2"
-}
-
-generate kotlin kotlin/target/generated-sources/uniffi
+generated=kotlin/target/generated-sources/uniffi
+rm -rf $generated
+../../target/uniffi-bindgen/debug/fencelock-uniffi-bindgen kotlin "$built/$library" uniffi.toml $generated
 # uniffi's code causes warnings, and the build treats warnings as errors.
-sed -i.before 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' \
-    kotlin/target/generated-sources/uniffi/dev/fencelock/kotlin/ffi/fencelock.kt
-rm kotlin/target/generated-sources/uniffi/dev/fencelock/kotlin/ffi/*.before
+sed -i.before 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' $generated/dev/fencelock/kotlin/ffi/fencelock.kt
+rm $generated/dev/fencelock/kotlin/ffi/*.before
 # JNA looks for the library in this folder of the jar. It has its own names for systems and
 # processors.
 mkdir -p "kotlin/target/native/$system-$processor"
 strip -x -o "kotlin/target/native/$system-$processor/$library" "$built/$library"
-
-generate swift swift/generated
-mv swift/generated/Fencelock.swift swift/Sources/Fencelock/Generated.swift
-mv swift/generated/fencelock_uniffiFFI.h swift/Sources/fencelock_uniffiFFI/
-rm -r swift/generated

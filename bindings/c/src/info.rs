@@ -26,7 +26,7 @@ pub const FENCELOCK_STATE_HELD: i32 = 1;
 /// Another kind of client holds the lock.
 pub const FENCELOCK_STATE_FOREIGN: i32 = 2;
 /// The last lease was released, but the name stays taken until its min_hold is over.
-pub const FENCELOCK_STATE_RESTING: i32 = 3;
+pub const FENCELOCK_STATE_COOLDOWN: i32 = 3;
 
 /// A snapshot of one lock, as the backend knew it at one instant. It never changes. Show it to
 /// people and tools, but never base a decision on it. Freed by the caller with
@@ -72,7 +72,7 @@ pub(crate) struct Info {
 struct Holder {
     owner: CString,
     metadata: Option<CString>,
-    unit: Option<CString>,
+    task_id: Option<CString>,
     trace: Option<CString>,
 }
 
@@ -80,7 +80,7 @@ struct Waiter {
     owner: CString,
     waiting: Duration,
     metadata: Option<CString>,
-    unit: Option<CString>,
+    task_id: Option<CString>,
     trace: Option<CString>,
 }
 
@@ -90,14 +90,14 @@ impl Info {
         let holders = info.holders.iter().map(|holder| Holder {
             owner: text::owned(&holder.owner),
             metadata: optional(&holder.metadata),
-            unit: optional(&holder.unit),
+            task_id: optional(&holder.task_id),
             trace: optional(&holder.trace),
         });
         let queue = info.queue.iter().map(|waiter| Waiter {
             owner: text::owned(&waiter.owner),
             waiting: waiter.waiting,
             metadata: optional(&waiter.metadata),
-            unit: optional(&waiter.unit),
+            task_id: optional(&waiter.task_id),
             trace: optional(&waiter.trace),
         });
         Arc::new(Info {
@@ -233,7 +233,7 @@ fn state(state: LockState) -> fencelock_state {
     match state {
         LockState::Free => FENCELOCK_STATE_FREE,
         LockState::Held => FENCELOCK_STATE_HELD,
-        LockState::Resting => FENCELOCK_STATE_RESTING,
+        LockState::Cooldown => FENCELOCK_STATE_COOLDOWN,
         // A state that this table doesn't know yet is not free.
         _ => FENCELOCK_STATE_FOREIGN,
     }
@@ -359,16 +359,16 @@ pub extern "C" fn fencelock_info_holder_metadata(
     })
 }
 
-/// Returns the unit of work that acquired one lease, such as a thread of a process.
+/// Returns the id of the thread or task that acquired one lease.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such lease.
 #[unsafe(no_mangle)]
-pub extern "C" fn fencelock_info_holder_unit(
+pub extern "C" fn fencelock_info_holder_task_id(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
     of(info, ptr::null(), |info| {
-        borrowed(info.holders.get(index).and_then(|holder| holder.unit.as_ref()))
+        borrowed(info.holders.get(index).and_then(|holder| holder.task_id.as_ref()))
     })
 }
 
@@ -434,16 +434,16 @@ pub extern "C" fn fencelock_info_waiter_metadata(
     })
 }
 
-/// Returns the unit of work that waits, such as a thread of a process.
+/// Returns the id of the thread or task that waits.
 ///
 /// @return UTF-8, valid until the info is freed; NULL if there is none or no such waiter.
 #[unsafe(no_mangle)]
-pub extern "C" fn fencelock_info_waiter_unit(
+pub extern "C" fn fencelock_info_waiter_task_id(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
     of(info, ptr::null(), |info| {
-        borrowed(info.queue.get(index).and_then(|waiter| waiter.unit.as_ref()))
+        borrowed(info.queue.get(index).and_then(|waiter| waiter.task_id.as_ref()))
     })
 }
 

@@ -107,8 +107,8 @@ static const char *state_of(const fencelock_info *info) {
         return "free";
     case FENCELOCK_STATE_HELD:
         return "held";
-    case FENCELOCK_STATE_RESTING:
-        return "resting";
+    case FENCELOCK_STATE_COOLDOWN:
+        return "cooldown";
     default:
         return "foreign";
     }

@@ -303,8 +303,8 @@ static void a_timeout_names_the_holder_and_the_client_tells_of_itself(const void
     fencelock_info *info = fencelock_error_info(late);
     fencelock_error_free(late);
     CHECK(fencelock_info_holder_token(info, 0) == fencelock_lease_token(lease));
-    CHECK(fencelock_info_holder_unit(info, 0) != NULL);
-    CHECK(fencelock_info_holder_trace(info, 0) == NULL && fencelock_info_waiter_unit(info, 9) == NULL);
+    CHECK(fencelock_info_holder_task_id(info, 0) != NULL);
+    CHECK(fencelock_info_holder_trace(info, 0) == NULL && fencelock_info_waiter_task_id(info, 9) == NULL);
     fencelock_info_free(info);
 
     fencelock_json *json;

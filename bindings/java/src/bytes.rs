@@ -100,7 +100,7 @@ impl Writer {
             writer.text(&waiter.owner);
             writer.number(duration::to_millis(waiter.waiting));
             writer.maybe_text(waiter.metadata.as_deref());
-            writer.maybe_text(waiter.unit.as_deref());
+            writer.maybe_text(waiter.task_id.as_deref());
             writer.maybe_text(waiter.trace.as_deref());
         });
     }
@@ -113,7 +113,7 @@ impl Writer {
         self.maybe_number(holder.ttl_left.map(duration::to_millis));
         self.maybe_number(holder.limit.map(i64::from));
         self.maybe_text(holder.metadata.as_deref());
-        self.maybe_text(holder.unit.as_deref());
+        self.maybe_text(holder.task_id.as_deref());
         self.maybe_text(holder.trace.as_deref());
     }
 

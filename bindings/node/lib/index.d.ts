@@ -344,10 +344,10 @@ export interface LockInfo {
   /** The name of the lock, without prefix or root. */
   name: string
   /**
-   * `held` by a lease of fencelock; `resting` after a release, until `minHold` is over; `foreign`:
+   * `held` by a lease of fencelock; `cooldown` after a release, until `minHold` is over; `foreign`:
    * held by another lock library.
    */
-  state: 'free' | 'held' | 'resting' | 'foreign'
+  state: 'free' | 'held' | 'cooldown' | 'foreign'
   /** The owner id of the holder. A foreign holder has its own value here. */
   owner: string | null
   /** The fencing token of the lease; null for a foreign holder. */
@@ -367,7 +367,7 @@ export interface LockInfo {
 /** One lease of a name. */
 export interface HolderInfo {
   /** The state, as in {@link LockInfo}. */
-  state: 'held' | 'resting' | 'foreign'
+  state: 'held' | 'cooldown' | 'foreign'
   /** The owner id. A foreign holder has its own value here. */
   owner: string
   /** The fencing token; null for a foreign holder. */
@@ -380,8 +380,8 @@ export interface HolderInfo {
   limit: number | null
   /** The `metadata` of the holder's lock. */
   metadata: string | null
-  /** The unit of work that acquired the lease: a thread or task of a process. */
-  unit: string | null
+  /** The id of the thread or task that acquired the lease. */
+  taskId: string | null
   /** The trace that acquired the lease, in the format of the header `traceparent`. */
   trace: string | null
 }
@@ -394,8 +394,8 @@ export interface WaiterInfo {
   waitingMs: number
   /** The `metadata` of the waiter's lock. */
   metadata: string | null
-  /** The unit of work that waits: a thread or task of a process. */
-  unit: string | null
+  /** The id of the thread or task that waits. */
+  taskId: string | null
   /** The trace that waits, in the format of the header `traceparent`. */
   trace: string | null
 }

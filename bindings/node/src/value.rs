@@ -34,7 +34,7 @@ pub(crate) fn reply(value: Value) -> Reply {
 pub struct LockInfo {
     /// The name.
     pub name: String,
-    /// `free`, `held`, `resting` or `foreign`.
+    /// `free`, `held`, `cooldown` or `foreign`.
     pub state: &'static str,
     /// The owner id of the holder.
     pub owner: Option<String>,
@@ -55,7 +55,7 @@ pub struct LockInfo {
 /// One lease of a name.
 #[napi(object, object_from_js = false, use_nullable = true)]
 pub struct HolderInfo {
-    /// `held`, `resting` or `foreign`.
+    /// `held`, `cooldown` or `foreign`.
     pub state: &'static str,
     /// The owner id of the holder.
     pub owner: String,
@@ -69,8 +69,8 @@ pub struct HolderInfo {
     pub limit: Option<u32>,
     /// The `metadata` of the holder's lock.
     pub metadata: Option<String>,
-    /// The unit of work that acquired the lease.
-    pub unit: Option<String>,
+    /// The id of the thread or task that acquired the lease.
+    pub task_id: Option<String>,
     /// The trace that acquired the lease.
     pub trace: Option<String>,
 }
@@ -84,8 +84,8 @@ pub struct WaiterInfo {
     pub waiting_ms: f64,
     /// The `metadata` of the waiter's lock.
     pub metadata: Option<String>,
-    /// The unit of work that waits.
-    pub unit: Option<String>,
+    /// The id of the thread or task that waits.
+    pub task_id: Option<String>,
     /// The trace that waits.
     pub trace: Option<String>,
 }
@@ -116,7 +116,7 @@ impl From<fencelock::HolderInfo> for HolderInfo {
             ttl_left_ms: holder.ttl_left.map(millis),
             limit: holder.limit,
             metadata: holder.metadata,
-            unit: holder.unit,
+            task_id: holder.task_id,
             trace: holder.trace,
         }
     }
@@ -128,7 +128,7 @@ impl From<fencelock::WaiterInfo> for WaiterInfo {
             owner: waiter.owner,
             waiting_ms: millis(waiter.waiting),
             metadata: waiter.metadata,
-            unit: waiter.unit,
+            task_id: waiter.task_id,
             trace: waiter.trace,
         }
     }

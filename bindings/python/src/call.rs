@@ -64,7 +64,7 @@ pub(crate) fn holder_tuple(holder: HolderInfo) -> Holder {
         holder.ttl_left.map(millis),
         holder.limit,
         holder.metadata,
-        holder.unit,
+        holder.task_id,
         holder.trace,
     )
 }
@@ -75,7 +75,7 @@ fn info_tuple<'py>(py: Python<'py>, info: LockInfo) -> PyResult<Bound<'py, PyTup
     let queue: Vec<_> = info
         .queue
         .into_iter()
-        .map(|w| (w.owner, millis(w.waiting), w.metadata, w.unit, w.trace))
+        .map(|w| (w.owner, millis(w.waiting), w.metadata, w.task_id, w.trace))
         .collect();
     (
         info.name,

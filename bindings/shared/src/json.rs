@@ -31,7 +31,7 @@ struct Holder<'a> {
     ttl_left_ms: Option<i64>,
     limit: Option<u32>,
     metadata: Option<&'a str>,
-    unit: Option<&'a str>,
+    task_id: Option<&'a str>,
     trace: Option<&'a str>,
 }
 
@@ -40,7 +40,7 @@ struct Waiter<'a> {
     owner: &'a str,
     waiting_ms: i64,
     metadata: Option<&'a str>,
-    unit: Option<&'a str>,
+    task_id: Option<&'a str>,
     trace: Option<&'a str>,
 }
 
@@ -70,7 +70,7 @@ impl<'a> From<&'a HolderInfo> for Holder<'a> {
             ttl_left_ms: holder.ttl_left.map(to_millis),
             limit: holder.limit,
             metadata: holder.metadata.as_deref(),
-            unit: holder.unit.as_deref(),
+            task_id: holder.task_id.as_deref(),
             trace: holder.trace.as_deref(),
         }
     }
@@ -82,7 +82,7 @@ impl<'a> From<&'a WaiterInfo> for Waiter<'a> {
             owner: &waiter.owner,
             waiting_ms: to_millis(waiter.waiting),
             metadata: waiter.metadata.as_deref(),
-            unit: waiter.unit.as_deref(),
+            task_id: waiter.task_id.as_deref(),
             trace: waiter.trace.as_deref(),
         }
     }

@@ -447,7 +447,7 @@ mod tests {
         let options = LockOptions::new().min_hold(Duration::from_secs(60));
         let lock = client.lock(["a"], options).unwrap();
         let state = || wait(client.inspect("a".to_owned())).unwrap().state;
-        for (is_used, expected) in [(false, LockState::Free), (true, LockState::Resting)] {
+        for (is_used, expected) in [(false, LockState::Free), (true, LockState::Cooldown)] {
             let lease = wait(lock.try_acquire(Caller::here())).unwrap().unwrap();
             drop(if is_used { lease.used() } else { lease });
             while state() == LockState::Held {

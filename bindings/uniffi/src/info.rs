@@ -12,7 +12,7 @@ pub enum LockState {
     /// A lease of fencelock holds the lock.
     Held,
     /// The last lease was released, but the name stays taken until its `min_hold` is over.
-    Resting,
+    Cooldown,
     /// A client other than fencelock holds the lock.
     Foreign,
 }
@@ -43,7 +43,7 @@ pub struct LockInfo {
 /// One lease of a name.
 #[derive(Clone, Debug, uniffi::Record)]
 pub struct HolderInfo {
-    /// The kind of the holder: held, resting or foreign.
+    /// The kind of the holder: held, cooldown or foreign.
     pub state: LockState,
     /// The owner id; for a foreign holder, its value.
     pub owner: String,
@@ -57,8 +57,8 @@ pub struct HolderInfo {
     pub limit: Option<u32>,
     /// The metadata of its lock.
     pub metadata: Option<String>,
-    /// The unit of work, such as a thread of some process.
-    pub unit: Option<String>,
+    /// The id of the thread or task.
+    pub task_id: Option<String>,
     /// The trace, in the format of the header `traceparent`.
     pub trace: Option<String>,
 }
@@ -72,8 +72,8 @@ pub struct WaiterInfo {
     pub waiting_ms: i64,
     /// The metadata of its lock.
     pub metadata: Option<String>,
-    /// The unit of work, such as a thread of some process.
-    pub unit: Option<String>,
+    /// The id of the thread or task.
+    pub task_id: Option<String>,
     /// The trace, in the format of the header `traceparent`.
     pub trace: Option<String>,
 }
@@ -99,7 +99,7 @@ impl From<fencelock::LockState> for LockState {
         match state {
             fencelock::LockState::Free => LockState::Free,
             fencelock::LockState::Held => LockState::Held,
-            fencelock::LockState::Resting => LockState::Resting,
+            fencelock::LockState::Cooldown => LockState::Cooldown,
             _ => LockState::Foreign,
         }
     }
@@ -115,7 +115,7 @@ impl From<fencelock::HolderInfo> for HolderInfo {
             ttl_left_ms: holder.ttl_left.map(to_millis),
             limit: holder.limit,
             metadata: holder.metadata,
-            unit: holder.unit,
+            task_id: holder.task_id,
             trace: holder.trace,
         }
     }
@@ -127,7 +127,7 @@ impl From<fencelock::WaiterInfo> for WaiterInfo {
             owner: waiter.owner,
             waiting_ms: to_millis(waiter.waiting),
             metadata: waiter.metadata,
-            unit: waiter.unit,
+            task_id: waiter.task_id,
             trace: waiter.trace,
         }
     }

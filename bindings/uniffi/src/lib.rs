@@ -1,8 +1,7 @@
-//! The native library for Kotlin and Swift. It translates types, errors and cancellation between
-//! them and the core, and makes no decisions. The public API is handwritten on top of it
-//! (`kotlin/`, `swift/`).
+//! The native library for Kotlin. It translates types, errors and cancellation between uniffi and
+//! the core. The public API is handwritten on top of the generated code, in `kotlin/`.
 //!
-//! Times are passed in seconds, as in Swift. The core checks their limits.
+//! Times are passed in seconds. The core checks their limits.
 
 mod call;
 mod claim;

@@ -59,7 +59,7 @@ impl Deadlock {
 
     /// Returns true if this unit is part of the deadlock.
     pub(crate) fn concerns(&self, unit: &str) -> bool {
-        self.circle.iter().any(|standstill| standstill.waiter.unit.as_deref() == Some(unit))
+        self.circle.iter().any(|standstill| standstill.waiter.task_id.as_deref() == Some(unit))
     }
 
     /// Finds the deadlocks in a list of all locks. Each unit is in at most one of them.
@@ -70,7 +70,7 @@ impl Deadlock {
         let mut waits: BTreeMap<&str, Vec<(&LockInfo, &WaiterInfo)>> = BTreeMap::new();
         for info in infos {
             for waiter in &info.queue {
-                if let Some(unit) = &waiter.unit {
+                if let Some(unit) = &waiter.task_id {
                     waits.entry(unit).or_default().push((info, waiter));
                 }
             }
@@ -79,7 +79,7 @@ impl Deadlock {
         let stands = |still: &BTreeSet<&str>, info: &LockInfo| {
             let is_still = |holder: &HolderInfo| {
                 holder.state == LockState::Held
-                    && holder.unit.as_deref().is_some_and(|unit| still.contains(unit))
+                    && holder.task_id.as_deref().is_some_and(|unit| still.contains(unit))
             };
             !info.holders.is_empty() && info.holders.iter().all(is_still)
         };
@@ -116,7 +116,7 @@ impl Deadlock {
                         holder: holder.clone(),
                     },
                 ));
-                unit = holder.unit.as_deref().unwrap_or_default();
+                unit = holder.task_id.as_deref().unwrap_or_default();
             }
             if let Some(begin) = way.iter().position(|(known, _)| *known == unit) {
                 let circle = way.split_off(begin).into_iter().map(|(_, standstill)| standstill);
@@ -135,13 +135,13 @@ mod tests {
         let holder = |unit: &&str| HolderInfo {
             state: LockState::Held,
             owner: format!("{unit} holds {name}"),
-            unit: Some((*unit).to_owned()),
+            task_id: Some((*unit).to_owned()),
             metadata: Some((*unit).to_owned()),
             ..HolderInfo::default()
         };
         let waiter = |unit: &&str| WaiterInfo {
             owner: format!("{unit} waits for {name}"),
-            unit: Some((*unit).to_owned()),
+            task_id: Some((*unit).to_owned()),
             metadata: Some((*unit).to_owned()),
             ..WaiterInfo::default()
         };

@@ -16,18 +16,18 @@ pub enum LockState {
     Held,
     /// The last lease was released, but the name stays taken until its
     /// [`min_hold`](crate::LockOptions::min_hold) is over.
-    Resting,
+    Cooldown,
     /// A client of another kind holds the name.
     Foreign,
 }
 
 impl LockState {
-    /// Returns `"free"`, `"held"`, `"resting"` or `"foreign"`.
+    /// Returns `"free"`, `"held"`, `"cooldown"` or `"foreign"`.
     pub const fn as_str(self) -> &'static str {
         match self {
             LockState::Free => "free",
             LockState::Held => "held",
-            LockState::Resting => "resting",
+            LockState::Cooldown => "cooldown",
             LockState::Foreign => "foreign",
         }
     }
@@ -43,7 +43,7 @@ impl LockState {
 pub struct LockInfo {
     /// The name of the lock.
     pub name: String,
-    /// The state. A name rests only if all its leases rest.
+    /// The state. A name is in cooldown only if all its leases are.
     pub state: LockState,
     /// The owner id of the holder, 32 hexadecimal digits. For a foreign holder, it is the stored
     /// value.
@@ -72,19 +72,19 @@ impl LockInfo {
     ) -> Self {
         for holder in &mut holders {
             if let Some(caller) = split_caller(&mut holder.metadata) {
-                (holder.unit, holder.trace) = caller;
+                (holder.task_id, holder.trace) = caller;
             }
         }
         for waiter in &mut queue {
             if let Some(caller) = split_caller(&mut waiter.metadata) {
-                (waiter.unit, waiter.trace) = caller;
+                (waiter.task_id, waiter.trace) = caller;
             }
         }
         let first = holders.first();
-        let is_awake = |holder: &&HolderInfo| holder.state != LockState::Resting;
+        let is_active = |holder: &&HolderInfo| holder.state != LockState::Cooldown;
         LockInfo {
             name: name.to_owned(),
-            state: holders.iter().find(is_awake).or(first).map_or(LockState::Free, |h| h.state),
+            state: holders.iter().find(is_active).or(first).map_or(LockState::Free, |h| h.state),
             owner: first.map(|holder| holder.owner.clone()),
             token: first.and_then(|holder| holder.token),
             held: first.and_then(|holder| holder.held),
@@ -105,7 +105,7 @@ impl LockInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HolderInfo {
-    /// The state: held, resting or foreign.
+    /// The state: held, cooldown or foreign.
     pub state: LockState,
     /// The owner id, 32 hexadecimal digits. For a foreign holder, it is the stored value.
     pub owner: String,
@@ -120,8 +120,8 @@ pub struct HolderInfo {
     pub limit: Option<u32>,
     /// The metadata of the holder.
     pub metadata: Option<String>,
-    /// The unit of work that acquired the lease, such as a thread or a task.
-    pub unit: Option<String>,
+    /// The id of the thread or task that acquired the lease.
+    pub task_id: Option<String>,
     /// The trace in which the lease was acquired, in the format of the header `traceparent`.
     pub trace: Option<String>,
 }
@@ -136,8 +136,8 @@ pub struct WaiterInfo {
     pub waiting: Duration,
     /// The metadata of the waiter.
     pub metadata: Option<String>,
-    /// The unit of work that waits, such as a thread or a task.
-    pub unit: Option<String>,
+    /// The id of the thread or task that waits.
+    pub task_id: Option<String>,
     /// The trace in which the waiter waits, in the format of the header `traceparent`.
     pub trace: Option<String>,
 }

@@ -46,8 +46,8 @@ pub(crate) fn explained(
 
 fn situation(holder: &HolderInfo) -> String {
     match (holder.state, holder.held, holder.ttl_left) {
-        (LockState::Resting, _, Some(left)) => {
-            format!("it rests for another {}", HumanDuration(left))
+        (LockState::Cooldown, _, Some(left)) => {
+            format!("it is in cooldown for another {}", HumanDuration(left))
         }
         (_, Some(held), _) => format!("held by {holder} for {}", HumanDuration(held)),
         _ => format!("held by {holder}"),
@@ -143,7 +143,12 @@ mod tests {
                 "; held by orders-7f9c (java, pid 41) for 12 s, and 1 more",
             ),
             (vec![holder("nightly", LockState::Held)], 0, None, "; held by \"nightly\" for 12 s"),
-            (vec![holder("nightly", LockState::Resting)], 0, None, "; it rests for another 3 s"),
+            (
+                vec![holder("nightly", LockState::Cooldown)],
+                0,
+                None,
+                "; it is in cooldown for another 3 s",
+            ),
             (
                 vec![holder("", LockState::Foreign)],
                 0,

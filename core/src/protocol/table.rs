@@ -194,7 +194,7 @@ impl Entry {
         for holder in &self.holders {
             if holder.lasts(around) {
                 holders.push(HolderInfo {
-                    state: if holder.rests() { LockState::Resting } else { LockState::Held },
+                    state: if holder.rests() { LockState::Cooldown } else { LockState::Held },
                     owner: holder.owner.id.to_string(),
                     token: Some(holder.token),
                     held: Some(holder.since.until(now)),

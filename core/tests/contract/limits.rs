@@ -153,7 +153,7 @@ async fn g1_a_name_rests_until_its_min_hold_is_over_slow(site: Site) {
     lease.release().await.unwrap();
     let info = client.inspect("a").await.unwrap();
     if granted.elapsed() < hold {
-        assert_eq!((info.state, info.token), (LockState::Resting, Some(lease.token())));
+        assert_eq!((info.state, info.token), (LockState::Cooldown, Some(lease.token())));
         assert!(info.ttl_left.unwrap() <= hold);
     }
     let next = site.lock("a", TTL).await;

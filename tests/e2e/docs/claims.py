@@ -96,6 +96,7 @@ CLONE = [
     Claim("CONTRIBUTING.md", ["sh"], "Makefile", "test:"),
     Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Installation"),
     Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Testing"),
+    Claim("bindings/uniffi/README.md", ["sh"], "Makefile", "uniffi-generator:", "Generating Swift"),
     Claim("examples/README.md", ["sh"], "examples/on-each-backend", "URL"),
 ]
 

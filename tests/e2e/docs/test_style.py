@@ -8,7 +8,7 @@ from pathlib import Path
 import pages
 import pytest
 
-CODE = ["rs", "py", "pyi", "java", "kt", "js", "mjs", "ts", "mts", "c", "h", "swift", "lua", "sql"]
+CODE = ["rs", "py", "pyi", "java", "kt", "js", "mjs", "ts", "mts", "c", "h", "lua", "sql"]
 COMMENT = re.compile(r'(?:^|\s)(?://[/!]?|/\*\*?|\*|#|--|""")\s*(.*)$')
 DOC = re.compile(r'^\s*(?:///|//!|/\*\*|\*(?!/)|""")')
 # A doc comment begins with what the item does or is.

@@ -179,8 +179,8 @@ fn deadlocks_names_who_waits_for_whom_and_top_shows_both() {
     assert!(top.starts_with("NAME") && top.lines().count() == 3, "{top}");
     let top: Value =
         serde_json::from_str(&site.ended(&["top", "--once", "--json"]).output).unwrap();
-    let units = [0, 1].map(|number| &found[0][number]["waiter"]["unit"]);
-    assert!(units.contains(&&top[0]["queue"][0]["unit"]), "{top} {found}");
+    let task_ids = [0, 1].map(|number| &found[0][number]["waiter"]["task_id"]);
+    assert!(task_ids.contains(&&top[0]["queue"][0]["task_id"]), "{top} {found}");
     client.close();
     embraced.into_iter().for_each(|thread| thread.join().unwrap());
 }

@@ -68,8 +68,8 @@ fn check_ticks(site: &Site) {
     let count = || fs::read_to_string(&runs).unwrap().lines().count();
     tick(site, &name, &runs);
     assert_eq!(count(), 1);
-    let resting = site.inspect(&name);
-    assert_eq!(resting["state"], "resting", "{resting}");
+    let info = site.inspect(&name);
+    assert_eq!(info["state"], "cooldown", "{info}");
     until(|| site.inspect(&name)["state"] == "free");
     tick(site, &name, &runs);
     assert_eq!(count(), 2);

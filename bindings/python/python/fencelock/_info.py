@@ -30,8 +30,8 @@ class WaiterInfo:
     """Milliseconds since the wait began."""
     metadata: str | None
     """The ``metadata`` of the waiter's lock."""
-    unit: str | None = None
-    """The unit of work that waits: a thread, greenlet or task of a process."""
+    task_id: str | None = None
+    """The id of the thread or task that waits."""
     trace: str | None = None
     """The trace that waits, in the format of the header ``traceparent``."""
 
@@ -40,8 +40,8 @@ class WaiterInfo:
 class HolderInfo:
     """One lease of a name."""
 
-    state: Literal["held", "resting", "foreign"]
-    """``"held"``, ``"resting"`` or ``"foreign"``, as in ``LockInfo``."""
+    state: Literal["held", "cooldown", "foreign"]
+    """``"held"``, ``"cooldown"`` or ``"foreign"``, as in ``LockInfo``."""
     owner: str
     """The owner id, 32 hexadecimal digits. A foreign holder has its own value here."""
     token: int | None
@@ -54,8 +54,8 @@ class HolderInfo:
     """The ``limit`` of the holder's lock; None for a shared lease."""
     metadata: str | None
     """The ``metadata`` of the holder's lock."""
-    unit: str | None = None
-    """The unit of work that acquired the lease: a thread, greenlet or task of a process."""
+    task_id: str | None = None
+    """The id of the thread or task that acquired the lease."""
     trace: str | None = None
     """The trace that acquired the lease, in the format of the header ``traceparent``."""
 
@@ -70,8 +70,8 @@ class LockInfo:
 
     name: str
     """The name of the lock."""
-    state: Literal["free", "held", "resting", "foreign"]
-    """``"free"``; ``"held"`` by a lease of fencelock; ``"resting"`` after a release, until
+    state: Literal["free", "held", "cooldown", "foreign"]
+    """``"free"``; ``"held"`` by a lease of fencelock; ``"cooldown"`` after a release, until
     ``min_hold`` is over; or ``"foreign"``: held by another lock library."""
     owner: str | None
     """The owner id of the holder. A foreign holder has its own value here."""

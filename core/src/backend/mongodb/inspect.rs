@@ -148,7 +148,7 @@ impl Known<'_> {
             let lease = lease.as_document()?;
             let left = lease.get_datetime("u").ok()?.timestamp_millis() - self.now;
             let (state, owner) = match key.split_at_checked(1)? {
-                ("r", owner) => (LockState::Resting, owner),
+                ("r", owner) => (LockState::Cooldown, owner),
                 (_, owner) => (LockState::Held, owner),
             };
             (left > 0).then(|| HolderInfo {

@@ -206,7 +206,7 @@ impl<'a> Known<'a> {
     fn holder(&self, value: &[u8], token: Option<Token>, left: Option<Duration>) -> HolderInfo {
         match value::Value::of(value) {
             value::Value::Ours { owner, ttl, limit, text } => HolderInfo {
-                state: if ttl == 0 { LockState::Resting } else { LockState::Held },
+                state: if ttl == 0 { LockState::Cooldown } else { LockState::Held },
                 owner: owner.to_string(),
                 token,
                 // A token is the server's time at the grant, or slightly higher.

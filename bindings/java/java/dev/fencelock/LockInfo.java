@@ -41,7 +41,7 @@ public record LockInfo(
          * The last lease was released, but the name stays taken until its
          * {@link LockOptions#minHold} is over.
          */
-        RESTING,
+        COOLDOWN,
         /** A client other than fencelock holds the lock. */
         FOREIGN;
 
@@ -49,7 +49,7 @@ public record LockInfo(
             return switch (word) {
                 case "free" -> FREE;
                 case "held" -> HELD;
-                case "resting" -> RESTING;
+                case "cooldown" -> COOLDOWN;
                 default -> FOREIGN;
             };
         }
@@ -58,15 +58,14 @@ public record LockInfo(
     /**
      * One lease of a name.
      *
-     * @param state held, resting or foreign
+     * @param state held, cooldown or foreign
      * @param owner the owner id, 32 hexadecimal digits; for a foreign holder, its value
      * @param token the fencing token; null for a foreign holder
      * @param held the time for which it has been held; null if unknown
      * @param ttlLeft the time until the lease ends without a renewal; null if it has no limit
      * @param limit the number of leases that this one allows at the same time; null if it is shared
      * @param metadata the text that the holder gave; null if none
-     * @param unit the unit of work that acquired the lock, a thread or task of some process; null
-     *     if unknown
+     * @param taskId the id of the thread or task that acquired the lock; null if unknown
      * @param trace the trace in which the lock was acquired, in the format of the header
      *     {@code traceparent}; null if none
      */
@@ -78,7 +77,7 @@ public record LockInfo(
             Duration ttlLeft,
             Integer limit,
             String metadata,
-            String unit,
+            String taskId,
             String trace) {}
 
     /**
@@ -87,10 +86,10 @@ public record LockInfo(
      * @param owner the owner id, 32 hexadecimal digits
      * @param waiting the time for which it has been waiting
      * @param metadata the text that the waiter gave; null if none
-     * @param unit the unit of work that waits, a thread or task of some process; null if unknown
+     * @param taskId the id of the thread or task that waits; null if unknown
      * @param trace the trace in which it waits, in the format of the header {@code traceparent};
      *     null if none
      */
     public record Waiter(
-            String owner, Duration waiting, String metadata, String unit, String trace) {}
+            String owner, Duration waiting, String metadata, String taskId, String trace) {}
 }

@@ -183,7 +183,7 @@ async fn g1_a_released_lease_can_rest_and_counts_until_its_end() {
         let rest = scene.mongo.release_after(&resting, token, false, ms(9_000)).await.unwrap();
         assert_eq!(rest, ReleaseReply::Released);
         let known = scene.known().await;
-        assert_eq!((known.state, known.token), (LockState::Resting, Some(token)));
+        assert_eq!((known.state, known.token), (LockState::Cooldown, Some(token)));
         assert_eq!(known.owner, Some(resting.owner.to_string()));
         assert_just_below(known.ttl_left.unwrap().as_millis() as i64, ms(9_000));
         assert_eq!(scene.renew_one(&resting, token).await, RenewReply::Lost);

@@ -456,7 +456,7 @@ class LockedTest {
     void aShortJobKeepsItsNameForTheMinHold() throws Exception {
         start("postgresql");
         shop.lockedAtLeast(1, () -> null);
-        assertEquals(LockInfo.State.RESTING, other.inspect(NAME).state());
+        assertEquals(LockInfo.State.COOLDOWN, other.inspect(NAME).state());
         assertFalse(other.lock(NAME).tryLock());
         untilFree();
     }

@@ -45,7 +45,7 @@ public data class LockInfo internal constructor(
         HELD,
 
         /** The last lease was released, but the name stays taken until its `minHold` is over. */
-        RESTING,
+        COOLDOWN,
 
         /** A client other than fencelock holds the lock. */
         FOREIGN;
@@ -54,7 +54,7 @@ public data class LockInfo internal constructor(
             fun of(state: FfiState): State = when (state) {
                 FfiState.FREE -> FREE
                 FfiState.HELD -> HELD
-                FfiState.RESTING -> RESTING
+                FfiState.COOLDOWN -> COOLDOWN
                 FfiState.FOREIGN -> FOREIGN
             }
         }
@@ -63,7 +63,7 @@ public data class LockInfo internal constructor(
     /**
      * One lease of a name.
      *
-     * @property state held, resting or foreign
+     * @property state held, cooldown or foreign
      * @property owner the owner id, 32 hexadecimal digits; for a foreign holder, its value
      * @property token the fencing token; null for a foreign holder
      * @property held the time for which it has been held; null if unknown
@@ -71,8 +71,7 @@ public data class LockInfo internal constructor(
      * @property limit the number of leases that this one allows at the same time; null if it is
      *   shared
      * @property metadata the text that the holder gave; null if none
-     * @property unit the unit of work that acquired the lock, a thread or task of some process;
-     *   null if unknown
+     * @property taskId the id of the thread or task that acquired the lock; null if unknown
      * @property trace the trace in which the lock was acquired, in the format of the header
      *   `traceparent`
      */
@@ -85,7 +84,7 @@ public data class LockInfo internal constructor(
         val ttlLeft: Duration?,
         val limit: Int?,
         val metadata: String?,
-        val unit: String?,
+        val taskId: String?,
         val trace: String?,
     ) {
         internal companion object {
@@ -97,7 +96,7 @@ public data class LockInfo internal constructor(
                 holder.ttlLeftMs?.milliseconds,
                 holder.limit?.toInt(),
                 holder.metadata,
-                holder.unit,
+                holder.taskId,
                 holder.trace,
             )
         }
@@ -109,7 +108,7 @@ public data class LockInfo internal constructor(
      * @property owner the owner id, 32 hexadecimal digits
      * @property waiting the time for which it has been waiting
      * @property metadata the text that the waiter gave; null if none
-     * @property unit the unit of work that waits, a thread or task of some process; null if unknown
+     * @property taskId the id of the thread or task that waits; null if unknown
      * @property trace the trace in which it waits, in the format of the header `traceparent`
      */
     @ConsistentCopyVisibility
@@ -117,7 +116,7 @@ public data class LockInfo internal constructor(
         val owner: String,
         val waiting: Duration,
         val metadata: String?,
-        val unit: String?,
+        val taskId: String?,
         val trace: String?,
     )
 
@@ -132,7 +131,7 @@ public data class LockInfo internal constructor(
             metadata = info.metadata,
             holders = info.holders.map(Holder::of),
             queue = info.queue.map {
-                Waiter(it.owner, it.waitingMs.milliseconds, it.metadata, it.unit, it.trace)
+                Waiter(it.owner, it.waitingMs.milliseconds, it.metadata, it.taskId, it.trace)
             },
         )
     }
