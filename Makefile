@@ -152,13 +152,9 @@ test-node: $(call dev,node) $(call tier,,target/tools/bin/bun) ## the Node tests
 	$(WITH_SERVERS) bindings/node/tests/run.sh $(call NODE_FLAGS,test-node)
 
 # All tests run on Maven's JDK. In the slow tier, most run again on this machine's newest JDK.
-JARS := -pl :fencelock,:fencelock-spring-boot-starter
 test-java: $(call dev,java) ## the Java tests and examples, with real servers, on each JDK
-	@mkdir -p $(LOGS)
-	@rm -rf $(JAVA_MODULES:%=%/target/surefire-reports)
-	code=0; $(WITH_SERVERS) $(SHELL) -c '$(MVN) -f bindings/java/reactor.xml $(call tier,$(JARS) test,verify) -fae $(MVN_K) \
-		$(if $(K)$(call tier,quick),,&& bindings/java/tests/newest-jdk $(MVN) -f bindings/java/pom.xml surefire:test)' || code=$$?; \
-		bindings/java/tests/keep-reports $(LOGS)/test-java $(JAVA_MODULES); exit $$code
+	$(WITH_SERVERS) $(MVN_TEST) $(call tier,test,-Pexamples verify) -fae $(MVN_K)
+	$(if $(K)$(call tier,quick),,$(WITH_SERVERS) bindings/java/newest-jdk.sh $(MVN_TEST) -pl fencelock surefire:test)
 
 # The library with test hooks is a separate build from the installed one. AddressSanitizer watches
 # this library and the repository's crates in it. It only runs on the backends that stay fast
@@ -185,11 +181,8 @@ test-cli: tools-rust ## the tests of the command, with real servers
 	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast -- $(CARGO_K) $(RUST_SLOW)
 
 test-uniffi: $(call dev,uniffi) ## the Kotlin tests, with a real Redis
-	@mkdir -p $(LOGS)
-	@rm -rf bindings/uniffi/kotlin/target/surefire-reports
-	code=0; tests/services/run redis $(MVN) -f bindings/uniffi/kotlin/pom.xml \
-		kotlin:test-compile@test-compile surefire:test $(MVN_K) || code=$$?; \
-		bindings/java/tests/keep-reports $(LOGS)/test-uniffi bindings/uniffi/kotlin; exit $$code
+	tests/services/run redis $(MVN_TEST) $(KOTLIN) \
+		resources:testResources kotlin:test-compile@test-compile surefire:test $(MVN_K)
 
 test-languages: $(call dev,python node java c) interop ## one process of each language contends for one lock, over each server
 	@mkdir -p $(LOGS)
@@ -262,17 +255,17 @@ node: tools-rust $(NODE_MODULES) ## build the Node binding: bindings/node is rea
 
 # The jar looks for the library in a folder for each system and processor. Maven doesn't notice a
 # missing library, so the copy comes before Maven.
-JAVA_NATIVE = bindings/java/target/native/dev/fencelock/native/$(shell bindings/java/classifier.sh)
+JAVA_NATIVE = bindings/java/fencelock/target/native/dev/fencelock/native/$(shell bindings/java/native/classifier.sh)
 JAVA_LIBRARY := $(if $(filter Darwin,$(shell uname -s)),libfencelock_java.dylib,libfencelock_java.so)
-JAVA_MODULES := bindings/java bindings/java/spring examples/flash_sale_java \
-	examples/order_code_java examples/spring-flash-sale
-MVN := mvn -B -ntp -q
+MVN := mvn -B -ntp -q -f bindings/java
+MVN_TEST = $(MVN) -Dtest.reports=$(LOGS)/$@
+KOTLIN := -Pkotlin -pl kotlin
 
 java: tools-rust tools-java ## build the jars, native library included, and install them in your local Maven repository
 	$(BUILD) $(CARGO_FLAGS) -p fencelock-java
 	@mkdir -p $(JAVA_NATIVE)
 	cp $(BUILD_OUT)/$(JAVA_LIBRARY) $(JAVA_NATIVE)/
-	$(MVN) -f bindings/java/reactor.xml $(JARS) $(MVN_GOAL) -DskipTests
+	$(MVN) $(MVN_GOAL) -DskipTests
 
 c: tools-rust ## build the C library and install it in PREFIX, which is target/install
 	cargo build $(CARGO_FLAGS) -p fencelock-c
@@ -288,7 +281,7 @@ uniffi-generator: tools-rust
 uniffi: tools-java uniffi-generator ## build the Kotlin jar and install it in your local Maven repository
 	cargo rustc $(CARGO_FLAGS) -p fencelock-uniffi --lib -- -C strip=none
 	bindings/uniffi/generate.sh $(BUILD_OUT)
-	$(MVN) -f bindings/uniffi/kotlin/pom.xml $(MVN_GOAL) -Dmaven.test.skip=true
+	$(MVN) $(KOTLIN) -am $(MVN_GOAL) -Dmaven.test.skip=true
 
 cli: tools-rust ## build the command and install it in PREFIX, with manual and completions
 	cargo build $(CARGO_FLAGS) -p fencelock-cli
@@ -345,9 +338,9 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 	cp -r target/doc target/docs/rust
 	$(VENV)/python -W error -m pdoc --docformat google fencelock -o target/docs/python
 	cd bindings/node && node_modules/.bin/typedoc
-	$(MVN) -f bindings/java/reactor.xml $(JARS) compile javadoc:javadoc
-	cp -r bindings/java/target/reports/apidocs target/docs/java
-	cp -r bindings/java/spring/target/reports/apidocs target/docs/spring
+	$(MVN) compile javadoc:javadoc
+	cp -r bindings/java/fencelock/target/reports/apidocs target/docs/java
+	cp -r bindings/java/spring-boot-starter/target/reports/apidocs target/docs/spring
 
 pictures: $(call dev,python cli) ## draw the pictures of the pages
 	$(VENV)/python tests/scripts/draw_top.py

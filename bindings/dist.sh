@@ -71,18 +71,18 @@ echo "== Node"
 node bindings/node/packages.mjs pack "$out" "$scratch/$notices"
 
 echo "== Java"
-mvn -B -ntp -q -f bindings/java/reactor.xml -pl :fencelock,:fencelock-spring-boot-starter \
-    package ${jars[@]+"${jars[@]}"} -DskipTests
-cp bindings/java/target/fencelock-"$version"*.jar \
-    bindings/java/spring/target/fencelock-spring-boot-starter-"$version"*.jar "$out/"
+mvn -B -ntp -q -f bindings/java package ${jars[@]+"${jars[@]}"} -DskipTests
+cp bindings/java/{fencelock,spring-boot-starter}/target/*-"$version"*.jar "$out/"
+# The pom inside each jar names this parent.
+cp bindings/java/pom.xml "$out/fencelock-parent-$version.pom"
 
 echo "== Kotlin"
 # `make uniffi` has compiled the classes. They are the same for every build of the library.
-for library in bindings/uniffi/kotlin/target/native/*/*; do
+for library in bindings/java/kotlin/target/native/*/*; do
     cp "$built/${library##*/}" "$library"
 done
-mvn -B -ntp -q -f bindings/uniffi/kotlin/pom.xml resources:resources jar:jar ${jars[0]+"${jars[0]}"}
-cp bindings/uniffi/kotlin/target/fencelock-kotlin-"$version"*.jar "$out/"
+mvn -B -ntp -q -f bindings/java/kotlin resources:resources jar:jar ${jars[0]+"${jars[0]}"}
+cp bindings/java/kotlin/target/fencelock-kotlin-"$version"*.jar "$out/"
 if noticed; then
     date=$("$python/python" -c "import time; print(time.strftime('%FT%TZ', time.gmtime($when)))")
     for jar in "$out/fencelock-$version.jar" "$out/fencelock-kotlin-$version.jar"; do
@@ -109,8 +109,8 @@ if command -v cargo-cyclonedx >/dev/null; then
     echo "== bills of materials"
     # It writes one beside the manifest of each member.
     cargo cyclonedx --quiet --format json --spec-version 1.5 --no-build-deps --override-filename sbom
-    for member in core bindings/{node,java,c,cli,uniffi}; do
-        name=fencelock-${member#bindings/}
+    for member in core bindings/{node,java/native,c,cli,uniffi}; do
+        name=fencelock-$(basename "${member%/native}")
         sed "s|$PWD/||g" "$member/sbom.json" >"$out/${name/-core/}-$version.cdx.json"
     done
     find core bindings examples tests -name sbom.json -not -path '*/node_modules/*' -delete

@@ -21,7 +21,8 @@ case $(uname -m) in
     *) processor=$(uname -m) ;;
 esac
 
-generated=kotlin/target/generated-sources/uniffi
+kotlin=../java/kotlin/target
+generated=$kotlin/generated-sources/uniffi
 rm -rf $generated
 ../../target/uniffi-bindgen/debug/fencelock-uniffi-bindgen kotlin "$built/$library" uniffi.toml $generated
 # uniffi's code causes warnings, and the build treats warnings as errors.
@@ -29,5 +30,5 @@ sed -i.before 's/^@file:Suppress(.*)/@file:Suppress("warnings")/' $generated/dev
 rm $generated/dev/fencelock/kotlin/ffi/*.before
 # JNA looks for the library in this folder of the jar. It has its own names for systems and
 # processors.
-mkdir -p "kotlin/target/native/$system-$processor"
-strip -x -o "kotlin/target/native/$system-$processor/$library" "$built/$library"
+mkdir -p "$kotlin/native/$system-$processor"
+strip -x -o "$kotlin/native/$system-$processor/$library" "$built/$library"

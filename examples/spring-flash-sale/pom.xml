@@ -17,6 +17,7 @@
 
   <properties>
     <java.version>17</java.version>
+    <test.reports>${project.build.directory}/surefire-reports</test.reports>
   </properties>
 
   <dependencies>
@@ -69,6 +70,7 @@
         </executions>
         <configuration>
           <forkedProcessTimeoutInSeconds>240</forkedProcessTimeoutInSeconds>
+          <reportsDirectory>${test.reports}</reportsDirectory>
           <systemPropertyVariables>
             <service>${project.build.directory}/${project.build.finalName}.jar</service>
           </systemPropertyVariables>

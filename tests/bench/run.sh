@@ -38,7 +38,7 @@ if [[ -z ${FENCELOCK_BENCH_CURATOR:-} ]] && wanted zookeeper zookeeper-peers; th
 fi
 if wanted redis languages zookeeper zookeeper-languages; then
 	make node java c
-	mvn -B -ntp -q -f bindings/java/reactor.xml -pl ../../tests/bench/java -am package -DskipTests
+	mvn -B -ntp -q -f tests/bench/java package -DskipTests
 	FENCELOCK_BENCH_JAVA=$PWD/tests/bench/java/target/peers.jar:$PWD/tests/bench/java/target/libraries/*
 	FENCELOCK_BENCH_C=$PWD/target/bench/peers-c
 	tests/bench/c/build.sh target/install "$FENCELOCK_BENCH_C"

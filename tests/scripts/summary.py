@@ -3,8 +3,8 @@
 
 usage: tests/scripts/summary.py LOGS
 
-Reads the files of tests/steps, and the junit files `STEP*.xml` of each language's test runner. The
-last line is `N passed, N failed`. A step can also fail without a failed test, for example by a
+Reads the files of tests/steps, and the junit files `STEP*.xml` and `STEP/*.xml` of each language's
+test runner. The last line is `N passed, N failed`. A step can also fail without a failed test, for example by a
 build error. It then counts as one failure, so a red run never reads "0 failed". The exit code
 is 1 unless something passed and nothing failed.
 
@@ -105,7 +105,7 @@ def junit(file: Path) -> Count:
 
 def language(file: Path) -> str:
     """Returns the language of a junit file, from the first known word of its name."""
-    return next(JUNIT[word] for word in re.split(r"[-.]", file.name) if word in JUNIT)
+    return next(JUNIT[word] for word in re.split(r"[-./]", str(file)) if word in JUNIT)
 
 
 def read(file: Path) -> str:
@@ -143,9 +143,9 @@ def main() -> int:
         log = read(logs / f"{step}.log")
         count = cargo(log)
         languages[CARGO.get(step, "Rust")] += count
-        for file in sorted(logs.glob(f"{step}*.xml")):
+        for file in sorted([*logs.glob(f"{step}*.xml"), *logs.glob(f"{step}/*.xml")]):
             suite = junit(file)
-            languages[language(file)] += suite
+            languages[language(file.relative_to(logs))] += suite
             count += suite
         if code != "0" and not count.failed:
             total += Count(failed=1, failures=[(f"make {step}", log)])

@@ -47,26 +47,26 @@ CLAIMS = [
     Claim(
         "bindings/java/README.md",
         ["java"],
-        "bindings/java/tests/dev/fencelock/PagesTest.java",
+        "bindings/java/fencelock/src/test/java/dev/fencelock/DocsTest.java",
         "README.md",
     ),
     Claim(
-        "bindings/java/spring/README.md",
+        "bindings/java/spring-boot-starter/README.md",
         ["java"],
-        "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
+        "bindings/java/spring-boot-starter/src/test/java/dev/fencelock/spring/DocsTest.java",
         "README.md",
     ),
     Claim(
         "README.md",
         ["java"],
-        "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
+        "bindings/java/spring-boot-starter/src/test/java/dev/fencelock/spring/DocsTest.java",
         "../../../README.md",
         "Sell the last unit once",
     ),
     Claim(
         "core/docs/recipes/webflux.md",
         ["java"],
-        "bindings/java/spring/tests/dev/fencelock/spring/PageTest.java",
+        "bindings/java/spring-boot-starter/src/test/java/dev/fencelock/spring/DocsTest.java",
         "webflux.md",
     ),
     Claim(
@@ -83,7 +83,7 @@ CLAIMS = [
     Claim(
         "bindings/uniffi/README.md",
         ["kotlin"],
-        "bindings/uniffi/kotlin/tests/dev/fencelock/kotlin/PagesTest.kt",
+        "bindings/java/kotlin/src/test/kotlin/dev/fencelock/kotlin/DocsTest.kt",
         "README",
     ),
     Claim("bindings/c/README.md", ["cmake"], "bindings/c/tests/package.sh", "find_package"),

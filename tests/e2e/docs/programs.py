@@ -18,7 +18,7 @@ AROUND = Path(__file__).parent / "around"
 # The installations that programs use. The tests of the packages replace them by their own.
 INTERPRETER = Path(sys.executable)
 NODE_PACKAGE = ROOT / "bindings" / "node"
-JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
+JAR = ROOT / "bindings/java/fencelock/target/fencelock-0.1.0.jar"
 INSTALLED = ROOT / "target" / "test-install"
 LIMIT = 60
 

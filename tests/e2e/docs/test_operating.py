@@ -26,7 +26,7 @@ def sources(folder: str) -> list[Path]:
     command = ["git", "ls-files", *(f"{folder}/**.{end}" for end in ["rs", "java", "js"])]
     listed = subprocess.run(command, cwd=pages.ROOT, check=True, capture_output=True, text=True)
     files = [pages.ROOT / name for name in listed.stdout.splitlines()]
-    return [file for file in files if "tests" not in file.parts]
+    return [file for file in files if not {"test", "tests"} & set(file.parts)]
 
 
 def test_warnings_are_quoted_as_they_are() -> None:

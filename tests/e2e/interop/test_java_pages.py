@@ -15,7 +15,7 @@ import pytest
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
 INTEROP = ROOT / "target" / "interop"
-JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
+JAR = ROOT / "bindings/java/fencelock/target/fencelock-0.1.0.jar"
 LIMIT = 120
 NAME = f"migrate-{uuid.uuid4()}"
 REDIS = os.environ["FENCELOCK_TEST_REDIS_URL"].rstrip("/")

@@ -16,7 +16,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
 BUILT = Path(os.environ["FENCELOCK_TEST_BUILT"])
 INSTALLED = ROOT / "target" / "test-install"
-JAR = ROOT / "bindings" / "java" / "target" / "fencelock-0.1.0.jar"
+JAR = ROOT / "bindings/java/fencelock/target/fencelock-0.1.0.jar"
 ROUNDS = 200
 # 1,000 turns take seconds. The limit is for a busy machine.
 LIMIT = 240

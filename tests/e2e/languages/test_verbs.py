@@ -11,9 +11,9 @@ DECLARED = {
     "Rust": [*ROOT.glob("core/src/*.rs")],
     "Python": [*ROOT.glob("bindings/python/python/fencelock/*.py")],
     "Node": [ROOT / "bindings/node/lib/index.d.ts"],
-    "Java": [*ROOT.glob("bindings/java/java/dev/fencelock/*.java")],
+    "Java": [*ROOT.glob("bindings/java/fencelock/src/main/java/dev/fencelock/*.java")],
     "C": [ROOT / "include/fencelock.h"],
-    "Kotlin": [*ROOT.glob("bindings/uniffi/kotlin/kotlin/dev/fencelock/kotlin/*.kt")],
+    "Kotlin": [*ROOT.glob("bindings/java/kotlin/src/main/kotlin/dev/fencelock/kotlin/*.kt")],
 }
 
 

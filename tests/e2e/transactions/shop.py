@@ -45,7 +45,7 @@ def java_buyer() -> str:
     """Compiles the buyer, and returns the class path to run it with."""
     folder = ROOT / "target" / "buyer"
     libraries = (ROOT / "target" / "interop" / "classpath").read_text()
-    path = f"{ROOT}/bindings/java/target/fencelock-0.1.0.jar:{libraries}"
+    path = f"{ROOT}/bindings/java/fencelock/target/fencelock-0.1.0.jar:{libraries}"
     subprocess.run(["javac", "-cp", path, "-d", folder, HERE / "Buyer.java"], check=True)
     return f"{folder}:{path}"
 

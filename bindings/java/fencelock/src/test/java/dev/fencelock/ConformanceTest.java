@@ -1,0 +1,82 @@
+package dev.fencelock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
+
+import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.TestFactory;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
+
+/**
+ * Runs the cases of tests/conformance, one test for each case and backend. The README there
+ * describes them.
+ */
+class ConformanceTest {
+    private static final ObjectMapper JSON =
+            new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+
+    @TempDir static Path directory;
+
+    /** Cases run concurrently, because they mostly wait. Each has its own namespace. */
+    @TestFactory
+    @Execution(ExecutionMode.CONCURRENT)
+    List<DynamicTest> cases() throws Exception {
+        Process script =
+                new ProcessBuilder("../../../tests/conformance/cases.py", "java")
+                        .redirectError(ProcessBuilder.Redirect.INHERIT)
+                        .start();
+        JsonNode cases = JSON.readTree(script.getInputStream());
+        assertEquals(0, script.waitFor());
+        List<DynamicTest> tests = new ArrayList<>();
+        for (JsonNode found : cases) {
+            String name = found.get("name").asText();
+            // `make test-java K=…` chooses tests by their names.
+            if (name.contains(System.getProperty("cases", ""))) {
+                tests.add(DynamicTest.dynamicTest(name, () -> run(found)));
+            }
+        }
+        return tests;
+    }
+
+    private static void run(JsonNode found) throws Exception {
+        assumeTrue(found.get("skip").isNull(), found.get("skip").asText());
+        String set = System.getenv("FENCELOCK_URL");
+        assertTrue(set == null || set.isEmpty(), "unset FENCELOCK_URL for these tests");
+        try (World world = new World(found.get("backend").asText(), directory)) {
+            int number = 0;
+            for (JsonNode step : found.get("steps")) {
+                number++;
+                // Each step has its own thread, because a thread can acquire its own lock again. If
+                // a step hangs, only its case must fail. Closing the clients then ends the step.
+                FutureTask<Void> task =
+                        new FutureTask<>(
+                                () -> {
+                                    world.judged(step);
+                                    return null;
+                                });
+                new Thread(task).start();
+                try {
+                    task.get(30, TimeUnit.SECONDS);
+                } catch (Exception e) {
+                    String what = step.toString();
+                    throw new AssertionError(
+                            "step " + number + ": " + what.substring(0, Math.min(2000, what.length())),
+                            e);
+                } finally {
+                    task.cancel(true);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+package dev.fencelock.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.fencelock.Fencelock;
+import dev.fencelock.LockInfo;
+import java.io.IOException;
+import java.net.URL;
+import java.net.URLClassLoader;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.UUID;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import javax.tools.ToolProvider;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.WebApplicationType;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.core.io.DefaultResourceLoader;
+
+/** Compiles the code on the pages, and sells one unit with it. */
+class DocsTest {
+    private static final Pattern BLOCK =
+            Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
+
+    @TempDir Path folder;
+
+    @Test
+    void theStartersPageSellsOneUnit() throws Exception {
+        assertSellsOneUnit(block(Path.of("README.md")));
+    }
+
+    @Test
+    void theMainPageSellsOneUnit() throws Exception {
+        String around =
+                """
+                import dev.fencelock.spring.Locked;
+                import org.springframework.jdbc.core.simple.JdbcClient;
+                import org.springframework.transaction.annotation.Transactional;
+
+                public class Orders {
+                    private final JdbcClient db;
+
+                    public Orders(JdbcClient db) {
+                        this.db = db;
+                    }
+
+                    %s
+                }
+                """;
+        String page = Files.readString(Path.of("../../../README.md"));
+        String section = page.substring(page.indexOf("## Sell the last unit once"));
+        assertSellsOneUnit(around.formatted(block(section)));
+    }
+
+    @Test
+    void theRecipeForWebFluxSellsAndReleases() throws Exception {
+        String around =
+                """
+                import dev.fencelock.*;
+                import java.time.Duration;
+                import reactor.core.publisher.Mono;
+
+                public class Orders {
+                    public Fencelock client;
+
+                    Mono<Boolean> takeOneUnit(long token) {
+                        return Mono.just(client.inspect("product/1").state() == LockInfo.State.HELD);
+                    }
+
+                    public Object buy(long id) {
+                        return sell(id).block();
+                    }
+
+                    %s
+                }
+                """;
+        Path recipe = Path.of("../../../core/docs/recipes/webflux.md");
+        compile(around.formatted(block(recipe)));
+        URL[] urls = {folder.toUri().toURL()};
+        try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
+                Fencelock client = Fencelock.connect("memory:")) {
+            Class<?> orders = loader.loadClass("Orders");
+            Object service = orders.getConstructor().newInstance();
+            orders.getField("client").set(service, client);
+            assertEquals(true, orders.getMethod("buy", long.class).invoke(service, 1));
+            assertEquals(LockInfo.State.FREE, client.inspect("product/1").state());
+        }
+    }
+
+    private static String block(Path page) throws IOException {
+        return block(Files.readString(page));
+    }
+
+    private static String block(String text) {
+        Matcher code = BLOCK.matcher(text);
+        assertTrue(code.find());
+        return code.group(1);
+    }
+
+    private void compile(String code) throws IOException {
+        Path source = Files.writeString(folder.resolve("Orders.java"), code);
+        String[] command = {
+            "-parameters", "-proc:none", "-cp", System.getProperty("java.class.path"),
+            "-d", folder.toString(), source.toString()
+        };
+        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command));
+    }
+
+    private void assertSellsOneUnit(String code) throws Exception {
+        compile(code);
+        URL[] urls = {folder.toUri().toURL()};
+        try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
+                Database database = new Database("postgresql")) {
+            Class<?> orders = loader.loadClass("Orders");
+            String locks = "fencelock.url=memory:" + UUID.randomUUID();
+            try (var context =
+                    new SpringApplicationBuilder(
+                                    Shop.Application.class, orders)
+                            .resourceLoader(new DefaultResourceLoader(loader))
+                            .web(WebApplicationType.NONE)
+                            .run(database.arguments(locks))) {
+                orders.getMethod("buy", long.class).invoke(context.getBean(orders), 1);
+                assertEquals(99, context.getBean(Shop.class).stock());
+            }
+        }
+    }
+}
