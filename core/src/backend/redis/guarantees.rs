@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use redis::{Cmd, Value, cmd, from_redis_value};
 
-use super::link::Link;
+use super::transport::manager::Link;
 use super::{Route, Shared};
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::timeout_error::HumanDuration;

@@ -4,10 +4,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use redis::{Value, from_redis_value};
 
-use super::cluster::ANSWER;
-use super::fault::{Fault, is_missing_right};
+use super::error::{Fault, is_missing_right};
 use super::keys::slot;
-use super::link::Link;
+use super::topology::cluster::ANSWER;
+use super::transport::manager::Link;
 use super::{Route, Shared, scripts};
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::{Instant, within};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use redis::{Cmd, Value, from_redis_value};
 
-use super::link::Link;
+use super::owner_value;
 use super::replies::{bytes, newer_layout, remaining_time, unsigned};
-use super::value;
+use super::transport::manager::Link;
 use super::{BATCH, Shared, scripts};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
@@ -45,9 +45,9 @@ impl Shared {
             Value::Nil => return Ok(Vec::new()),
             _ => return Err(self.server.unexpected("GET")),
         };
-        match value::Value::of(&value) {
-            value::Value::Newer => Err(newer_layout()),
-            value::Value::Group => {
+        match owner_value::Value::of(&value) {
+            owner_value::Value::Newer => Err(newer_layout()),
+            owner_value::Value::Group => {
                 let mut range = redis::cmd("ZRANGE");
                 range.arg(keys.leases()).arg(0).arg(-1);
                 let members = self.run(&scripts::INSPECT, &range, keys.slot).await?;
@@ -173,7 +173,7 @@ impl<'a> Known<'a> {
     }
 
     fn is_newer(&self) -> bool {
-        self.value.is_some_and(|value| value::Value::of(value) == value::Value::Newer)
+        self.value.is_some_and(|value| owner_value::Value::of(value) == owner_value::Value::Newer)
     }
 
     fn info(&self, name: &Name) -> LockInfo {
@@ -182,7 +182,9 @@ impl<'a> Known<'a> {
 
     fn holders(&self) -> Vec<HolderInfo> {
         match self.value {
-            Some(value) if value::Value::of(value) == value::Value::Group => self.group(),
+            Some(value) if owner_value::Value::of(value) == owner_value::Value::Group => {
+                self.group()
+            }
             Some(value) => vec![self.holder(value, self.token, self.remaining)],
             None => Vec::new(),
         }
@@ -204,8 +206,8 @@ impl<'a> Known<'a> {
     }
 
     fn holder(&self, value: &[u8], token: Option<Token>, left: Option<Duration>) -> HolderInfo {
-        match value::Value::of(value) {
-            value::Value::Ours { owner, ttl, limit, text } => HolderInfo {
+        match owner_value::Value::of(value) {
+            owner_value::Value::Ours { owner, ttl, limit, text } => HolderInfo {
                 state: if ttl == 0 { LockState::Cooldown } else { LockState::Held },
                 owner: owner.to_string(),
                 token,
@@ -230,7 +232,7 @@ impl<'a> Known<'a> {
         let waiter = |entry: &[Value]| {
             let (value, order) = scored(entry)?;
             // The owner ids after the line of waiters are skipped.
-            let value::Value::Ours { owner, text, .. } = value::Value::of(value) else {
+            let owner_value::Value::Ours { owner, text, .. } = owner_value::Value::of(value) else {
                 return None;
             };
             Some(WaiterInfo {

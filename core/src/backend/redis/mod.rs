@@ -17,17 +17,18 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use redis::{Cmd, Pipeline, Value};
 
-use self::address::{Deployment, Kind};
-use self::cluster::Cluster;
-use self::dial::{Dialer, Endpoint};
-use self::exchange::{Acknowledgement, Answer, Exchange};
-use self::fault::{Fault, Server};
+use self::error::{Fault, Server};
 use self::keys::Prefix;
-use self::link::Link;
 use self::scripts::Script;
-use self::sentinel::Sentinels;
-use self::subscription::{Subscription, Trust, Wakeups};
-use self::tls::Tls;
+use self::topology::cluster::Cluster;
+use self::topology::deployment::{Deployment, Kind};
+use self::topology::endpoint::Endpoint;
+use self::topology::sentinel::Sentinels;
+use self::transport::dialer::Dialer;
+use self::transport::manager::Link;
+use self::transport::script_runner::{Acknowledgement, Answer, Exchange};
+use self::transport::subscription::{Subscription, Trust, Wakeups};
+use self::transport::tls::Tls;
 use crate::backend::{
     AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
 };
@@ -41,30 +42,19 @@ use crate::protocol::owner::ClientId;
 use crate::protocol::timing::{PollSchedule, Term};
 use crate::token::Token;
 
-mod address;
-mod cluster;
-mod connection;
-mod dial;
-mod exchange;
-mod fault;
+mod error;
 mod guarantees;
 mod handshake;
 mod inspect;
 mod keys;
-mod link;
+mod owner_value;
 mod quorum;
-mod readers;
 mod replies;
 mod scripts;
-mod sentinel;
-mod slots;
-mod socket;
-mod subscription;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod value;
-mod wire;
+mod topology;
+mod transport;
 
 /// The maximum number of calls in one pipeline. It saves round trips, but other requests don't wait
 /// long between two pipelines.
@@ -150,7 +140,7 @@ impl Redis {
                 (Route::One(Link::new(at.clone(), dialer.clone())), at)
             }
             Kind::Sentinel(service) => {
-                let credentials = address::sentinel_settings(&settings.sentinel)?;
+                let credentials = topology::deployment::sentinel_settings(&settings.sentinel)?;
                 let sentinels =
                     Sentinels::new(&service, addresses, &Dialer::new(credentials, tls, limit));
                 let at = Endpoint::Primary(Arc::new(sentinels));
@@ -352,7 +342,9 @@ impl Shared {
             if !is_exclusive {
                 call.arg(keys.leases());
             }
-            call.arg(value::owner_value(waiter, self.client)).arg(millis(*ttl)).arg(token.get());
+            call.arg(owner_value::owner_value(waiter, self.client))
+                .arg(millis(*ttl))
+                .arg(token.get());
             self.add(&mut batch, call, keys.slot);
         }
         // The replicas must have the renewal too. Otherwise, a new primary would end the lease
@@ -417,7 +409,7 @@ impl Shared {
             .arg(keys.queue())
             .arg(keys.record())
             .arg(keys.leases())
-            .arg(value::owner_value(waiter, self.client));
+            .arg(owner_value::owner_value(waiter, self.client));
         (call, keys.slot)
     }
 

@@ -5,7 +5,7 @@ use redis::{Arg, Cmd};
 use crate::runtime::fork::Constant;
 
 /// A script, and the hash that identifies it on the server.
-pub(super) struct Script {
+pub(crate) struct Script {
     source: &'static str,
     sha1: String,
 }
@@ -19,42 +19,42 @@ macro_rules! script {
     };
 }
 
-pub(super) static CONTEND: Constant<Script> =
-    script!("lua/contend_free.lua", "lua/common.lua", "lua/queue.lua", "lua/contend.lua");
-pub(super) static RELEASE: Constant<Script> =
-    script!("lua/release_free.lua", "lua/common.lua", "lua/queue.lua", "lua/release.lua");
-pub(super) static RENEW: Constant<Script> = script!("lua/renew.lua");
-pub(super) static FORCE_RELEASE: Constant<Script> =
+pub(crate) static CONTEND: Constant<Script> =
+    script!("lua/acquire_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/acquire.lua");
+pub(crate) static RELEASE: Constant<Script> =
+    script!("lua/release_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/release.lua");
+pub(crate) static RENEW: Constant<Script> = script!("lua/renew.lua");
+pub(crate) static FORCE_RELEASE: Constant<Script> =
     script!("lua/common.lua", "lua/queue.lua", "lua/force_release.lua");
-pub(super) static INSPECT: Constant<Script> = script!("lua/inspect.lua");
+pub(crate) static INSPECT: Constant<Script> = script!("lua/inspect.lua");
 
 /// The scripts of a quorum.
-pub(super) mod vote {
+pub(crate) mod vote {
     use super::{Constant, Script};
 
     pub(crate) static CONTEND: Constant<Script> =
-        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_contend.lua");
+        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_acquire.lua");
     pub(crate) static RELEASE: Constant<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_release.lua");
     pub(crate) static RENEW: Constant<Script> = script!("lua/quorum_renew.lua");
     pub(crate) static FORCE_RELEASE: Constant<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_force_release.lua");
     pub(crate) static MARK: Constant<Script> =
-        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_mark.lua");
+        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_status.lua");
 }
 
-pub(super) static RIGHTS: Constant<Script> = script!("lua/rights.lua");
+pub(crate) static RIGHTS: Constant<Script> = script!("lua/check_permissions.lua");
 
 impl Script {
     /// Returns a call by hash. The caller adds the keys first, and then the arguments.
-    pub(super) fn call(&self, keys: usize) -> Cmd {
+    pub(crate) fn call(&self, keys: usize) -> Cmd {
         let mut command = Cmd::with_capacity(12, 512);
         command.arg("EVALSHA").arg(&self.sha1).arg(keys);
         command
     }
 
     /// Returns the same call with the script's source, for a server that doesn't know the script.
-    pub(super) fn with_source(&self, call: &Cmd) -> Cmd {
+    pub(crate) fn with_source(&self, call: &Cmd) -> Cmd {
         let mut command = redis::cmd("EVAL");
         command.arg(self.source);
         for arg in call.args_iter().skip(2) {

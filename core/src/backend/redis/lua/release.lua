@@ -1,5 +1,5 @@
--- Releases a lease, withdraws a waiter, or cleans up after a loss, if release_free.lua did not.
--- `holder` comes from release_free.lua.
+-- Releases a lease, withdraws a waiter, or cleans up after a loss, if release_fast.lua did not.
+-- `holder` comes from release_fast.lua.
 -- ARGV: 1 owner value, 2 start of the channel names, 3 token (0 = none known), 4 '1' to remember
 --   that the owner id has ended, 5 ms for which the lock rests after this lease, if it does
 -- Returns 'released', 'lost' or 'unknown'. The token decides this, because a late request may have

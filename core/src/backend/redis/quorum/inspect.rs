@@ -13,7 +13,7 @@ use super::Nodes;
 use super::node::{Node, Service};
 use crate::backend::redis::replies::newer_layout;
 use crate::backend::redis::scripts::{self, vote};
-use crate::backend::redis::{Shared, value};
+use crate::backend::redis::{Shared, owner_value};
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::error::Result;
@@ -49,7 +49,7 @@ impl Nodes {
         else {
             return Ok(false);
         };
-        if value::Value::of(holder) == value::Value::Newer {
+        if owner_value::Value::of(holder) == owner_value::Value::Newer {
             return Err(newer_layout());
         }
         let mut call = vote::FORCE_RELEASE.call(4);

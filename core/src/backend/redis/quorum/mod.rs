@@ -15,17 +15,18 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 
+use self::ballot::{Answer, Ask, Place};
+use self::ballot_task::Contest;
 use self::clock::Clock;
-use self::contest::Contest;
 use self::node::{Ear, Node, Service};
-use self::place::{Answer, Ask, Place};
-use super::address::Deployment;
-use super::dial::{Dialer, Endpoint};
-use super::fault::Server;
+use super::error::Server;
 use super::keys::Prefix;
-use super::link::Link;
-use super::subscription::Subscription;
-use super::tls::Tls;
+use super::topology::deployment::Deployment;
+use super::topology::endpoint::Endpoint;
+use super::transport::dialer::Dialer;
+use super::transport::manager::Link;
+use super::transport::subscription::Subscription;
+use super::transport::tls::Tls;
 use super::{Route, Shared};
 use crate::backend::{
     AcquireReply, Backend, Events, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
@@ -42,11 +43,11 @@ use crate::protocol::timing::{PollSchedule, Term};
 use crate::runtime::clock::{Instant, within};
 use crate::token::Token;
 
+mod ballot;
+mod ballot_task;
 mod clock;
-mod contest;
 mod inspect;
 mod node;
-mod place;
 
 /// The age below which a mark is new: another client is setting up the same new deployment.
 const YOUNG: Duration = Duration::from_secs(5);
@@ -492,7 +493,7 @@ impl Nodes {
     fn out_of_reach(&self, errors: &[Option<(ErrorKind, String)>]) -> Error {
         let refusals = errors.iter().flatten();
         if let Some(refusal) = refusals.clone().find(|(kind, _)| *kind != ErrorKind::Unavailable) {
-            return contest::again(refusal);
+            return ballot_task::again(refusal);
         }
         let mut texts: Vec<&str> = refusals.map(|(_, text)| text.as_str()).collect();
         if texts.is_empty() {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use redis::{Cmd, Value};
 
 use super::Nodes;
+use super::ballot::{Answer, Ask, Queued};
 use super::clock::Micros;
-use super::place::{Answer, Ask, Queued};
+use crate::backend::redis::owner_value::owner_value;
 use crate::backend::redis::replies::{bytes, newer_layout, remaining_time, unsigned};
 use crate::backend::redis::scripts::{Script, vote};
-use crate::backend::redis::subscription::{Listener, owner};
-use crate::backend::redis::value::owner_value;
+use crate::backend::redis::transport::subscription::{Listener, owner};
 use crate::backend::redis::{Shared, millis};
 use crate::backend::{LockRequest, Renewal};
 use crate::error::{Error, Result};
@@ -154,7 +154,7 @@ impl Node {
         replies.into_iter().map(renewed).collect()
     }
 
-    /// Returns the service state of the server. `quorum_mark.lua` lists the values of `what`.
+    /// Returns the service state of the server. `quorum_status.lua` lists the values of `what`.
     pub(super) async fn mark(&self, what: &str, out: Duration) -> Result<(Service, Micros)> {
         let mut call = vote::MARK.call(1);
         call.arg(self.server.prefix.mark()).arg(what).arg(millis(out));
@@ -205,7 +205,7 @@ impl Node {
     }
 }
 
-/// Parses the answer of `quorum_contend.lua`. The inner `None` means that a newer layout holds the
+/// Parses the answer of `quorum_acquire.lua`. The inner `None` means that a newer layout holds the
 /// lock.
 fn contended(reply: &Value) -> Option<(Option<Answer>, Micros)> {
     let Value::Array(fields) = reply else { return None };

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use redis::{Connection, FromRedisValue, ToRedisArgs};
 
-use super::{Redis, scripts, value};
+use super::{Redis, owner_value, scripts};
 use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
 use crate::backend::{AcquireReply, Backend, LockRequest, Mode};
 use crate::config::settings::{BackendKind, Settings};
@@ -29,18 +29,18 @@ mod ports;
 #[path = "../../../../tests/support/redis_server.rs"]
 mod redis_server;
 
+mod acquire;
 mod admin;
 mod cluster;
-mod contend;
+mod connection;
+mod errors;
 mod handover;
 mod handshake;
 mod keys;
-mod late;
+mod late_requests;
 mod limits;
-mod link;
 mod proxy;
 mod quorum;
-mod refusals;
 mod release;
 mod renew;
 mod subscription;
@@ -232,7 +232,7 @@ fn keys(name: &str) -> KeyNames {
 }
 
 fn owner_value(waiter: &LockRequest, redis: &Redis) -> String {
-    value::owner_value(waiter, redis.shared.client)
+    owner_value::owner_value(waiter, redis.shared.client)
 }
 
 #[track_caller]

@@ -1,4 +1,4 @@
--- One look of a waiter, if contend_free.lua did not grant the lock.
+-- One look of a waiter, if acquire_fast.lua did not grant the lock.
 -- ARGV: 1 owner value, 2 start of the channel names, 3 ttl ms, 4 mode: intro | again | try,
 --   5 highest token that this client has seen, 16 digits, 6 limit, if it isn't 1
 -- Returns the token as text if this call granted the lock. Otherwise, it returns

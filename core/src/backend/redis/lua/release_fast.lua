@@ -1,5 +1,5 @@
 -- Releases a lock that has no queue. This runs before common.lua, for the same reason as
--- contend_free.lua.
+-- acquire_fast.lua.
 -- KEYS and ARGV: see common.lua and release.lua.
 -- If there is no owner id to remember, every request that could grant this lease has its answer.
 -- Then the record is about this lease, and its token needs no check.

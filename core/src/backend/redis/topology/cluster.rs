@@ -19,22 +19,23 @@ use redis::{Cmd, ConnectionAddr, Pipeline, Value};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::dial::{Dialer, Endpoint};
-use super::exchange::{Answer, Exchange};
-use super::fault::{Fault, Redirection};
-use super::link::Link;
+use super::endpoint::Endpoint;
 use super::slots::{Address, Layout};
+use crate::backend::redis::error::{Fault, Redirection};
+use crate::backend::redis::transport::dialer::Dialer;
+use crate::backend::redis::transport::manager::Link;
+use crate::backend::redis::transport::script_runner::{Answer, Exchange};
 use crate::protocol::owner::OwnerId;
 
 /// The time limit for one node to answer, if another node can answer instead.
-pub(super) const ANSWER: Duration = Duration::from_millis(500);
+pub(crate) const ANSWER: Duration = Duration::from_millis(500);
 /// The pause between two requests for the layout. It doubles while no node answers.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The range of a random number, in nanoseconds. Any long span works.
 const SPREAD: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     seeds: Vec<Address>,
     dialer: Dialer,
     map: Mutex<Map>,
@@ -59,7 +60,7 @@ struct Map {
 type Outcome = watch::Receiver<Option<Result<(), Fault>>>;
 
 impl Cluster {
-    pub(super) fn new(seeds: &[ConnectionAddr], dialer: Dialer) -> Self {
+    pub(crate) fn new(seeds: &[ConnectionAddr], dialer: Dialer) -> Self {
         let address = |seed: &ConnectionAddr| match seed {
             ConnectionAddr::Tcp(host, port) => Some((host.clone(), *port)),
             _ => None,
@@ -83,7 +84,7 @@ impl Cluster {
     }
 
     /// Runs one call on the node that has the slot.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self: &Arc<Self>,
         slot: u16,
         exchange: Exchange<'_>,
@@ -115,7 +116,7 @@ impl Cluster {
     }
 
     /// Runs many calls, with one pipeline per node. Each call has its own result.
-    pub(super) async fn run_all(
+    pub(crate) async fn run_all(
         self: &Arc<Self>,
         slots: &[u16],
         exchange: Exchange<'_>,
@@ -192,12 +193,12 @@ impl Cluster {
     }
 
     /// Returns the number of the node that has the slot, or 0 if it isn't known.
-    pub(super) fn shard(&self, slot: u16) -> usize {
+    pub(crate) fn shard(&self, slot: u16) -> usize {
         self.map().layout.owner(slot).unwrap_or_default()
     }
 
     /// Returns a link to each node that has slots, and one of its slots.
-    pub(super) async fn masters(self: &Arc<Self>) -> Result<Vec<(Link, u16)>, Fault> {
+    pub(crate) async fn masters(self: &Arc<Self>) -> Result<Vec<(Link, u16)>, Fault> {
         self.known().await?;
         let mut map = self.map();
         let masters = map.layout.masters();
@@ -205,12 +206,12 @@ impl Cluster {
     }
 
     /// Returns the link to the node that has the slot.
-    pub(super) async fn link_of(self: &Arc<Self>, slot: u16) -> Result<Link, Fault> {
+    pub(crate) async fn link_of(self: &Arc<Self>, slot: u16) -> Result<Link, Fault> {
         Ok(self.at(slot).await?.1)
     }
 
     /// Returns the address of a node for a subscription, a different one each time.
-    pub(super) fn next_node(&self) -> ConnectionAddr {
+    pub(crate) fn next_node(&self) -> ConnectionAddr {
         let map = self.map();
         let nodes = map.layout.nodes();
         let nodes = if nodes.is_empty() { &self.seeds } else { nodes };
@@ -220,7 +221,7 @@ impl Cluster {
     }
 
     /// Closes all connections permanently.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         let mut map = self.map();
         map.ended = true;
         for link in map.links.iter().flatten() {

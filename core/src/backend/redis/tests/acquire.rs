@@ -1,4 +1,4 @@
-//! Tests of every branch of `contend.lua` except the handovers.
+//! Tests of every branch of `acquire.lua` except the handovers.
 
 use super::*;
 use crate::ErrorKind;

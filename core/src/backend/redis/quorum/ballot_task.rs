@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::Nodes;
-use super::place::{Answer, Place, Standing};
+use super::ballot::{Answer, Place, Standing};
 use crate::backend::{AcquireReply, LockRequest};
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::timing::Term;

@@ -8,9 +8,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::connection::Connection;
-use super::dial::{Dialer, Endpoint};
-use super::fault::Fault;
-use super::sentinel::FRESH;
+use super::dialer::Dialer;
+use crate::backend::redis::error::Fault;
+use crate::backend::redis::topology::endpoint::Endpoint;
+use crate::backend::redis::topology::sentinel::FRESH;
 use crate::runtime::clock;
 use crate::runtime::engine::Engine;
 
@@ -21,7 +22,7 @@ const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
 /// The connection for requests. It opens at the first request, and all requests share it. A broken
 /// or silent connection is replaced. Clones share the same connection.
 #[derive(Clone)]
-pub(super) struct Link {
+pub(crate) struct Link {
     shared: Arc<Shared>,
     /// A second connection to the same server, for requests that wait for its replicas.
     waiting: Arc<Shared>,
@@ -71,7 +72,7 @@ impl Retry {
 type Outcome = watch::Receiver<Option<Result<Current, Fault>>>;
 
 impl Link {
-    pub(super) fn new(endpoint: Endpoint, dialer: Dialer) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, dialer: Dialer) -> Self {
         let shared = |endpoint, dialer| {
             let state = Mutex::new(State::Closed(Retry::at_once()));
             Arc::new(Shared { endpoint, dialer, state })
@@ -82,23 +83,23 @@ impl Link {
 
     /// Returns the connection for requests that wait for the replicas. Meanwhile, the server
     /// answers nothing else on that connection, and a release must not wait.
-    pub(super) fn waiting(&self) -> Link {
+    pub(crate) fn waiting(&self) -> Link {
         Link { shared: self.waiting.clone(), waiting: self.waiting.clone() }
     }
 
     /// Returns true if both handles belong to the same link.
-    pub(super) fn is(&self, other: &Link) -> bool {
+    pub(crate) fn is(&self, other: &Link) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
     /// Sends one command, and never sends it twice. A server error becomes a fault.
-    pub(super) async fn send(&self, command: &Cmd) -> Result<Value, Fault> {
+    pub(crate) async fn send(&self, command: &Cmd) -> Result<Value, Fault> {
         let connection = self.shared.connection().await?;
         self.shared.judge(&connection, connection.send(command).await?)
     }
 
     /// Sends several commands at once, on one connection. Each reply has its own result.
-    pub(super) async fn send_all(
+    pub(crate) async fn send_all(
         &self,
         commands: &Pipeline,
     ) -> Result<Vec<Result<Value, Fault>>, Fault> {
@@ -108,7 +109,7 @@ impl Link {
     }
 
     /// Closes the connections permanently.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         *self.shared.state() = State::Ended;
         *self.waiting.state() = State::Ended;
         if let Endpoint::Primary(sentinels) = &self.shared.endpoint {

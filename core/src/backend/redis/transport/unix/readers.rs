@@ -15,8 +15,8 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::connection::Connection;
-use super::wire::UNWATCHED;
+use super::shared_socket::UNWATCHED;
+use crate::backend::redis::transport::connection::Connection;
 use crate::runtime::engine::{Place, PlaceId, caller_place};
 use crate::runtime::unix::blocked::{Reading, Source};
 use crate::runtime::unix::event_loop::Watching;
@@ -26,7 +26,7 @@ const NEEDLESS: u32 = 16;
 
 /// The readers of one connection.
 #[derive(Default)]
-pub(super) struct Readers {
+pub(crate) struct Readers {
     places: Mutex<Vec<Reader>>,
     /// A blocked thread reads. Only one may do so, because otherwise each answer would wake all of
     /// them.
@@ -67,7 +67,7 @@ impl Drop for Work {
 }
 
 /// A caller that waits for an answer.
-pub(super) struct Waiting<'a> {
+pub(crate) struct Waiting<'a> {
     readers: &'a Readers,
     by: By,
 }
@@ -79,7 +79,7 @@ enum By {
 
 impl Readers {
     /// Makes sure that a thread or a task reads for the caller.
-    pub(super) fn wait<'a>(
+    pub(crate) fn wait<'a>(
         &'a self,
         connection: &Arc<Connection>,
         waiting: &mut Option<Waiting<'a>>,

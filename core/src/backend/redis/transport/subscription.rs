@@ -11,14 +11,15 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::dial::{Dialer, Endpoint};
-use super::fault::{Fault, Server};
-use super::value::Value;
+use super::dialer::Dialer;
 use crate::backend::Events;
+use crate::backend::redis::error::{Fault, Server};
+use crate::backend::redis::owner_value::Value;
+use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::protocol::owner::OwnerId;
 
 /// Receives the messages of a subscription.
-pub(super) trait Listener: Send + Sync {
+pub(crate) trait Listener: Send + Sync {
     /// Reports that the subscription has begun. Earlier messages may be missing.
     fn subscribed(&self);
 
@@ -43,7 +44,7 @@ const CONFIRM: Duration = Duration::from_secs(2);
 /// the connection. If a look finds a grant without the message about it, fencelock subscribes
 /// again. This tests the whole way to the server and back. Until then, a lost message delays a
 /// waiter by one look period.
-pub(super) struct Subscription {
+pub(crate) struct Subscription {
     shared: Arc<Shared>,
     task: Mutex<Option<AbortHandle>>,
 }
@@ -61,7 +62,7 @@ struct Shared {
 
 /// The meaning of a pushed grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trust {
+pub(crate) enum Trust {
     /// The push is a grant.
     Grants,
     /// The push says that a look may find a grant. The releasing client can't know that the
@@ -70,7 +71,7 @@ pub(super) enum Trust {
 }
 
 impl Subscription {
-    pub(super) fn new(
+    pub(crate) fn new(
         endpoint: Endpoint,
         dialer: Dialer,
         server: Server,
@@ -91,7 +92,7 @@ impl Subscription {
     }
 
     /// Starts listening, unless the subscription already runs.
-    pub(super) fn start(&self) {
+    pub(crate) fn start(&self) {
         if self.shared.running.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -104,14 +105,14 @@ impl Subscription {
 
     /// Reports that a look found an earlier grant. If the message about it is missing, the
     /// subscription may be dead, so it is tested.
-    pub(super) fn found_a_grant(&self) {
+    pub(crate) fn found_a_grant(&self) {
         if self.shared.listener.misses_a_message() {
             self.shared.doubted.notify_one();
         }
     }
 
     /// Stops listening permanently.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         let mut task = self.task();
         self.shared.ended.store(true, Ordering::Release);
         if let Some(task) = task.take() {
@@ -207,7 +208,7 @@ impl Shared {
 }
 
 /// Passes the messages of one server, or of a cluster, to the waiters of a client.
-pub(super) struct Wakeups {
+pub(crate) struct Wakeups {
     events: Arc<dyn Events>,
     trust: Trust,
     /// A message has come since the last check for a missing one.
@@ -215,7 +216,7 @@ pub(super) struct Wakeups {
 }
 
 impl Wakeups {
-    pub(super) fn new(events: Arc<dyn Events>, trust: Trust) -> Self {
+    pub(crate) fn new(events: Arc<dyn Events>, trust: Trust) -> Self {
         Wakeups { events, trust, has_heard: AtomicBool::new(false) }
     }
 }
@@ -270,7 +271,7 @@ impl Message {
 }
 
 /// Returns the owner id in an owner value.
-pub(super) fn owner(value: &[u8]) -> Option<OwnerId> {
+pub(crate) fn owner(value: &[u8]) -> Option<OwnerId> {
     match Value::of(value) {
         Value::Ours { owner, .. } => Some(owner),
         Value::Group | Value::Newer | Value::Foreign => None,

@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio_rustls::client::TlsStream;
 
-use super::fault::Fault;
 use super::tls::{self, Tls};
-use super::wire::{End, Wire};
+use super::unix::shared_socket::{End, Wire};
+use crate::backend::redis::error::Fault;
 use crate::runtime::unix;
 
 /// The silence after which the kernel probes a TCP connection. This costs the server no command,
@@ -27,7 +27,7 @@ const PROBES: u32 = 3;
 const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
 /// A socket, with TLS or without.
-pub(super) struct Socket {
+pub(crate) struct Socket {
     stream: Stream,
     wire: Arc<Wire>,
     refusal: Arc<OnceLock<Fault>>,
@@ -40,7 +40,7 @@ enum Stream {
 
 impl Socket {
     /// Connects to the server. `limit` applies to the TLS handshake.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         address: &ConnectionAddr,
         tls: Option<&Tls>,
         limit: Duration,
@@ -60,17 +60,17 @@ impl Socket {
         Ok(Socket { stream, wire, refusal: Arc::default() })
     }
 
-    pub(super) fn is_plain_tcp(&self) -> bool {
+    pub(crate) fn is_plain_tcp(&self) -> bool {
         matches!(self.stream, Stream::Plain(_)) && self.wire.is_tcp()
     }
 
     /// Returns the place for the fault if the server rejects the client certificate. The server
     /// does this only after the handshake.
-    pub(super) fn refusal(&self) -> Arc<OnceLock<Fault>> {
+    pub(crate) fn refusal(&self) -> Arc<OnceLock<Fault>> {
         self.refusal.clone()
     }
 
-    pub(super) fn wire(&self) -> Arc<Wire> {
+    pub(crate) fn wire(&self) -> Arc<Wire> {
         self.wire.clone()
     }
 }

@@ -13,9 +13,9 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, RootCertStore};
 
-use super::address::Deployment;
-use super::fault::Fault;
-use super::wire::End;
+use super::unix::shared_socket::End;
+use crate::backend::redis::error::Fault;
+use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
 use crate::runtime::fork::Constant;
@@ -23,13 +23,13 @@ use crate::runtime::fork::Constant;
 /// The TLS settings of a client. fencelock always checks the server's certificate and its name, and
 /// you can't turn this off. Without the check, an attacker on the network could break every lock.
 #[derive(Clone)]
-pub(super) struct Tls {
+pub(crate) struct Tls {
     config: Arc<ClientConfig>,
 }
 
 impl Tls {
     /// Creates the settings, if the URL asks for TLS.
-    pub(super) fn of(deployment: &Deployment, files: &TlsFiles) -> Result<Option<Self>> {
+    pub(crate) fn of(deployment: &Deployment, files: &TlsFiles) -> Result<Option<Self>> {
         match (deployment.tls, files.is_empty()) {
             (true, _) => Self::new(files).map(Some),
             (false, true) => Ok(None),
@@ -40,7 +40,7 @@ impl Tls {
     }
 
     /// Reads the certificate files. It does no network I/O.
-    pub(super) fn new(files: &TlsFiles) -> Result<Self> {
+    pub(crate) fn new(files: &TlsFiles) -> Result<Self> {
         let broken = |error: TlsError| Error::invalid(format!("TLS cannot be set up: {error}"));
         // Uses the crypto provider of the host application, if there is one. fencelock never
         // installs one for the application.
@@ -71,7 +71,7 @@ impl Tls {
 
     /// Does the TLS handshake within the limit. A port without TLS might otherwise wait forever for
     /// more bytes.
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         &self,
         host: &str,
         stream: End,
@@ -134,7 +134,7 @@ fn unreadable(option: &str, file: &Path, what: &str, error: &dyn std::fmt::Displ
 
 /// Returns the fault if one side rejected the other's certificate. It also applies to later reads,
 /// because a server rejects a client certificate only after the handshake.
-pub(super) fn refusal(error: &io::Error) -> Option<Fault> {
+pub(crate) fn refusal(error: &io::Error) -> Option<Fault> {
     let error = error.get_ref()?.downcast_ref::<TlsError>()?;
     let ours_refused = |alert: &AlertDescription| {
         matches!(

@@ -14,9 +14,10 @@ use redis::{ConnectionAddr, from_redis_value};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::dial::{Dialer, Endpoint};
-use super::fault::Fault;
-use super::link::Link;
+use super::endpoint::Endpoint;
+use crate::backend::redis::error::Fault;
+use crate::backend::redis::transport::dialer::Dialer;
+use crate::backend::redis::transport::manager::Link;
 use crate::runtime::clock::{Instant, within};
 use crate::runtime::engine::Engine;
 
@@ -25,10 +26,10 @@ const ANSWER: Duration = Duration::from_millis(500);
 /// The same limit for a connected client. It leaves time for the releases at exit.
 const CONFIRMATION: Duration = Duration::from_millis(300);
 /// The time for which an answer of the sentinels is valid, counted from before the question.
-pub(super) const FRESH: Duration = Duration::from_millis(100);
+pub(crate) const FRESH: Duration = Duration::from_millis(100);
 
 /// The sentinels of one service.
-pub(super) struct Sentinels {
+pub(crate) struct Sentinels {
     all: Vec<Arc<Sentinel>>,
     /// The time limit for one answer.
     limit: Duration,
@@ -45,7 +46,7 @@ struct Sentinel {
 }
 
 impl Sentinels {
-    pub(super) fn new(service: &str, addresses: Vec<ConnectionAddr>, dialer: &Dialer) -> Self {
+    pub(crate) fn new(service: &str, addresses: Vec<ConnectionAddr>, dialer: &Dialer) -> Self {
         let sentinel = |address| {
             let link = Link::new(Endpoint::Fixed(address), dialer.clone());
             Arc::new(Sentinel { service: service.to_owned(), link, skipped_until: 0.into() })
@@ -60,12 +61,12 @@ impl Sentinels {
     /// Returns the address that more than half of the sentinels name. Without such a majority, all
     /// sentinels that answer within the time limit must agree. A sentinel that is cut off may still
     /// name a primary that the others have replaced.
-    pub(super) async fn primary(&self) -> Result<ConnectionAddr, Fault> {
+    pub(crate) async fn primary(&self) -> Result<ConnectionAddr, Fault> {
         self.ask_all(self.limit, |_| true).await
     }
 
     /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that have just failed.
-    pub(super) async fn primary_without_delay(&self) -> Result<ConnectionAddr, Fault> {
+    pub(crate) async fn primary_without_delay(&self) -> Result<ConnectionAddr, Fault> {
         let is_awaited = |sentinel: &Sentinel| {
             sentinel.skipped_until.load(Ordering::Relaxed) <= Instant::now().as_nanos()
         };
@@ -73,13 +74,13 @@ impl Sentinels {
     }
 
     /// Waits until a request finds that the sentinels name another primary.
-    pub(super) async fn replaced(&self, primary: &ConnectionAddr) {
+    pub(crate) async fn replaced(&self, primary: &ConnectionAddr) {
         // The wait can't fail, because `self` owns the sender.
         let _ = self.named.subscribe().wait_for(|named| named.as_ref() != Some(primary)).await;
     }
 
     /// Closes the connections permanently.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.all.iter().for_each(|sentinel| sentinel.link.end());
     }
 

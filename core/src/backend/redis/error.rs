@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use redis::{ConnectionAddr, ErrorKind as RedisKind, RedisError};
 
-use super::address::{Deployment, Kind};
+use super::topology::deployment::{Deployment, Kind};
 use crate::error::{Error, ErrorKind};
 
 /// The reason for a missing reply, or an error reply.
 #[derive(Clone, Debug)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     /// An error of the server or the driver.
     Redis(RedisError),
     /// The server closed a connection without TLS before it sent anything.
@@ -51,7 +51,7 @@ impl From<io::Error> for Fault {
 
 /// The node that a cluster node names instead of itself.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Redirection {
+pub(crate) enum Redirection {
     /// The slot has moved permanently.
     Moved(String, u16),
     /// Only this request goes to the other node.
@@ -60,7 +60,7 @@ pub(super) enum Redirection {
 
 impl Fault {
     /// Returns a one-line description without any part of the URL.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         match self {
             Fault::Redis(error) | Fault::HungUp(error) => text(error),
             Fault::Certificate(text) | Fault::NoTls(text) | Fault::Sentinel { text, .. } => {
@@ -82,7 +82,7 @@ impl Fault {
 
     /// Returns the same fault. If a sentinel rejected the credentials, the new text names the
     /// sentinel options.
-    pub(super) fn of_sentinel(self) -> Self {
+    pub(crate) fn of_sentinel(self) -> Self {
         let refused = matches!(&self, Fault::Redis(error)
             if matches!(code(error), "AUTH" | "NOAUTH" | "WRONGPASS" | "NOPERM"));
         if refused {
@@ -96,12 +96,12 @@ impl Fault {
     }
 
     /// Returns true if the server is a replica, with or without its primary.
-    pub(super) fn is_of_a_replica(&self) -> bool {
+    pub(crate) fn is_of_a_replica(&self) -> bool {
         matches!(self, Fault::Redis(error) if matches!(code(error), "READONLY" | "MASTERDOWN"))
     }
 
     /// Returns true if there was no usable answer, so that the server may be dead.
-    pub(super) fn is_silence(&self) -> bool {
+    pub(crate) fn is_silence(&self) -> bool {
         match self {
             Fault::Redis(error) => {
                 matches!(code(error), "IO" | "PARSE" | "CLUSTERDOWN" | "READONLY")
@@ -116,7 +116,7 @@ impl Fault {
     }
 
     /// Returns true if the server is down or starting, and nothing points to a wrong setting.
-    pub(super) fn is_outage(&self) -> bool {
+    pub(crate) fn is_outage(&self) -> bool {
         match self {
             Fault::Redis(error) => code(error) == "IO",
             other => matches!(other, Fault::NoNode | Fault::Late(_)),
@@ -124,7 +124,7 @@ impl Fault {
     }
 
     /// Returns the node to ask instead. An empty host means the host of the answering node.
-    pub(super) fn redirection(&self) -> Option<Redirection> {
+    pub(crate) fn redirection(&self) -> Option<Redirection> {
         let Fault::Redis(error) = self else {
             return None;
         };
@@ -141,17 +141,17 @@ impl Fault {
 
     /// Returns true if another attempt may succeed at once. The server did nothing, because it
     /// doesn't know the script or is a replica. The next attempt connects to the new primary.
-    pub(super) fn calls_for_another_attempt(&self) -> bool {
+    pub(crate) fn calls_for_another_attempt(&self) -> bool {
         matches!(self, Fault::Redis(error) if matches!(code(error), "NOSCRIPT" | "READONLY"))
     }
 
     /// Returns true if the key has another type.
-    pub(super) fn is_wrong_type(&self) -> bool {
+    pub(crate) fn is_wrong_type(&self) -> bool {
         matches!(self, Fault::Redis(error) if code(error) == "WRONGTYPE")
     }
 
     /// Returns true if the server rejected only this command or key, not all of them.
-    pub(super) fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Fault::Redis(error) if code(error) == "NOPERM")
     }
 }
@@ -159,18 +159,18 @@ impl Fault {
 /// The name of a server or deployment, for error messages. It shows the address, but never a
 /// password.
 #[derive(Clone)]
-pub(super) struct Server {
+pub(crate) struct Server {
     name: Arc<str>,
     kind: Kind,
 }
 
 impl Server {
     /// Describes one server of a quorum.
-    pub(super) fn of_quorum(address: &ConnectionAddr) -> Self {
+    pub(crate) fn of_quorum(address: &ConnectionAddr) -> Self {
         Server { name: format!("Redis at {address}").into(), kind: Kind::Single }
     }
 
-    pub(super) fn new(deployment: &Deployment) -> Self {
+    pub(crate) fn new(deployment: &Deployment) -> Self {
         let at: Vec<_> = deployment.addresses.iter().map(ToString::to_string).collect();
         let at = at.join(", ");
         let name = match &deployment.kind {
@@ -183,7 +183,7 @@ impl Server {
     }
 
     /// Returns the error for a request that got no reply or an error reply.
-    pub(super) fn explain(&self, fault: &Fault) -> Error {
+    pub(crate) fn explain(&self, fault: &Fault) -> Error {
         let text = || fault.text();
         match fault {
             Fault::Redis(error) => self.explain_redis(error).with_source(error.clone()),
@@ -276,16 +276,16 @@ impl Server {
     }
 
     /// Returns the error for the time until the new primary can be reached.
-    pub(super) fn demoted(&self) -> Error {
+    pub(crate) fn demoted(&self) -> Error {
         self.unavailable("has become a replica; fencelock is looking for the new primary")
     }
 
-    pub(super) fn unavailable(&self, what: &str) -> Error {
+    pub(crate) fn unavailable(&self, what: &str) -> Error {
         Error::unavailable(format!("{self} {what}"))
     }
 
     /// Returns the error for an answer that no version of the scripts gives.
-    pub(super) fn unexpected(&self, what: &str) -> Error {
+    pub(crate) fn unexpected(&self, what: &str) -> Error {
         Error::new(ErrorKind::Internal, format!("{self} gave an unexpected answer to {what}"))
     }
 }
@@ -298,7 +298,7 @@ impl fmt::Display for Server {
 
 /// Returns true if the text reports a missing permission. Redis 6 gives no error code for it inside
 /// a script.
-pub(super) fn is_missing_right(text: &str) -> bool {
+pub(crate) fn is_missing_right(text: &str) -> bool {
     ["NOPERM", "ACL failure", "has no permissions", "user executing the script can't"]
         .iter()
         .any(|known| text.contains(known))

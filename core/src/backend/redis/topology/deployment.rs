@@ -62,18 +62,18 @@ const UNUSED_VALUES: &[(&str, &str)] = &[
 ];
 
 /// The servers that a URL names, and the settings to connect to them.
-pub(super) struct Deployment {
-    pub(super) kind: Kind,
+pub(crate) struct Deployment {
+    pub(crate) kind: Kind,
     /// At least one address: the server, the sentinels, the quorum, or the first cluster nodes to
     /// ask.
-    pub(super) addresses: Vec<ConnectionAddr>,
+    pub(crate) addresses: Vec<ConnectionAddr>,
     /// Credentials and database, for the servers that store locks.
-    pub(super) settings: RedisConnectionInfo,
-    pub(super) tls: bool,
+    pub(crate) settings: RedisConnectionInfo,
+    pub(crate) tls: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Single,
     Cluster,
     /// The primary of this service.
@@ -84,7 +84,7 @@ pub(super) enum Kind {
 
 impl Deployment {
     /// Parses the URL. Errors never show a part of the URL, because it may hold a password.
-    pub(super) fn parse(target: &Target) -> Result<Self> {
+    pub(crate) fn parse(target: &Target) -> Result<Self> {
         let scheme = target.scheme.as_str();
         let tls = scheme.starts_with("rediss");
         if tls && target.url.contains('#') {
@@ -137,7 +137,7 @@ impl Deployment {
 }
 
 /// Returns the settings to connect to the sentinels.
-pub(super) fn sentinel_settings(user: &SentinelUser) -> Result<RedisConnectionInfo> {
+pub(crate) fn sentinel_settings(user: &SentinelUser) -> Result<RedisConnectionInfo> {
     let settings = RedisConnectionInfo::default();
     let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
     Ok(match (&user.user, &user.password) {

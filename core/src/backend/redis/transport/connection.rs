@@ -12,12 +12,13 @@ use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisResult, V
 use tokio::runtime::Handle;
 use tokio::task::unconstrained;
 
-use super::dial::{Dialer, Endpoint};
-use super::fault::Fault;
-use super::readers::Readers;
-use super::replies;
-use super::sentinel::Sentinels;
-use super::wire::Wire;
+use super::dialer::Dialer;
+use super::unix::readers::Readers;
+use super::unix::shared_socket::Wire;
+use crate::backend::redis::error::Fault;
+use crate::backend::redis::replies;
+use crate::backend::redis::topology::endpoint::Endpoint;
+use crate::backend::redis::topology::sentinel::Sentinels;
 use crate::runtime::clock::{Instant, within};
 
 /// The maximum number of requests in the write queue. Further requests wait for room, in order.
@@ -35,13 +36,13 @@ const IDLE: Duration = Duration::from_millis(50);
 const LONGEST_STALL: Duration = Duration::from_secs(30);
 
 /// One connection. Requests under way keep it alive after its replacement.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     requests: MultiplexedConnection,
     /// Writes the queued requests and delivers the answers. `None` means that the connection has
     /// ended.
     driver: Mutex<Option<Driver>>,
     wire: Arc<Wire>,
-    pub(super) readers: Readers,
+    pub(crate) readers: Readers,
     /// The runtime that opened the connection.
     home: Handle,
     /// A task is waiting until the socket accepts more bytes.
@@ -60,7 +61,7 @@ pub(super) struct Connection {
 type Driver = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Connection {
-    pub(super) async fn open(endpoint: &Endpoint, dialer: &Dialer) -> Result<Arc<Self>, Fault> {
+    pub(crate) async fn open(endpoint: &Endpoint, dialer: &Dialer) -> Result<Arc<Self>, Fault> {
         let address = endpoint.address().await?;
         let socket = dialer.open(&address).await?;
         let (wire, refusal, plain) = (socket.wire(), socket.refusal(), socket.is_plain_tcp());
@@ -100,12 +101,12 @@ impl Connection {
     }
 
     /// Sends one command. A server error is returned as a value.
-    pub(super) async fn send(self: &Arc<Self>, command: &Cmd) -> RedisResult<Value> {
+    pub(crate) async fn send(self: &Arc<Self>, command: &Cmd) -> RedisResult<Value> {
         self.answer(self.requests.clone().send_packed_command(command)).await
     }
 
     /// Sends several commands at once. Each reply is a value, even a server error.
-    pub(super) async fn send_all(self: &Arc<Self>, commands: &Pipeline) -> RedisResult<Vec<Value>> {
+    pub(crate) async fn send_all(self: &Arc<Self>, commands: &Pipeline) -> RedisResult<Vec<Value>> {
         let count = commands.len();
         self.answer(self.requests.clone().send_packed_commands(commands, 0, count)).await
     }
@@ -140,7 +141,7 @@ impl Connection {
 
     /// Writes the queued requests and reads the answers. `readable` says that something may have
     /// arrived. Returns false if the connection has ended.
-    pub(super) fn drive(self: &Arc<Self>, readable: bool) -> bool {
+    pub(crate) fn drive(self: &Arc<Self>, readable: bool) -> bool {
         let mut driver = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
         // The driver is taken out for the poll. If it panics, the connection ends and never polls
         // it again.
@@ -171,12 +172,12 @@ impl Connection {
     }
 
     /// Returns the socket, for readers.
-    pub(super) fn wire(&self) -> &Wire {
+    pub(crate) fn wire(&self) -> &Wire {
         &self.wire
     }
 
     /// Makes sure that no new request uses this connection.
-    pub(super) fn distrust(&self) {
+    pub(crate) fn distrust(&self) {
         self.broken.store(true, Ordering::Release);
     }
 
@@ -185,7 +186,7 @@ impl Connection {
     /// If the sentinels are silent or disagree, the server must show that it still has its replicas.
     /// A failover takes them away. While the server is silent too, the sentinels are asked again
     /// after each `limit`.
-    pub(super) async fn is_primary(
+    pub(crate) async fn is_primary(
         self: &Arc<Self>,
         sentinels: &Sentinels,
         limit: Duration,
@@ -222,7 +223,7 @@ impl Connection {
     }
 
     /// Returns true if the next request may use this connection.
-    pub(super) fn is_usable(self: &Arc<Self>) -> bool {
+    pub(crate) fn is_usable(self: &Arc<Self>) -> bool {
         let now = Instant::now();
         let last = Instant::from_nanos(self.used.swap(now.as_nanos(), Ordering::Relaxed));
         let trusted = !self.doubtful.load(Ordering::Acquire);

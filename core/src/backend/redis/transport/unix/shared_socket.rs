@@ -18,10 +18,10 @@ use tokio::time::sleep;
 const CHUNK: usize = 4096;
 /// The interval between attempts on a socket that can't be watched, because the process has no free
 /// descriptor.
-pub(super) const UNWATCHED: Duration = Duration::from_millis(5);
+pub(crate) const UNWATCHED: Duration = Duration::from_millis(5);
 
 /// A socket in non-blocking mode.
-pub(super) struct Wire {
+pub(crate) struct Wire {
     stream: Stream,
     /// The users of the connection watch the socket themselves. They drive the connection when
     /// something happens.
@@ -39,15 +39,15 @@ enum Stream {
 }
 
 impl Wire {
-    pub(super) fn tcp(stream: TcpStream) -> Arc<Self> {
+    pub(crate) fn tcp(stream: TcpStream) -> Arc<Self> {
         Self::new(Stream::Tcp(stream))
     }
 
-    pub(super) fn unix(stream: UnixStream) -> Arc<Self> {
+    pub(crate) fn unix(stream: UnixStream) -> Arc<Self> {
         Self::new(Stream::Unix(stream))
     }
 
-    pub(super) fn is_tcp(&self) -> bool {
+    pub(crate) fn is_tcp(&self) -> bool {
         matches!(self.stream, Stream::Tcp(_))
     }
 
@@ -62,24 +62,24 @@ impl Wire {
     }
 
     /// Leaves it to the users of the connection to watch the socket from now on.
-    pub(super) fn share(&self) {
+    pub(crate) fn share(&self) {
         self.shared.store(true, Ordering::Release);
     }
 
-    pub(super) fn may_be_readable(&self) {
+    pub(crate) fn may_be_readable(&self) {
         self.readable.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn take_congested(&self) -> bool {
+    pub(crate) fn take_congested(&self) -> bool {
         self.congested.swap(false, Ordering::Relaxed)
     }
 
     /// Returns a number that grows with each arrival.
-    pub(super) fn arrivals(&self) -> u64 {
+    pub(crate) fn arrivals(&self) -> u64 {
         self.arrivals.load(Ordering::Relaxed)
     }
 
-    pub(super) fn socket(&self) -> BorrowedFd<'_> {
+    pub(crate) fn socket(&self) -> BorrowedFd<'_> {
         match &self.stream {
             Stream::Tcp(stream) => stream.as_fd(),
             Stream::Unix(stream) => stream.as_fd(),
@@ -88,7 +88,7 @@ impl Wire {
 
     /// Returns the socket, watched by the current runtime. It has its own descriptor, because a
     /// runtime can watch each descriptor only once.
-    pub(super) fn watched(&self) -> io::Result<AsyncFd<OwnedFd>> {
+    pub(crate) fn watched(&self) -> io::Result<AsyncFd<OwnedFd>> {
         // This is deprecated for types with a descriptor that can change. The descriptor of an
         // `OwnedFd` can't change. The replacement needs unsafe code, which this crate forbids.
         #[expect(deprecated)]
@@ -96,7 +96,7 @@ impl Wire {
     }
 
     /// Waits until the socket accepts more bytes.
-    pub(super) async fn writable(&self) {
+    pub(crate) async fn writable(&self) {
         match self.watched() {
             Ok(socket) => drop(socket.writable().await),
             Err(_) => sleep(UNWATCHED).await,
@@ -120,13 +120,13 @@ impl Wire {
 
 /// One end of a [`Wire`], as drivers need it. The runtime that opened the wire watches it until the
 /// wire is shared.
-pub(super) struct End {
+pub(crate) struct End {
     wire: Arc<Wire>,
     watched: Option<AsyncFd<OwnedFd>>,
 }
 
 impl End {
-    pub(super) fn new(wire: Arc<Wire>) -> io::Result<Self> {
+    pub(crate) fn new(wire: Arc<Wire>) -> io::Result<Self> {
         Ok(End { watched: Some(wire.watched()?), wire })
     }
 

@@ -2,18 +2,18 @@
 
 use redis::Value;
 
-use super::keys::SLOTS;
-use super::replies::{bytes, unsigned};
+use crate::backend::redis::keys::SLOTS;
+use crate::backend::redis::replies::{bytes, unsigned};
 
 /// A host and a port.
-pub(super) type Address = (String, u16);
+pub(crate) type Address = (String, u16);
 
 /// Marks a slot without a node.
 const NONE: u16 = u16::MAX;
 
 /// The numbered nodes, and the number of each slot's primary.
 #[derive(Default)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     nodes: Vec<Address>,
     /// One entry for each slot, or no entry at all.
     owners: Vec<u16>,
@@ -22,7 +22,7 @@ pub(super) struct Layout {
 impl Layout {
     /// Parses the answer to CLUSTER SLOTS. Each range has its first slot, its last slot and its
     /// nodes, with the primary first. A node without a known host is on the host that was asked.
-    pub(super) fn of(reply: &Value, asked: &Address) -> Option<Self> {
+    pub(crate) fn of(reply: &Value, asked: &Address) -> Option<Self> {
         let Value::Array(ranges) = reply else {
             return None;
         };
@@ -44,27 +44,27 @@ impl Layout {
     }
 
     /// Returns all known nodes, including replicas.
-    pub(super) fn nodes(&self) -> &[Address] {
+    pub(crate) fn nodes(&self) -> &[Address] {
         &self.nodes
     }
 
-    pub(super) fn number(&self, node: &Address) -> Option<usize> {
+    pub(crate) fn number(&self, node: &Address) -> Option<usize> {
         self.nodes.iter().position(|known| known == node)
     }
 
     /// Returns the number of this node, and adds the node if it is new.
-    pub(super) fn add(&mut self, node: Address) -> usize {
+    pub(crate) fn add(&mut self, node: Address) -> usize {
         self.number(&node).unwrap_or_else(|| {
             self.nodes.push(node);
             self.nodes.len() - 1
         })
     }
 
-    pub(super) fn owner(&self, slot: u16) -> Option<usize> {
+    pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
         self.owners.get(usize::from(slot)).filter(|&&n| n != NONE).map(|&n| usize::from(n))
     }
 
-    pub(super) fn set_owner(&mut self, slot: u16, node: usize) {
+    pub(crate) fn set_owner(&mut self, slot: u16, node: usize) {
         if self.owners.is_empty() {
             self.owners = vec![NONE; usize::from(SLOTS)];
         }
@@ -72,7 +72,7 @@ impl Layout {
     }
 
     /// Returns each node that has slots, with its first slot.
-    pub(super) fn masters(&self) -> Vec<(usize, u16)> {
+    pub(crate) fn masters(&self) -> Vec<(usize, u16)> {
         let mut masters: Vec<(usize, u16)> = Vec::new();
         for slot in 0..SLOTS {
             if let Some(node) = self.owner(slot)

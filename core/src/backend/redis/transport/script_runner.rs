@@ -5,19 +5,19 @@
 
 use redis::{Cmd, Pipeline, Value};
 
-use super::fault::Fault;
-use super::link::Link;
-use super::replies::unsigned;
-use super::scripts::Script;
+use super::manager::Link;
+use crate::backend::redis::error::Fault;
+use crate::backend::redis::replies::unsigned;
+use crate::backend::redis::scripts::Script;
 
 /// Two repeats, because a server that doesn't know the script may also turn out to be a replica.
 const MOST_REPEATS: usize = 2;
 
 /// The number of replicas that must acknowledge a write before it counts, and their time limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Acknowledgement {
-    pub(super) replicas: u32,
-    pub(super) within_ms: u64,
+pub(crate) struct Acknowledgement {
+    pub(crate) replicas: u32,
+    pub(crate) within_ms: u64,
 }
 
 impl Acknowledgement {
@@ -39,19 +39,19 @@ impl Acknowledgement {
 }
 
 /// An answer, and the result of waiting for the replicas if the caller asked for it.
-pub(super) type Answer = (Value, Result<(), Fault>);
+pub(crate) type Answer = (Value, Result<(), Fault>);
 
 /// The script of a call, and the replicas that must have its write.
 #[derive(Clone, Copy)]
-pub(super) struct Exchange<'a> {
-    pub(super) script: &'a Script,
-    pub(super) acknowledgement: Option<Acknowledgement>,
+pub(crate) struct Exchange<'a> {
+    pub(crate) script: &'a Script,
+    pub(crate) acknowledgement: Option<Acknowledgement>,
 }
 
 impl Exchange<'_> {
     /// Runs one call by the script's hash. If the server doesn't know the script, it gets the
     /// source.
-    pub(super) async fn run(&self, link: &Link, call: &Cmd, asking: bool) -> Result<Answer, Fault> {
+    pub(crate) async fn run(&self, link: &Link, call: &Cmd, asking: bool) -> Result<Answer, Fault> {
         let mut answer = self.once(link, call, asking).await;
         for _ in 0..MOST_REPEATS {
             if !matches!(&answer, Err(fault) if fault.calls_for_another_attempt()) {
@@ -89,7 +89,7 @@ impl Exchange<'_> {
     }
 
     /// Runs many calls of the script in one pipeline. Each call has its own result.
-    pub(super) async fn run_all(&self, link: &Link, calls: &Pipeline) -> Vec<Result<Value, Fault>> {
+    pub(crate) async fn run_all(&self, link: &Link, calls: &Pipeline) -> Vec<Result<Value, Fault>> {
         let mut results = self.once_all(link, calls).await;
         for _ in 0..MOST_REPEATS {
             let failed: Vec<usize> = (0..results.len())

@@ -1,0 +1,37 @@
+//! The server that a new connection goes to.
+
+use std::sync::Arc;
+
+use redis::ConnectionAddr;
+
+use super::cluster::Cluster;
+use super::sentinel::Sentinels;
+use crate::backend::redis::error::Fault;
+
+/// The server to connect to. Each new connection looks it up again.
+#[derive(Clone)]
+pub(crate) enum Endpoint {
+    Fixed(ConnectionAddr),
+    /// The primary that the sentinels name.
+    Primary(Arc<Sentinels>),
+    /// A node of the cluster, a different one each time. All nodes receive a published message.
+    AnyNode(Arc<Cluster>),
+}
+
+impl Endpoint {
+    pub(crate) async fn address(&self) -> Result<ConnectionAddr, Fault> {
+        match self {
+            Endpoint::Fixed(address) => Ok(address.clone()),
+            Endpoint::Primary(sentinels) => sentinels.primary().await,
+            Endpoint::AnyNode(cluster) => Ok(cluster.next_node()),
+        }
+    }
+
+    /// Waits until another server has taken the place of the one at this address.
+    pub(crate) async fn replaced(&self, address: &ConnectionAddr) {
+        match self {
+            Endpoint::Primary(sentinels) => sentinels.replaced(address).await,
+            Endpoint::Fixed(_) | Endpoint::AnyNode(_) => std::future::pending().await,
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Connections to Redis: sockets, TLS, reconnecting, script calls and the subscription.
+
+mod connection;
+pub(super) mod dialer;
+pub(super) mod manager;
+pub(super) mod script_runner;
+mod socket;
+pub(super) mod subscription;
+pub(super) mod tls;
+mod unix;
