@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use crate::runtime::engine::Engine;
 use crate::{
-    ClientOptions, Deadlock, Error, Guarantee, LockInfo, LockOptions, Result, Stats, Token,
+    ClientOptions, Deadlock, Error, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats,
+    Token,
 };
 
 /// The blocking form of [`crate::Client`]. It is cheap to clone.
@@ -36,7 +37,12 @@ impl Client {
 
     /// As [`crate::Client::from_env`].
     pub fn from_env() -> Result<Self> {
-        Engine::current()?.block_on(crate::Client::from_env()).map(Client)
+        Self::from_env_with(ClientOptions::new())
+    }
+
+    /// As [`crate::Client::from_env_with`].
+    pub fn from_env_with(options: ClientOptions) -> Result<Self> {
+        Engine::current()?.block_on(crate::Client::from_env_with(options)).map(Client)
     }
 
     /// As [`crate::Client::lock`].
@@ -93,6 +99,11 @@ impl Client {
         self.0.engine()?.block_on(self.0.force_release(name))
     }
 
+    /// As [`crate::Client::is_closed`].
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
     /// As [`crate::Client::close`].
     pub fn close(&self) {
         if let Ok(engine) = self.0.engine() {
@@ -107,24 +118,34 @@ impl Client {
 pub struct Lock(crate::Lock);
 
 impl Lock {
-    /// Returns the name.
+    /// As [`crate::Lock::name`].
     pub fn name(&self) -> &str {
         self.0.name()
     }
 
+    /// As [`crate::Lock::names`].
+    pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.0.names()
+    }
+
+    /// As [`crate::Lock::timeout`].
+    pub fn timeout(&self) -> Option<Duration> {
+        self.0.timeout()
+    }
+
+    /// As [`crate::Lock::in_trace`].
+    pub fn in_trace(&self, traceparent: &str) -> Self {
+        Lock(self.0.in_trace(traceparent))
+    }
+
     /// As [`crate::Lock::acquire`].
     pub fn acquire(&self) -> Result<Lease> {
-        self.acquire_within(None)
+        self.0.engine()?.block_on(self.0.acquire()).map(Lease)
     }
 
     /// As [`crate::Lock::acquire_timeout`].
     pub fn acquire_timeout(&self, timeout: Duration) -> Result<Lease> {
-        self.acquire_within(Some(timeout))
-    }
-
-    /// As [`crate::Lock::acquire_within`].
-    pub fn acquire_within(&self, timeout: Option<Duration>) -> Result<Lease> {
-        self.0.engine()?.block_on(self.0.acquire_within(timeout)).map(Lease)
+        self.0.engine()?.block_on(self.0.acquire_timeout(timeout)).map(Lease)
     }
 
     /// As [`crate::Lock::try_acquire`].
@@ -168,6 +189,16 @@ impl Lease {
         self.0.name()
     }
 
+    /// As [`crate::Lease::owner`].
+    pub fn owner(&self) -> String {
+        self.0.owner()
+    }
+
+    /// As [`crate::Lease::waited_for`].
+    pub fn waited_for(&self) -> Option<&str> {
+        self.0.waited_for()
+    }
+
     /// As [`crate::Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.0.is_held()
@@ -199,6 +230,16 @@ impl Lease {
         self.0.is_lost()
     }
 
+    /// As [`crate::Lease::ended`], but it fails with `Forked` in a forked child.
+    pub fn ended(&self) -> Result<LeaseEnd> {
+        self.watch().ended()
+    }
+
+    /// As [`crate::Lease::watch`].
+    pub fn watch(&self) -> LeaseWatcher {
+        LeaseWatcher(self.0.watch())
+    }
+
     /// As [`crate::Lease::renew`].
     pub fn renew(&self) -> Result<()> {
         self.0.engine()?.block_on(self.0.renew())
@@ -221,5 +262,74 @@ impl Lease {
     /// As [`crate::Lease::release`].
     pub fn release(&self) -> Result<()> {
         self.0.engine()?.block_on(self.0.release())
+    }
+}
+
+/// The blocking form of [`crate::LeaseWatcher`].
+#[derive(Clone, Debug)]
+pub struct LeaseWatcher(crate::LeaseWatcher);
+
+impl LeaseWatcher {
+    /// As [`crate::LeaseWatcher::is_lost`].
+    pub fn is_lost(&self) -> bool {
+        self.0.is_lost()
+    }
+
+    /// As [`Lease::ended`].
+    pub fn ended(&self) -> Result<LeaseEnd> {
+        self.0.check_process()?;
+        Ok(Engine::current()?.block_on(self.0.ended()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    /// Returns the documented public methods in a source file, as `Type::method`.
+    fn public_methods(source: &str) -> BTreeSet<String> {
+        let mut methods = BTreeSet::new();
+        let (mut type_name, mut is_hidden) = ("", false);
+        for line in source.lines() {
+            if let Some(name) = line.strip_prefix("impl ") {
+                type_name = name.trim_end_matches(" {");
+            } else if line == "    #[doc(hidden)]" {
+                is_hidden = true;
+            } else if let Some(declaration) = line.strip_prefix("    pub ")
+                && let Some((_, signature)) = declaration.split_once("fn ")
+                && !std::mem::take(&mut is_hidden)
+            {
+                let name = signature.split(['(', '<']).next().unwrap();
+                methods.insert(format!("{type_name}::{name}"));
+            }
+        }
+        methods
+    }
+
+    #[test]
+    fn the_blocking_api_has_the_methods_of_the_async_api() {
+        let sources =
+            [include_str!("client.rs"), include_str!("lock.rs"), include_str!("lease.rs")];
+        let mut expected = public_methods(&sources.concat());
+        // `lost` never returns after a release, so its blocking form takes a timeout.
+        assert!(expected.remove("Lease::lost"));
+        expected.insert("Lease::wait_lost".to_owned());
+        let blocking = public_methods(include_str!("blocking.rs"));
+        let differences: Vec<_> = expected.symmetric_difference(&blocking).collect();
+        assert!(differences.is_empty(), "only one of the two APIs has {differences:?}");
+    }
+
+    #[cfg(feature = "memory")]
+    #[test]
+    fn a_watcher_sees_how_its_lease_ended() {
+        let client = super::Client::connect("memory:").unwrap();
+        let lock = client.lock("a").unwrap();
+        let watcher = lock.acquire().unwrap().watch();
+        assert_eq!(watcher.ended().unwrap(), crate::LeaseEnd::Released);
+        let lease = lock.acquire().unwrap();
+        client.force_release("a").unwrap();
+        lease.renew().unwrap_err();
+        assert_eq!(lease.ended().unwrap(), crate::LeaseEnd::Lost);
+        assert!(lease.watch().is_lost());
     }
 }

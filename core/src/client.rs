@@ -180,12 +180,14 @@ impl Client {
     }
 
     /// Returns true if no release or withdrawal is under way. Dropped leases are released in the
-    /// background.
+    /// background. For bindings, which wait for them at exit.
+    #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
         self.home.existing().is_none_or(|shared| shared.is_settled())
     }
 
     /// Waits until no release or withdrawal is under way, even if the server is slow. Cancel-safe.
+    #[doc(hidden)]
     pub async fn settled(&self) {
         if let Some(shared) = self.home.existing() {
             shared.settled().await;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use crate::backend::{ReleaseReply, RenewReply};
 use crate::diagnostics::stats::Loss;
 use crate::error::{Error, ErrorKind, Result};
-use crate::leases::held::{Ended, Held, State};
+use crate::leases::held::{Held, LeaseEnd, State};
 use crate::leases::parts::Parts;
 use crate::leases::release::{WITHDRAWAL, release, release_in_background};
 use crate::leases::{Shared, SharedRef};
@@ -99,7 +99,7 @@ impl Lease {
         self.parts.first().waiter.owner.to_string()
     }
 
-    /// Checks that a transaction can run under this lease; see [`fence`](crate::protocol::sql). For
+    /// Checks that a transaction can run under this lease; see [`fence`](crate::fence). For
     /// bindings.
     #[doc(hidden)]
     pub fn check_transaction(&self) -> Result<()> {
@@ -160,13 +160,13 @@ impl Lease {
     /// Returns right after the deadline at the latest, even if the server is silent. Never returns
     /// once the lease was released.
     pub async fn lost(&self) {
-        if self.ended().await == Ended::Released {
+        if self.ended().await == LeaseEnd::Released {
             std::future::pending().await
         }
     }
 
     /// Waits until the lease ends, lost or released. Cancel-safe.
-    pub async fn ended(&self) -> Ended {
+    pub async fn ended(&self) -> LeaseEnd {
         self.parts.ended().await
     }
 
@@ -181,8 +181,8 @@ impl Lease {
 
     /// Returns a watcher that doesn't keep the lease alive. When you drop the lease, the watcher
     /// sees a release.
-    pub fn watch(&self) -> Watch {
-        Watch { parts: self.parts.clone(), pid: fork::id() }
+    pub fn watch(&self) -> LeaseWatcher {
+        LeaseWatcher { parts: self.parts.clone(), pid: fork::id() }
     }
 
     /// Extends the lease to a full ttl from now, but never beyond `max_hold`.
@@ -344,12 +344,12 @@ impl fmt::Debug for Lease {
 
 /// A watcher of a [`Lease`] that doesn't keep the lease alive; see [`Lease::watch`].
 #[derive(Clone)]
-pub struct Watch {
+pub struct LeaseWatcher {
     parts: Parts,
     pid: u32,
 }
 
-impl Watch {
+impl LeaseWatcher {
     /// As [`Lease::is_lost`].
     pub fn is_lost(&self) -> bool {
         self.pid == fork::id() && self.parts.lost().is_some()
@@ -362,14 +362,14 @@ impl Watch {
     }
 
     /// As [`Lease::ended`]. Cancel-safe.
-    pub async fn ended(&self) -> Ended {
+    pub async fn ended(&self) -> LeaseEnd {
         self.parts.ended().await
     }
 }
 
-impl fmt::Debug for Watch {
+impl fmt::Debug for LeaseWatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch")
+        f.debug_struct("LeaseWatcher")
             .field("name", &self.parts.first().waiter.name)
             .finish_non_exhaustive()
     }

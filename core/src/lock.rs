@@ -22,7 +22,7 @@ use crate::leases::registry::Inbox;
 use crate::leases::release::Withdrawal;
 use crate::leases::suspicion::DeadlockProbe;
 use crate::name::Name;
-use crate::options::{LockOptions, check_timeout};
+use crate::options::{CallTimeout, LockOptions, check_timeout};
 use crate::protocol::sql::check_transaction;
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, Limits, Wait};
 use crate::runtime::caller::{Caller, OwnerMetadata};
@@ -95,6 +95,11 @@ impl Lock {
         self.spec.names.iter().map(Name::as_str)
     }
 
+    /// Returns the option [`timeout`](LockOptions::timeout). `None` means forever.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.spec.options.timeout
+    }
+
     /// Returns the same lock for acquires in this trace. The format is that of the header
     /// `traceparent`.
     ///
@@ -112,29 +117,30 @@ impl Lock {
         Lock { caller: Some(caller), ..self.clone() }
     }
 
-    /// Checks that a transaction can run under this lock; see [`fence`](crate::protocol::sql). For
+    /// Checks that a transaction can run under this lock; see [`fence`](crate::fence). For
     /// bindings.
     #[doc(hidden)]
     pub fn check_transaction(&self) -> Result<()> {
         check_transaction(&self.spec.names, self.spec.options.waiter_limit())
     }
 
-    /// Waits for the lock, forever if need be.
+    /// Waits for the lock, up to its [`timeout`](LockOptions::timeout). The default is forever.
     ///
     /// Cancel-safe: an acquire that you drop leaves nothing behind. fencelock waits in the
     /// background for the reply to a request under way, and then undoes it.
     ///
     /// # Errors
     ///
+    /// - `Timeout` if the lock has a timeout, as in [`acquire_timeout`](Lock::acquire_timeout).
     /// - `Unavailable` if the backend never answered within the connect timeout. Once the waiter
     ///   is in the queue, it tolerates 30 s without an answer.
     /// - `AuthFailed`, `Conflict` or `Unsupported` if the backend reports such an error.
     /// - `Closed` or `Forked` if you can no longer use this client.
     pub async fn acquire(&self) -> Result<Lease> {
-        self.acquire_within(None).await
+        self.acquire_unless(CallTimeout::NotGiven, pending()).await
     }
 
-    /// Waits for the lock, but at most this long.
+    /// Waits for the lock, but at most this long. This timeout overrides the lock's own.
     ///
     /// Zero makes one attempt, which can succeed. It neither queues nor overtakes another
     /// waiter.
@@ -149,28 +155,28 @@ impl Lock {
     /// - `InvalidArgument` if `timeout` is above 10 years.
     /// - The errors of [`acquire`](Lock::acquire).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Lease> {
-        self.acquire_within(Some(timeout)).await
+        self.acquire_unless(CallTimeout::After(timeout), pending()).await
     }
 
-    /// Waits like [`acquire_timeout`](Lock::acquire_timeout), or forever if `timeout` is `None`.
-    pub async fn acquire_within(&self, timeout: Option<Duration>) -> Result<Lease> {
-        self.acquire_unless(timeout, pending()).await
-    }
-
-    /// Waits like [`acquire_within`](Lock::acquire_within), but gives up when `cancelled`
-    /// completes.
+    /// Waits like [`acquire`](Lock::acquire), but gives up when `cancelled` completes.
     ///
-    /// This is for hosts that interrupt a call. The waiter then waits up to 50 ms for its
+    /// For bindings that interrupt a call. The waiter then waits up to 50 ms for its
     /// withdrawal. If you drop the future instead, it withdraws in the background.
     ///
     /// # Errors
     ///
     /// `Cancelled`, and the errors of [`acquire_timeout`](Lock::acquire_timeout).
+    #[doc(hidden)]
     pub async fn acquire_unless(
         &self,
-        timeout: Option<Duration>,
+        timeout: CallTimeout,
         cancelled: impl Future<Output = ()> + Send,
     ) -> Result<Lease> {
+        let timeout = match timeout {
+            CallTimeout::NotGiven => self.timeout(),
+            CallTimeout::Forever => None,
+            CallTimeout::After(timeout) => Some(timeout),
+        };
         check_timeout(timeout)?;
         let (first, limit) = match timeout {
             Some(limit) if limit.is_zero() => (Mode::Try, None),
@@ -224,7 +230,7 @@ impl Lock {
     /// # }
     /// ```
     ///
-    /// For a wait with a time limit: `lock.acquire_timeout(limit).await?.with(…)`.
+    /// To override the lock's timeout, write `lock.acquire_timeout(timeout).await?.with(…)`.
     ///
     /// # Errors
     ///

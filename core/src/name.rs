@@ -28,7 +28,7 @@ impl Name {
         };
         let shown: String = name.chars().take(40).collect();
         Err(Error::invalid(format!(
-            "lock name {shown:?} {fault}; allowed are 1 to {MAX_BYTES} bytes of UTF-8 without NUL, not beginning with `~fl`"
+            "lock name {shown:?} {fault}; expected 1 to {MAX_BYTES} bytes of UTF-8 without NUL, not beginning with `~fl`"
         )))
     }
 

@@ -27,6 +27,7 @@ pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
 ///
 /// | option | default | allowed |
 /// |---|---|---|
+/// | `timeout` | none: wait forever | 0 to 10 years; 0 makes one attempt |
 /// | `ttl` | 30 s | 100 ms to 24 h, whole milliseconds (the rest is cut off) |
 /// | `renew` | `true` | `false` = a fixed lease that ends at ttl |
 /// | `max_hold` | none | longer than ttl |
@@ -37,6 +38,7 @@ pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
 /// | `group` | the name up to its last `/` | as `metadata` |
 #[derive(Clone, Debug)]
 pub struct LockOptions {
+    pub(crate) timeout: Option<Duration>,
     pub(crate) ttl: Duration,
     pub(crate) renew: bool,
     pub(crate) max_hold: Option<Duration>,
@@ -50,6 +52,7 @@ pub struct LockOptions {
 impl Default for LockOptions {
     fn default() -> Self {
         LockOptions {
+            timeout: None,
             ttl: Duration::from_secs(30),
             renew: true,
             max_hold: None,
@@ -66,6 +69,17 @@ impl LockOptions {
     /// Returns the default options.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets how long [`acquire`](crate::Lock::acquire) and [`with`](crate::Lock::with) wait for the
+    /// lock. Default: forever; 0 to 10 years.
+    ///
+    /// Zero makes one attempt. The timeout of [`acquire_timeout`](crate::Lock::acquire_timeout)
+    /// overrides this option, and [`try_acquire`](crate::Lock::try_acquire) ignores it.
+    #[must_use]
+    pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
+        self.timeout = timeout.into();
+        self
     }
 
     /// Sets how long the backend keeps a lease without renewal. Default 30 s; 100 ms to 24 h.
@@ -149,6 +163,7 @@ impl LockOptions {
 
     /// Checks the options for a client with these settings.
     pub(crate) fn checked(mut self, settings: &Settings) -> Result<Self> {
+        check_timeout(self.timeout)?;
         self.ttl = settings.check_ttl(self.ttl)?;
         if let Some(max_hold) = self.max_hold
             && max_hold <= self.ttl
@@ -164,9 +179,7 @@ impl LockOptions {
                 return Err(Error::invalid("a lock is shared or has a limit, not both"));
             }
             Some(limit) if !(1..=HIGHEST_LIMIT).contains(&limit) => {
-                return Err(Error::invalid(format!(
-                    "limit is {limit}; allowed are 1 to 1,000,000"
-                )));
+                return Err(Error::invalid(format!("limit is {limit}; expected 1 to 1,000,000")));
             }
             _ => {}
         }
@@ -190,23 +203,41 @@ impl LockOptions {
 fn check_text(what: &str, text: &str) -> Result<()> {
     if text.len() > MAX_TEXT_BYTES || text.chars().any(char::is_control) {
         return Err(Error::invalid(format!(
-            "{what} has {} bytes; allowed are up to {MAX_TEXT_BYTES} bytes of UTF-8 without control characters",
+            "{what} has {} bytes; expected up to {MAX_TEXT_BYTES} bytes of UTF-8 without control characters",
             text.len()
         )));
     }
     Ok(())
 }
 
-/// Checks the time limit of a wait.
+/// The timeout that one call passes to an acquire. For bindings.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallTimeout {
+    /// The call has no timeout of its own, so the lock's option applies.
+    NotGiven,
+    /// The call waits forever, even if the lock has a timeout.
+    Forever,
+    /// The call waits at most this long.
+    After(Duration),
+}
+
+impl From<Option<Duration>> for CallTimeout {
+    fn from(given: Option<Duration>) -> Self {
+        given.map_or(CallTimeout::NotGiven, CallTimeout::After)
+    }
+}
+
+/// Checks the timeout of a wait.
 ///
 /// `None` waits forever, and zero makes one attempt. The longest limit is 10 years.
 ///
-/// For bindings: their locks store a time limit, which is checked when the lock is created.
+/// For bindings, whose own waits have the same range.
 #[doc(hidden)]
 pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
     match timeout {
         Some(timeout) if timeout > LONGEST_WAIT => {
-            Err(Error::invalid(format!("timeout is {timeout:?}; allowed are 0 to 10 years")))
+            Err(Error::invalid(format!("timeout is {timeout:?}; expected 0 to 10 years")))
         }
         _ => Ok(()),
     }
@@ -273,7 +304,7 @@ impl FromStr for NodeLayout {
             "kazoo-rw" => Ok(NodeLayout::KazooRw),
             "plain" => Ok(NodeLayout::Plain),
             _ => Err(Error::invalid(format!(
-                "node_layout is {name:?}; allowed are curator, kazoo, curator-rw, kazoo-rw and plain"
+                "node_layout is {name:?}; expected curator, kazoo, curator-rw, kazoo-rw or plain"
             ))),
         }
     }
@@ -407,10 +438,11 @@ impl ClientOptions {
     ///
     /// `InvalidArgument` if there is no such option, or if it doesn't accept this value.
     pub fn set(mut self, name: &str, value: &str) -> Result<Self> {
-        let refused =
-            |takes| Error::invalid(format!("option fl.{name} is {value:?}; it takes {takes}"));
+        let invalid = |expected| {
+            Error::invalid(format!("option fl.{name} is {value:?}; expected {expected}"))
+        };
         let millis = || {
-            let millis = value.parse().map_err(|_| refused("whole milliseconds"))?;
+            let millis = value.parse().map_err(|_| invalid("whole milliseconds"))?;
             Ok(Some(Duration::from_millis(millis)))
         };
         let text = || Some(value.to_owned());
@@ -422,7 +454,7 @@ impl ClientOptions {
             "root" => self.root = text(),
             "node_layout" => self.node_layout = Some(value.parse()?),
             "replicas" => {
-                self.replicas = Some(value.parse().map_err(|_| refused("a whole number"))?);
+                self.replicas = Some(value.parse().map_err(|_| invalid("a whole number"))?);
             }
             "longest_ttl_ms" => self.longest_ttl = millis()?,
             "tls_ca" => self.tls.ca = Some(value.into()),
@@ -430,10 +462,10 @@ impl ClientOptions {
             "tls_key" => self.tls.key = Some(value.into()),
             "sentinel_user" => self.sentinel.user = text(),
             "sentinel_password" => self.sentinel.password = text(),
-            "lazy" => self.lazy = Some(value.parse().map_err(|_| refused("true or false"))?),
+            "lazy" => self.lazy = Some(value.parse().map_err(|_| invalid("true or false"))?),
             _ => {
                 return Err(Error::invalid(format!(
-                    "there is no option fl.{name}; allowed are fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user and fl.sentinel_password"
+                    "unknown option fl.{name}; expected fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user or fl.sentinel_password"
                 )));
             }
         }

@@ -146,7 +146,7 @@ pub unsafe extern "C" fn fencelock_acquire(
         let limit = limit(timeout_ms)?;
         lease.give(Lease::new(wait(lock.lock.acquire(
             Caller::here(),
-            limit,
+            limit.into(),
             Cancel::default().cancelled(),
         ))?))
     })

@@ -113,7 +113,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
             op.give(Operation(cancel.clone()))?;
         }
         // `Caller::default()`, because no thread waits for this lock.
-        let waiting = lock.lock.acquire(Caller::default(), limit, cancel.cancelled());
+        let waiting = lock.lock.acquire(Caller::default(), limit.into(), cancel.cancelled());
         // The exit ends the wait, and must leave time for the callback.
         let under_way = runtime.enter();
         start(waiting, move |outcome| {

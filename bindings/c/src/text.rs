@@ -21,7 +21,7 @@ impl<'a> Text<'a> {
 
     /// Returns the text, or `None` for null.
     pub(crate) fn optional(self, what: &str) -> Result<Option<&'a str>> {
-        let refuse = |_| invalid(format!("{what} is not UTF-8; allowed is UTF-8 only"));
+        let refuse = |_| invalid(format!("{what} is not UTF-8; expected UTF-8 only"));
         self.0.map(|text| text.to_str().map_err(refuse)).transpose()
     }
 

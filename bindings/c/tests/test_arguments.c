@@ -214,7 +214,7 @@ static void g10_the_first_wrong_option_is_told(const void *unused) {
     fencelock_client *client;
     fencelock_error *err;
     CHECK_IS(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
-    CHECK_TEXT(fencelock_error_message(err), "connect_timeout is -5 ms; allowed are 1 ms to 1 h");
+    CHECK_TEXT(fencelock_error_message(err), "connect_timeout is -5 ms; expected 1 ms to 1 h");
     fencelock_error_free(err);
     fencelock_client_options_free(options);
 

@@ -42,7 +42,7 @@ pub(crate) async fn acquire(
     let interruption = async {
         let _ = told.send(signals.next_end().await);
     };
-    let acquired = lock.acquire_unless(patience.limit(), interruption).await;
+    let acquired = lock.acquire_unless(patience.limit().into(), interruption).await;
     // A signal at the last moment counts too, so that the command doesn't start in vain.
     if let Ok(signal) = interrupted.try_recv() {
         if let Ok(lease) = acquired {

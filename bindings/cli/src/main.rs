@@ -31,7 +31,7 @@ mod wait;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use fencelock::fence::Database;
+use fencelock::fence::Dialect;
 use fencelock_shared::{Runtime, log, runtime};
 
 use crate::exit::{End, Failure};
@@ -55,7 +55,7 @@ fn carry_out(options: Options) -> Result<End, Failure> {
     match options.command {
         Command::Completions { shell } => return manual::completions(shell, Options::command()),
         Command::Fence { database } => {
-            output::print(&format!("{};\n", Database::named(&database)?.create_table()))?;
+            output::print(&format!("{};\n", database.parse::<Dialect>()?.create_table()))?;
             return Ok(End::Code(exit::SUCCESS));
         }
         Command::Man { command } => return manual::page(command.as_deref(), Options::command()),

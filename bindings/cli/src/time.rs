@@ -15,9 +15,9 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         "m" => 60.0,
         "h" => 3600.0,
         "d" => 86400.0,
-        _ => return Err(format!("allowed is {allowed}")),
+        _ => return Err(format!("expected {allowed}")),
     };
-    let number: f64 = number.parse().map_err(|_| format!("allowed is {allowed}"))?;
+    let number: f64 = number.parse().map_err(|_| format!("expected {allowed}"))?;
     from_seconds(number * factor, "it", allowed).map_err(|error| error.to_string())
 }
 

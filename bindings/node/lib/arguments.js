@@ -44,7 +44,7 @@ function options(given, known) {
   for (const [key, value] of Object.entries(given)) {
     if (!Object.hasOwn(known, key)) {
       const allowed = Object.keys(known).join(', ')
-      throw new InvalidArgument(`${key} is no option here; allowed are ${allowed}`)
+      throw new InvalidArgument(`unknown option ${key}; expected ${allowed}`)
     }
     if (value !== undefined && value !== null) read[key] = known[key](value, key)
   }

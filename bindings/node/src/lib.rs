@@ -22,7 +22,7 @@ mod warnings;
 
 use std::time::Duration;
 
-use fencelock::fence::{self, Database};
+use fencelock::fence::{self, Dialect};
 use fencelock::{ErrorKind, Histogram};
 use fencelock_shared::{log, panic, runtime};
 use napi::Env;
@@ -66,13 +66,13 @@ pub fn buckets() -> Vec<f64> {
 /// Returns a part of the message with which the database rejects a late holder.
 #[napi]
 pub fn fence_refused() -> &'static str {
-    fence::REFUSED
+    fence::CONSTRAINT_NAME
 }
 
 /// Returns the statement that creates the table of the fences.
 #[napi(catch_unwind)]
 pub fn fence_table(database: String) -> Result<&'static str, Thrown> {
-    Database::named(&database).map(Database::create_table).map_err(|e| thrown(&e))
+    database.parse::<Dialect>().map(Dialect::create_table).map_err(|e| thrown(&e))
 }
 
 /// Returns the first statement of a transaction under a lock. It waits for at most `limit`
@@ -80,7 +80,7 @@ pub fn fence_table(database: String) -> Result<&'static str, Thrown> {
 #[napi(catch_unwind)]
 pub fn fence_sql(database: String, limit: Option<f64>) -> Result<String, Thrown> {
     let limit = limit.map(|millis| Duration::try_from_secs_f64(millis / 1e3).unwrap_or_default());
-    Database::named(&database).map(|database| database.fence_sql(limit)).map_err(|e| thrown(&e))
+    database.parse::<Dialect>().map(|database| database.fence_sql(limit)).map_err(|e| thrown(&e))
 }
 
 /// Panics in a call, so that a test can check the resulting error.

@@ -43,7 +43,7 @@ impl Lock {
     ) -> Result<Reply, Thrown> {
         let timeout = convert::wait(timeout).map_err(|e| thrown(&e))?;
         let caller = operation::caller(unit.map(|unit| unit as u64), trace.as_deref());
-        let work = self.0.acquire(caller, timeout, Cancel::cancelled(cancel));
+        let work = self.0.acquire(caller, timeout.into(), Cancel::cancelled(cancel));
         bridge.make(env, wait, Call::new(work))
     }
 

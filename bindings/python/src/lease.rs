@@ -55,8 +55,8 @@ impl Lease {
     }
 
     #[getter]
-    fn watch(&self) -> Watch {
-        Watch(self.0.watch())
+    fn watch(&self) -> LeaseWatcher {
+        LeaseWatcher(self.0.watch())
     }
 
     fn check(&self, py: Python<'_>) -> Result<(), Failure> {
@@ -90,10 +90,10 @@ impl Lease {
 /// A watcher that doesn't keep its lease alive. Otherwise a thread that waits for the loss of a
 /// forgotten lease would hold the lock forever.
 #[pyclass(frozen, module = "fencelock._native")]
-pub(crate) struct Watch(fencelock::Watch);
+pub(crate) struct LeaseWatcher(fencelock::LeaseWatcher);
 
 #[pymethods]
-impl Watch {
+impl LeaseWatcher {
     fn is_lost(&self) -> Result<bool, Failure> {
         self.0.check_process()?;
         Ok(self.0.is_lost())

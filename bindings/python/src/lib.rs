@@ -20,7 +20,7 @@ mod lock;
 
 use std::time::Duration;
 
-use fencelock::fence::{self, Database};
+use fencelock::fence::{self, Dialect};
 use fencelock::{ErrorKind, Histogram};
 use fencelock_shared::log::Severity;
 use fencelock_shared::{log, panic, runtime};
@@ -43,7 +43,7 @@ mod _native {
     #[pymodule_export]
     use super::completions::Completions;
     #[pymodule_export]
-    use super::lease::{Lease, Watch};
+    use super::lease::{Lease, LeaseWatcher};
     #[pymodule_export]
     use super::lock::Lock;
 
@@ -54,7 +54,7 @@ mod _native {
         runtime::reopen();
         let bounds: Vec<_> = Histogram::bounds().map(|bound| bound.as_secs_f64()).collect();
         module.add("BUCKETS", bounds)?;
-        module.add("FENCE_REFUSED", fence::REFUSED)?;
+        module.add("FENCE_REFUSED", fence::CONSTRAINT_NAME)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 
@@ -76,14 +76,14 @@ mod _native {
     /// Returns the statement that creates the table of the fences.
     #[pyfunction]
     fn fence_table(database: &str) -> Result<&'static str, Failure> {
-        Ok(Database::named(database)?.create_table())
+        Ok(database.parse::<Dialect>()?.create_table())
     }
 
     /// Returns the first statement of a transaction under a lock.
     #[pyfunction]
     fn fence_sql(database: &str, limit: Option<f64>) -> Result<String, Failure> {
         let limit = limit.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
-        Ok(Database::named(database)?.fence_sql(limit))
+        Ok(database.parse::<Dialect>()?.fence_sql(limit))
     }
 
     /// Panics in a call, so that a test can check the resulting error.

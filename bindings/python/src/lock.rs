@@ -35,7 +35,7 @@ impl Lock {
     ) -> Result<Call, Failure> {
         let cancel = Cancel::default();
         let caller = operation::caller(unit, trace);
-        let work = self.0.acquire(caller, convert::wait(timeout)?, cancel.cancelled());
+        let work = self.0.acquire(caller, convert::wait(timeout)?.into(), cancel.cancelled());
         Ok(Call::interruptible(cancel, work))
     }
 

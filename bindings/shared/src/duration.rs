@@ -56,7 +56,7 @@ pub fn to_millis(duration: Duration) -> i64 {
 }
 
 fn invalid(value: &str, what: &str, allowed: &str) -> Error {
-    Error::new(ErrorKind::InvalidArgument, format!("{what} is {value}; allowed are {allowed}"))
+    Error::new(ErrorKind::InvalidArgument, format!("{what} is {value}; expected {allowed}"))
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
             assert_eq!(found.as_ref().ok().map(Duration::as_micros), expected, "{seconds:?}");
             if let Err(error) = found {
                 assert_eq!(error.kind(), ErrorKind::InvalidArgument);
-                assert!(error.to_string().ends_with("allowed are 100 ms to 24 h"), "{error}");
+                assert!(error.to_string().ends_with("expected 100 ms to 24 h"), "{error}");
             }
         }
     }

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use fencelock::engine::{EventLoop, process_id};
 use fencelock::{
-    Caller, Ended, Error, ErrorKind, Guarantee, LockInfo, LockOptions, Result, Stats, Watch,
+    CallTimeout, Caller, Error, ErrorKind, Guarantee, LeaseEnd, LeaseWatcher, LockInfo,
+    LockOptions, Result, Stats,
 };
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
@@ -67,7 +68,7 @@ pub fn limit(given: f64) -> Result<u32> {
     if given.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&given) {
         return Ok(given as u32);
     }
-    let text = format!("limit is {given}; allowed are whole numbers from 1 to 1,000,000");
+    let text = format!("limit is {given}; expected whole numbers from 1 to 1,000,000");
     Err(Error::new(ErrorKind::InvalidArgument, text))
 }
 
@@ -153,18 +154,18 @@ impl Deref for Lock {
 }
 
 impl Lock {
-    /// Waits for the lock until `cancelled` completes, or for at most `limit`. The host names the
+    /// Waits for the lock until `cancelled` completes, or until the timeout. The host names the
     /// caller, because it may run many tasks on one thread.
     pub fn acquire<C: Future<Output = ()> + Send>(
         &self,
         caller: Caller,
-        limit: Option<Duration>,
+        timeout: CallTimeout,
         cancelled: C,
     ) -> impl Future<Output = Result<Lease>> + Send + use<C> {
         let (lock, client) = (self.lock.called_by(caller), self.client.clone());
         async move {
             client.enter()?;
-            Ok(Lease::new(lock.acquire_unless(limit, cancelled).await?, client))
+            Ok(Lease::new(lock.acquire_unless(timeout, cancelled).await?, client))
         }
     }
 
@@ -255,12 +256,12 @@ impl Lease {
 
 /// Waits up to `limit` for the end of the lease, and returns true if the lease was lost. `None` =
 /// no limit. This doesn't keep the lease alive.
-pub async fn lost_within(watch: Watch, limit: Option<Duration>) -> Result<bool> {
+pub async fn lost_within(watch: LeaseWatcher, limit: Option<Duration>) -> Result<bool> {
     let ended = match limit {
         Some(limit) => timeout(limit, watch.ended()).await.ok(),
         None => Some(watch.ended().await),
     };
-    Ok(ended == Some(Ended::Lost))
+    Ok(ended == Some(LeaseEnd::Lost))
 }
 
 /// Runs work to its end on the calling thread.
@@ -462,13 +463,17 @@ mod tests {
         let url = Some("memory:".to_owned());
         let client = wait(OpenClient::connect(url, ClientOptions::new())).unwrap();
         let lock = client.lock(["a"], LockOptions::new()).unwrap();
-        let lease =
-            wait(lock.acquire(Caller::here(), None, Cancel::default().cancelled())).unwrap();
+        let lease = wait(lock.acquire(
+            Caller::here(),
+            CallTimeout::NotGiven,
+            Cancel::default().cancelled(),
+        ))
+        .unwrap();
         let cancel = Cancel::default();
         let waiter = {
             let (lock, cancelled) = (lock.clone(), cancel.cancelled());
             std::thread::spawn(move || {
-                wait(lock.acquire(Caller::here(), None, cancelled)).map(drop)
+                wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancelled)).map(drop)
             })
         };
         let waiting = || wait(client.inspect("a".to_owned())).unwrap().queue.len();
@@ -479,7 +484,8 @@ mod tests {
         cancel.clone().cancel();
         assert_eq!(waiter.join().unwrap().unwrap_err().kind(), ErrorKind::Cancelled);
         assert_eq!(waiting(), 0);
-        let error = wait(lock.acquire(Caller::here(), None, cancel.cancelled())).map(drop);
+        let error =
+            wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancel.cancelled())).map(drop);
         assert_eq!(error.unwrap_err().kind(), ErrorKind::Cancelled, "cancelled before it began");
         assert_eq!(waiting(), 0);
         wait(lease.release()).unwrap();

@@ -13,9 +13,10 @@ fn g7_exit_releases_leases_ends_waits_and_refuses_new_work_slow() {
         || wait(OpenClient::connect(Some("memory:exit".to_owned()), ClientOptions::new()));
     let client = connect().unwrap();
     let lock = client.lock(["a"], LockOptions::new()).unwrap();
-    let lease = wait(lock.acquire(Caller::here(), None, Cancel::default().cancelled())).unwrap();
+    let lease =
+        wait(lock.acquire(Caller::here(), None.into(), Cancel::default().cancelled())).unwrap();
     let waiter = std::thread::spawn(move || {
-        wait(lock.acquire(Caller::here(), None, Cancel::default().cancelled())).map(drop)
+        wait(lock.acquire(Caller::here(), None.into(), Cancel::default().cancelled())).map(drop)
     });
     while wait(client.inspect("a".to_owned())).unwrap().queue.is_empty() {
         std::thread::sleep(Duration::from_millis(1));

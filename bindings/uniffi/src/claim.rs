@@ -70,7 +70,8 @@ impl Attempt {
         let lease = match self.wait {
             Wait::Once => run(self.lock.try_acquire(caller)).await?,
             Wait::Within(limit) => {
-                let waiting = run(self.lock.acquire(caller, limit, self.cancel.cancelled())).await;
+                let waiting =
+                    run(self.lock.acquire(caller, limit.into(), self.cancel.cancelled())).await;
                 if let Err(FencelockError::Timeout(error)) = &waiting {
                     self.blocked.put(Some(error.into()));
                 }

@@ -44,8 +44,8 @@ impl BackendKind {
 impl std::fmt::Display for BackendKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            BackendKind::Memory => "memory:",
-            BackendKind::File => "file:",
+            BackendKind::Memory => "the `memory:` backend",
+            BackendKind::File => "the `file:` backend",
             BackendKind::Redis => "Redis",
             BackendKind::Quorum => "a quorum of Redis servers",
             BackendKind::MongoDb => "MongoDB",
@@ -118,7 +118,7 @@ impl ClientOptions {
         ] {
             if is_given && !families.contains(&backend_kind) {
                 return Err(Error::invalid(format!(
-                    "{option} is no option of {backend_kind}, which the URL names"
+                    "option `{option}` is not supported by {backend_kind}"
                 )));
             }
         }
@@ -128,7 +128,7 @@ impl ClientOptions {
         };
         if !(LEAST_LONGEST_TTL..=*TTL.end()).contains(&longest_ttl) {
             return Err(Error::invalid(format!(
-                "longest_ttl is {longest_ttl:?}; allowed are 3 s to 24 h"
+                "longest_ttl is {longest_ttl:?}; expected 3 s to 24 h"
             )));
         }
         let settings = Settings {
@@ -151,14 +151,12 @@ impl ClientOptions {
             ("request_timeout", settings.request_timeout),
         ] {
             if !CLIENT_TIMEOUT.contains(&value) {
-                return Err(Error::invalid(format!(
-                    "{what} is {value:?}; allowed are 1 ms to 1 h"
-                )));
+                return Err(Error::invalid(format!("{what} is {value:?}; expected 1 ms to 1 h")));
             }
         }
         if settings.replicas > MOST_REPLICAS {
             return Err(Error::invalid(format!(
-                "replicas is {}; allowed are 0 to {MOST_REPLICAS}",
+                "replicas is {}; expected 0 to {MOST_REPLICAS}",
                 settings.replicas
             )));
         }
@@ -191,12 +189,12 @@ impl Settings {
     /// The local deadline must not count more than they do.
     pub(crate) fn check_ttl(&self, ttl: Duration) -> Result<Duration> {
         if !TTL.contains(&ttl) {
-            return Err(Error::invalid(format!("ttl is {ttl:?}; allowed are 100 ms to 24 h")));
+            return Err(Error::invalid(format!("ttl is {ttl:?}; expected 100 ms to 24 h")));
         }
         let ttl = Duration::from_millis(ttl.as_millis() as u64);
         if ttl > self.longest_ttl {
             return Err(Error::invalid(format!(
-                "ttl is {ttl:?}; allowed are 100 ms to {:?}, the option longest_ttl of the client",
+                "ttl is {ttl:?}; expected 100 ms to {:?}, the option longest_ttl of the client",
                 self.longest_ttl
             )));
         }
@@ -218,7 +216,7 @@ impl Settings {
         // longer.
         if min_hold > self.longest_ttl {
             return Err(Error::invalid(format!(
-                "min_hold is {min_hold:?}; allowed are up to {:?}",
+                "min_hold is {min_hold:?}; expected up to {:?}",
                 self.longest_ttl
             )));
         }

@@ -21,7 +21,7 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn parse(url: &str) -> Result<(Target, ClientOptions)> {
         let Some((scheme, _)) = url.split_once(':') else {
-            return Err(Error::invalid(format!("the URL has no scheme; allowed are {SCHEMES}")));
+            return Err(Error::invalid(format!("the URL has no scheme; expected {SCHEMES}")));
         };
         let mut options = ClientOptions::new();
         let url = match url.split_once('?') {
@@ -54,7 +54,7 @@ impl Target {
             "zookeeper" => Ok(BackendKind::ZooKeeper),
             scheme => Err(Error::new(
                 ErrorKind::Unsupported,
-                format!("URL scheme {scheme:?} is not known; supported are {SCHEMES}"),
+                format!("unknown URL scheme {scheme:?}; expected {SCHEMES}"),
             )),
         }
     }

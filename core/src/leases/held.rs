@@ -16,9 +16,9 @@ use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 use crate::token::Token;
 
-/// The end of a lease.
+/// The way in which a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum LeaseEnd {
     /// The lease was lost.
     Lost,
     /// The holder released the lease.
@@ -197,22 +197,22 @@ impl Held {
     }
 
     /// Waits until the lease ends. Cancel-safe.
-    pub(crate) async fn ended(&self) -> Ended {
+    pub(crate) async fn ended(&self) -> LeaseEnd {
         match Engine::current() {
             Ok(engine) => engine.call(self.wait_for_end()).await,
             // Only a forked child can lack an engine here, and it never holds the lease.
-            Err(_) => Ended::Lost,
+            Err(_) => LeaseEnd::Lost,
         }
     }
 
-    async fn wait_for_end(&self) -> Ended {
+    async fn wait_for_end(&self) -> LeaseEnd {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
             match self.state() {
-                State::Lost => return Ended::Lost,
-                State::Releasing | State::Released => return Ended::Released,
+                State::Lost => return LeaseEnd::Lost,
+                State::Releasing | State::Released => return LeaseEnd::Released,
                 State::Held => {}
             }
             let left = Instant::now().until(self.deadline());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 
-use super::held::{Ended, Held, State};
+use super::held::{Held, LeaseEnd, State};
 use super::release::release_in_background;
 use super::{Shared, SharedRef};
 use crate::runtime::clock::Instant;
@@ -58,19 +58,19 @@ impl Parts {
     }
 
     /// Waits until one of the leases ends. Cancel-safe.
-    pub(crate) async fn ended(&self) -> Ended {
+    pub(crate) async fn ended(&self) -> LeaseEnd {
         if let [held] = &*self.0 {
             return held.ended().await;
         }
         select_all(self.0.iter().map(|held| Box::pin(held.ended()))).await;
-        if self.lost().is_some() { Ended::Lost } else { Ended::Released }
+        if self.lost().is_some() { LeaseEnd::Lost } else { LeaseEnd::Released }
     }
 
     /// Releases all leases as soon as one of them is lost.
     pub(crate) fn lose_together(&self, shared: &Arc<Shared>) {
         let (parts, shared) = (self.clone(), SharedRef::new(shared.clone()));
         shared.engine.spawn(async move {
-            if parts.ended().await == Ended::Lost {
+            if parts.ended().await == LeaseEnd::Lost {
                 parts.iter().for_each(|held| release_in_background(&shared, held));
             }
         });

@@ -6,16 +6,16 @@
 //! nothing before it:
 //!
 //! ```
-//! use fencelock::fence::Database;
+//! use fencelock::fence::Dialect;
 //!
-//! let statement = Database::Postgresql.fence_sql(None);
+//! let statement = Dialect::Postgresql.fence_sql(None);
 //! // Bind `:name` and `:token`: the lock's name and the lease's token.
 //! # assert!(statement.contains(":name") && statement.contains(":token"));
 //! ```
 //!
 //! The statement keeps the lock's row locked until the commit, so a newer holder waits.
 //!
-//! It fails if a newer holder came first. The message then contains [`REFUSED`]. Roll back, release
+//! It fails if a newer holder came first. The message then contains [`CONSTRAINT_NAME`]. Roll back, release
 //! the lock and start again: your transaction has done nothing yet.
 //!
 //! The bindings do all of that with one call.
@@ -23,6 +23,7 @@
 //! You need an exclusive lock. The tokens of readers, or of a semaphore's holders, don't tell which
 //! holder is newer.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
@@ -31,12 +32,12 @@ use crate::name::Name;
 /// The name of the constraint that rejects a late holder.
 ///
 /// All drivers include this name in their message, while their error codes differ.
-pub const REFUSED: &str = "fencelock_lock_lost";
+pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
 
-/// A kind of SQL database.
+/// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Database {
+pub enum Dialect {
     /// PostgreSQL.
     Postgresql,
     /// MySQL 8.0.16 or later and MariaDB 10.3 or later.
@@ -45,30 +46,29 @@ pub enum Database {
     Sqlite,
 }
 
-impl Database {
-    /// Returns the database with this name, as tools write it: `postgresql`, `mysql`, `mariadb`,
-    /// `sqlite`.
-    ///
-    /// # Errors
-    ///
-    /// `Unsupported` for any other name.
-    pub fn named(name: &str) -> Result<Self> {
+impl FromStr for Dialect {
+    type Err = Error;
+
+    /// Parses `postgresql`, `mysql`, `mariadb` or `sqlite`. Any other name is `Unsupported`.
+    fn from_str(name: &str) -> Result<Self> {
         match name {
-            "postgresql" => Ok(Database::Postgresql),
-            "mysql" | "mariadb" => Ok(Database::Mysql),
-            "sqlite" => Ok(Database::Sqlite),
+            "postgresql" => Ok(Dialect::Postgresql),
+            "mysql" | "mariadb" => Ok(Dialect::Mysql),
+            "sqlite" => Ok(Dialect::Sqlite),
             _ => {
-                let allowed = "postgresql, mysql (also for MariaDB) and sqlite";
-                let text = format!("the database is {name:?}; supported are {allowed}");
+                let expected = "postgresql, mysql (also for MariaDB) or sqlite";
+                let text = format!("the database is {name:?}; expected {expected}");
                 Err(Error::new(ErrorKind::Unsupported, text))
             }
         }
     }
+}
 
+impl Dialect {
     /// Returns the statement that creates the table, for your migrations.
     pub const fn create_table(self) -> &'static str {
         match self {
-            Database::Postgresql | Database::Sqlite => {
+            Dialect::Postgresql | Dialect::Sqlite => {
                 "CREATE TABLE fencelock_fence (
   name text PRIMARY KEY,
   token bigint NOT NULL,
@@ -79,7 +79,7 @@ impl Database {
             //
             // MySQL 5.7 ignores a CHECK. The word ENFORCED makes it reject the table instead, and
             // MariaDB doesn't know that word.
-            Database::Mysql => {
+            Dialect::Mysql => {
                 "CREATE TABLE fencelock_fence (
   name varbinary(1024) PRIMARY KEY,
   token bigint NOT NULL,
@@ -100,7 +100,7 @@ impl Database {
         let newest = "ON CONFLICT (name) DO UPDATE SET token = \
                       CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END";
         match (self, limit) {
-            (Database::Postgresql, Some(limit)) => format!(
+            (Dialect::Postgresql, Some(limit)) => format!(
                 "{table} AS f (name, token) SELECT CAST(:name AS text), CAST(:token AS bigint) FROM \
                  (SELECT set_config('fencelock.was', current_setting('lock_timeout'), true), \
                  set_config('lock_timeout', '{}', true)) AS wait {newest} \
@@ -108,10 +108,10 @@ impl Database {
                 // 0 would mean no limit.
                 limit.as_millis().clamp(1, i32::MAX as u128)
             ),
-            (Database::Postgresql | Database::Sqlite, _) => {
+            (Dialect::Postgresql | Dialect::Sqlite, _) => {
                 format!("{table} AS f (name, token) VALUES (:name, :token) {newest}")
             }
-            (Database::Mysql, limit) => {
+            (Dialect::Mysql, limit) => {
                 let seconds = limit.map(|limit| limit.as_secs_f64().ceil());
                 // Only MariaDB runs this part. MySQL treats it as a comment.
                 let wait = seconds.map_or_else(String::new, |seconds| {
@@ -146,9 +146,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_database_is_found_by_its_name_and_others_are_refused() {
-        assert_eq!(Database::named("mariadb").unwrap(), Database::Mysql);
-        let error = Database::named("oracle").unwrap_err();
+    fn a_dialect_is_parsed_from_its_name_and_other_names_are_rejected() {
+        assert_eq!(Dialect::from_str("mariadb").unwrap(), Dialect::Mysql);
+        let error = Dialect::from_str("oracle").unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unsupported);
         assert!(error.to_string().contains("postgresql, mysql"), "{error}");
     }
@@ -156,15 +156,15 @@ mod tests {
     #[test]
     fn the_page_has_the_table_of_today() {
         let page = include_str!("../../docs/transactions.md");
-        assert!(page.contains(Database::Postgresql.create_table()));
+        assert!(page.contains(Dialect::Postgresql.create_table()));
     }
 
     #[test]
     fn a_limit_of_the_wait_is_never_rounded_to_none() {
         let moment = Some(Duration::from_micros(1));
-        assert!(Database::Postgresql.fence_sql(moment).contains("'lock_timeout', '1'"));
-        assert!(Database::Mysql.fence_sql(moment).contains("timeout=1 "));
+        assert!(Dialect::Postgresql.fence_sql(moment).contains("'lock_timeout', '1'"));
+        assert!(Dialect::Mysql.fence_sql(moment).contains("timeout=1 "));
         let years = Some(Duration::from_secs(10 * 365 * 24 * 3600));
-        assert!(Database::Postgresql.fence_sql(years).contains("'2147483647'"));
+        assert!(Dialect::Postgresql.fence_sql(years).contains("'2147483647'"));
     }
 }

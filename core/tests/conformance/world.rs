@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use fencelock::{
-    Client, ClientOptions, Ended, Error, Lease, Lock, LockInfo, LockOptions, Result as Answer,
+    Client, ClientOptions, Error, Lease, LeaseEnd, Lock, LockInfo, LockOptions, Result as Answer,
     Token,
 };
 use serde_json::Value;
@@ -102,12 +102,13 @@ impl World {
                 self.locks.insert(text(step, "as")?.to_owned(), lock);
             }
             "lock_all" => {
-                let lock = self.client(step)?.lock_all(texts_of(step, "names")?)?;
+                let options = lock_options(step)?;
+                let lock = self.client(step)?.lock_all_with(texts_of(step, "names")?, options)?;
                 self.locks.insert(text(step, "as")?.to_owned(), lock);
             }
             "acquire" => {
                 let limit = maybe_time_of(step, "timeout_ms")?;
-                let lease = self.lock(step)?.acquire_within(limit).await?;
+                let lease = acquire(self.lock(step)?, limit).await?;
                 self.keep(text(step, "as")?, lease);
             }
             "try_acquire" => {
@@ -122,7 +123,7 @@ impl World {
             "start_acquire" => {
                 let lock = self.lock(step)?.clone();
                 let limit = maybe_time_of(step, "timeout_ms")?;
-                let task = tokio::spawn(async move { lock.acquire_within(limit).await });
+                let task = tokio::spawn(async move { acquire(&lock, limit).await });
                 self.waiting.insert(text(step, "as")?.to_owned(), task);
             }
             "await_acquire" => {
@@ -145,7 +146,7 @@ impl World {
             "wait_lost" => {
                 let limit = maybe_time_of(step, "within_ms")?.unwrap_or(PATIENCE);
                 let ended = timeout(limit, self.lease(step)?.ended()).await;
-                expect(step, ended == Ok(Ended::Lost))?;
+                expect(step, ended == Ok(LeaseEnd::Lost))?;
             }
             "remaining" => bounded(step, "remaining", self.lease(step)?.remaining())?,
             "token" => self.token(step)?,
@@ -290,6 +291,13 @@ impl World {
     }
 }
 
+async fn acquire(lock: &Lock, timeout: Option<Duration>) -> Answer<Lease> {
+    match timeout {
+        Some(timeout) => lock.acquire_timeout(timeout).await,
+        None => lock.acquire().await,
+    }
+}
+
 fn find<'a, T>(things: &'a HashMap<String, T>, name: &str) -> Result<&'a T, String> {
     things.get(name).ok_or_else(|| format!("nothing has the name {name:?}"))
 }
@@ -319,6 +327,7 @@ fn client_options(step: &Object) -> Result<ClientOptions, Fault> {
 
 fn lock_options(step: &Object) -> Result<LockOptions, String> {
     let mut options = LockOptions::new()
+        .timeout(maybe_time_of(step, "timeout_ms")?)
         .max_hold(maybe_time_of(step, "max_hold_ms")?)
         .min_hold(maybe_time_of(step, "min_hold_ms")?);
     if let Some(ttl) = maybe_time_of(step, "ttl_ms")? {

@@ -78,7 +78,12 @@ async fn g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns(site: Site
     let waiting = lock(&client, "a", ms(30_000));
     let (interrupt, interrupted) = tokio::sync::oneshot::channel::<()>();
     let task = tokio::spawn(async move {
-        waiting.acquire_unless(None, async move { drop(interrupted.await) }).await
+        waiting
+            .acquire_unless(
+                fencelock::CallTimeout::NotGiven,
+                async move { drop(interrupted.await) },
+            )
+            .await
     });
     until("the waiter", || async { client.inspect("a").await.unwrap().queue.len() == 1 }).await;
     interrupt.send(()).unwrap();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use fencelock::Ended;
+use fencelock::LeaseEnd;
 use tokio::sync::Mutex;
 
 use crate::site::{Site, lock, ms, on_each_backend, soon};
@@ -40,7 +40,7 @@ async fn g8_releases_that_meet_are_all_told_the_truth_slow(site: Site) {
         let other = tokio::spawn(async move { other.release().await });
         lease.release().await.unwrap();
         other.await.unwrap().unwrap();
-        assert_eq!(lease.ended().await, Ended::Released);
+        assert_eq!(lease.ended().await, LeaseEnd::Released);
         assert!(!lease.is_lost());
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, Ended, Lock, LockOptions, LockState};
+use fencelock::{Client, LeaseEnd, Lock, LockOptions, LockState};
 use tokio::sync::Barrier;
 
 use crate::site::{Site, ms, on_each_backend, queue_up, soon, until};
@@ -191,7 +191,7 @@ async fn g1_the_times_of_several_names_count_from_the_last_one_slow(site: Site) 
     taken.release().await.unwrap();
     let lease = soon("both names", waiting).await.unwrap().unwrap();
     assert!(lease.is_held());
-    assert_eq!(soon("the end of a fixed lease", lease.ended()).await, Ended::Lost);
+    assert_eq!(soon("the end of a fixed lease", lease.ended()).await, LeaseEnd::Lost);
 }
 
 async fn g1_several_names_are_held_together_or_not_at_all_slow(site: Site) {

@@ -211,7 +211,7 @@ async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
         (None, unavailable, ms(1_050)),
     ] {
         let start = Instant::now();
-        let error = lock.acquire_within(timeout).await.unwrap_err();
+        let error = lock.acquire_unless(timeout.into(), std::future::pending()).await.unwrap_err();
         assert_eq!(error.kind().code(), code, "{timeout:?}: {error}");
         assert!(start.elapsed() < by + ms(400), "{timeout:?}: {:?}", start.elapsed());
     }

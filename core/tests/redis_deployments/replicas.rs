@@ -22,7 +22,7 @@ async fn g1_a_grant_that_no_replica_has_is_undone_and_reported() {
     pair.cut();
     for timeout in [None, Some(ms(0)), Some(LONG)] {
         let start = Instant::now();
-        let error = lock.acquire_within(timeout).await.unwrap_err();
+        let error = lock.acquire_unless(timeout.into(), std::future::pending()).await.unwrap_err();
         assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
         assert!(error.to_string().contains("1 replica did not acknowledge"), "{error}");
         assert!(start.elapsed() < ms(3_900), "{:?}", start.elapsed());

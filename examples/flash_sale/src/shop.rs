@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use fencelock::fence::Database;
+use fencelock::fence::Dialect;
 use rusqlite::{Connection, TransactionBehavior};
 
 use crate::Failure;
@@ -13,7 +13,7 @@ pub(crate) struct Shop(Connection);
 impl Shop {
     pub(crate) fn create(folder: &Path, stock: u64) -> Result<(), Failure> {
         let shop = Shop::open(folder)?.0;
-        shop.execute_batch(Database::Sqlite.create_table())?;
+        shop.execute_batch(Dialect::Sqlite.create_table())?;
         shop.execute_batch(
             "CREATE TABLE product (stock INTEGER NOT NULL);
              CREATE TABLE orders (id INTEGER PRIMARY KEY);",

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
-use fencelock::fence::{self, Database};
+use fencelock::fence::{self, Dialect};
 use fencelock::{ErrorKind, LockOptions};
 use pico_args::Arguments;
 use rusqlite::{Connection, named_params};
@@ -81,7 +81,7 @@ fn fence_sql(transaction: &Connection, lease: Option<&Lease>) -> Result<(), Fail
     if let Some(lease) = lease {
         let token = lease.token().get() as i64;
         let values = named_params! { ":name": lease.name(), ":token": token };
-        transaction.execute(&Database::Sqlite.fence_sql(None), values)?;
+        transaction.execute(&Dialect::Sqlite.fence_sql(None), values)?;
     }
     Ok(())
 }
@@ -92,7 +92,7 @@ fn overtaken(error: Failure, client: &Client) -> Result<bool, Failure> {
         Some(ErrorKind::Lost) => Ok(true),
         // The server was too slow for such a short ttl. If it's gone, this fails too.
         Some(ErrorKind::Unavailable) => Ok(client.inspect("product/123").map(|_| true)?),
-        _ if error.to_string().contains(fence::REFUSED) => Ok(true),
+        _ if error.to_string().contains(fence::CONSTRAINT_NAME) => Ok(true),
         _ => Err(error),
     }
 }

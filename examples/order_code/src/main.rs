@@ -54,7 +54,7 @@ impl Options {
             return Err(format!("unknown argument {unknown:?}; --help lists the options").into());
         }
         if !(1..=1000).contains(&options.threads) {
-            return Err(format!("--threads is {}; allowed is 1..=1000", options.threads).into());
+            return Err(format!("--threads is {}; expected 1..=1000", options.threads).into());
         }
         Ok(options)
     }

@@ -45,7 +45,7 @@ MUTANTS = [
            "let verdict = end.ask(&shared, &Problem::default()).await;",
            "let _ = end;\n            let verdict = Ok(ReleaseReply::Lost);"),
     ("client: the other names stay held when one is lost", CORE + "leases/parts.rs",
-     "if parts.ended().await == Ended::Lost {", "if parts.ended().await == Ended::Released {"),
+     "if parts.ended().await == LeaseEnd::Lost {", "if parts.ended().await == LeaseEnd::Released {"),
     ("client: a lease over several names is held while one of them is", CORE + "leases/parts.rs",
      "self.0.iter().all(|held| held.is_held())", "self.0.iter().any(|held| held.is_held())"),
     ("client: min_hold counts from the release", CORE + "leases/held.rs",

@@ -1,6 +1,6 @@
 //! Provides the SQL of `fencelock::fence` for transactions in Java.
 
-use fencelock::fence::{Database, REFUSED};
+use fencelock::fence::{CONSTRAINT_NAME, Dialect};
 use fencelock_shared::duration::WAIT;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
@@ -15,7 +15,7 @@ extern "system" fn Java_dev_fencelock_Native_fenceRefused<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
 ) -> JByteArray<'l> {
-    env.with_env(|env| env.byte_array_from_slice(REFUSED.as_bytes()))
+    env.with_env(|env| env.byte_array_from_slice(CONSTRAINT_NAME.as_bytes()))
         .resolve::<ThrowRuntimeExAndDefault>()
 }
 
@@ -27,7 +27,7 @@ extern "system" fn Java_dev_fencelock_Native_fenceTable<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     text_at_once(&mut env, &out, |env| {
-        let database = Database::named(&bytes::text(env, &database, "database")?)?;
+        let database = bytes::text(env, &database, "database")?.parse::<Dialect>()?;
         Ok(database.create_table().to_owned())
     })
 }
@@ -42,7 +42,7 @@ extern "system" fn Java_dev_fencelock_Native_fenceSql<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     text_at_once(&mut env, &out, |env| {
-        let database = Database::named(&bytes::text(env, &database, "database")?)?;
+        let database = bytes::text(env, &database, "database")?.parse::<Dialect>()?;
         Ok(database.fence_sql(bytes::time(seconds, nanos, "timeout", WAIT)?))
     })
 }

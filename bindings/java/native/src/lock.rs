@@ -42,7 +42,7 @@ extern "system" fn Java_dev_fencelock_Native_acquire<'l>(
         let lock = get::<Lock>(handle)?;
         let timeout = bytes::time(seconds, nanos, "timeout", WAIT)?;
         fencelock::check_timeout(timeout)?;
-        Ok(lock.acquire(caller, timeout, cancelled))
+        Ok(lock.acquire(caller, timeout.into(), cancelled))
     })
 }
 

@@ -87,7 +87,7 @@ impl Namespace {
     pub(super) fn parse(text: &str) -> Result<Self> {
         let refused = |fault: &str| {
             Error::invalid(format!(
-                "collection is {text:?} and {fault}; it takes `database.collection`, without `$` and NUL, the database without any of `/\\. \"`, the collection not beginning with `system.`, 200 bytes at most"
+                "collection is {text:?} and {fault}; expected `database.collection`, without `$` and NUL, the database without any of `/\\. \"`, the collection not beginning with `system.`, 200 bytes at most"
             ))
         };
         let (database, collection) =

@@ -26,7 +26,7 @@ impl Prefix {
         let hash_tag = braces == 2 && hashed_part(prefix.as_bytes()).len() < prefix.len();
         if prefix.contains('\0') || (braces > 0 && !hash_tag) {
             return Err(Error::invalid(format!(
-                "prefix {prefix:?} is not allowed; allowed is text without NUL that has no braces, or exactly one cluster hash tag such as {{app}}"
+                "prefix is {prefix:?}; expected text without NUL that has no braces, or exactly one cluster hash tag such as {{app}}"
             )));
         }
         // Creates the table of tags now. Otherwise, all threads that acquire their first lock

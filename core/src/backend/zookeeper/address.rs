@@ -5,7 +5,7 @@ use crate::config::url::Target;
 use crate::error::{Error, Result};
 use crate::name::Name;
 
-const ALLOWED: &str = "allowed is zookeeper://[user:password@]host[:port],host[:port][/chroot]";
+const ALLOWED: &str = "expected zookeeper://[user:password@]host[:port],host[:port][/chroot]";
 
 /// The servers, chroot and credentials in a URL. The `Debug` output contains no password.
 #[derive(Clone)]
@@ -121,14 +121,14 @@ impl Root {
         if root != "/" {
             check_path(path).map_err(|fault| {
                 Error::invalid(format!(
-                    "root is {root:?}, which {fault}; allowed is an absolute path such as /fencelock, or /"
+                    "root is {root:?}, which {fault}; expected an absolute path such as /fencelock, or /"
                 ))
             })?;
         }
         let is_system = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
         if is_system(&format!("{chroot}{path}")) {
             return Err(Error::invalid(
-                "root is below /zookeeper, which is the servers' own; allowed is an absolute path such as /fencelock, or /",
+                "root is below /zookeeper, which is the servers' own; expected an absolute path such as /fencelock, or /",
             ));
         }
         Ok(Root { path: path.to_owned(), is_top: path.is_empty() && chroot.is_empty() })

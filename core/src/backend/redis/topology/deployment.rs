@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
-const ALLOWED: &str = "allowed are redis://[user:password@]host[:port][/database], redis+unix:///path[?db=&username=&password=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
+const ALLOWED: &str = "expected redis://[user:password@]host[:port][/database], redis+unix:///path[?db=&username=&password=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
 
 /// Options of redis-py, go-redis, Lettuce, ioredis and Celery that locks don't need. An option that
 /// selects the server, the database or the keys must not be here.

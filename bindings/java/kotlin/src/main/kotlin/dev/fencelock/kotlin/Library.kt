@@ -63,7 +63,7 @@ internal fun String.checked(what: String): String {
     try {
         encodeToByteArray(throwOnInvalidSequence = true)
     } catch (_: CharacterCodingException) {
-        throw InvalidArgumentException("$what is no Unicode: it has half a surrogate pair; allowed is text that has UTF-8")
+        throw InvalidArgumentException("$what is no Unicode: it has half a surrogate pair; expected text that has UTF-8")
     }
     return this
 }
