@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::backend::{Backend, Request};
-use crate::config::url::Target;
+use crate::backend::{Backend, ReplyFuture};
+use crate::config::url::BackendUrl;
 use crate::diagnostics::deadlock::Deadlock;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
@@ -15,7 +15,7 @@ use crate::leases::suspicion::search;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
-use crate::runtime::clock::within;
+use crate::runtime::clock::with_timeout;
 use crate::runtime::engine::Engine;
 
 /// The connections to one backend, with one watchdog and one wake-up channel for all locks.
@@ -46,8 +46,8 @@ impl Client {
 
     /// Like [`connect`](Client::connect), with options. They override the options in the URL.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
-        let (target, from_url) = Target::parse(url)?;
-        let settings = options.or(from_url).settled(target.backend_kind()?)?;
+        let (target, from_url) = BackendUrl::parse(url)?;
+        let settings = options.or(from_url).into_settings(target.backend_kind()?)?;
         Ok(Client { home: Arc::new(ClientHandle::connect(target, settings).await?) })
     }
 
@@ -204,12 +204,12 @@ impl Client {
     }
 
     /// Sends one administrative request, within the request timeout.
-    async fn ask<T>(&self, request: impl FnOnce(&dyn Backend) -> Request<T>) -> Result<T> {
+    async fn ask<T>(&self, request: impl FnOnce(&dyn Backend) -> ReplyFuture<T>) -> Result<T> {
         let shared = self.home.shared()?;
         shared.check_usable()?;
         let limit = shared.settings.request_timeout;
-        let answer = async { within(limit, request(&*shared.backend)).await };
-        shared.call(answer).await.unwrap_or_else(|| Err(Error::no_answer(limit)))
+        let answer = async { with_timeout(limit, request(&*shared.backend)).await };
+        shared.call(answer).await.unwrap_or_else(|| Err(Error::no_reply(limit)))
     }
 }
 

@@ -179,26 +179,26 @@ impl Error {
     }
 
     /// Marks the error as a lasting one: the same request would fail again a moment later.
-    pub(crate) fn lasting(mut self) -> Self {
+    pub(crate) fn permanent(mut self) -> Self {
         self.lasting = true;
         self
     }
 
     /// Marks the error of a request that took effect although it failed. The caller must undo its
     /// effect.
-    pub(crate) fn undo(mut self) -> Self {
+    pub(crate) fn applied(mut self) -> Self {
         self.lasting = true;
         self.to_be_undone = true;
         self
     }
 
     /// Returns true if the same request may succeed a moment later.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         self.kind == ErrorKind::Unavailable && !self.lasting
     }
 
     /// Returns true if the request took effect although it failed.
-    pub(crate) fn is_to_be_undone(&self) -> bool {
+    pub(crate) fn was_applied(&self) -> bool {
         self.to_be_undone
     }
 
@@ -233,7 +233,7 @@ impl Error {
         Error::new(ErrorKind::Cancelled, "the wait was cancelled").of_lock(name)
     }
 
-    pub(crate) fn no_answer(within: Duration) -> Self {
+    pub(crate) fn no_reply(within: Duration) -> Self {
         Error::unavailable(format!("the server did not answer within {} ms", within.as_millis()))
     }
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::backend::{ReleaseReply, RenewReply};
 use crate::diagnostics::stats::Loss;
 use crate::error::{Error, ErrorKind, Result};
-use crate::leases::held::{Held, LeaseEnd, State};
+use crate::leases::held_lease::{Held, LeaseEnd, State};
 use crate::leases::parts::Parts;
 use crate::leases::release::{WITHDRAWAL, release, release_in_background};
 use crate::leases::{Shared, SharedRef};
 use crate::options::LockOptions;
+use crate::protocol::messages::{ReleaseReply, RenewReply};
 use crate::protocol::sql::check_transaction;
-use crate::runtime::clock::{Instant, within};
+use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 use crate::token::Token;
@@ -39,7 +39,7 @@ pub struct Lease {
 
 impl Lease {
     pub(crate) fn new(
-        held: Arc<Held>,
+        held: Arc<HeldLease>,
         shared: Arc<Shared>,
         held_in: Option<Arc<OnceLock<String>>>,
     ) -> Self {
@@ -219,9 +219,9 @@ impl Lease {
         let sent = Instant::now();
         let renewals = self.parts.iter().map(|held| held.renewal(ttl, sent)).collect();
         let renewal = async { self.shared.backend.renew(renewals).await };
-        let results = match self.shared.call(within(limit, renewal)).await {
+        let results = match self.shared.call(with_timeout(limit, renewal)).await {
             Some(results) => results,
-            None => Err(Error::no_answer(limit)),
+            None => Err(Error::no_reply(limit)),
         };
         let results = results.map_err(|e| e.of_lock(&self.parts.first().waiter.name))?;
         for (held, renewed) in self.parts.iter().zip(results) {

@@ -10,19 +10,20 @@ use futures_util::future::join;
 use tokio::time::sleep;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::backend::{AcquireReply, LockRequest, Mode, Request};
+use crate::backend::ReplyFuture;
+use crate::diagnostics::describe::{explained, timeout as timed_out};
 use crate::diagnostics::stats::{Counters, Outcome as Waited};
-use crate::diagnostics::timeout_error::{explained, timeout as timed_out};
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::Lease;
 use crate::leases::Shared;
-use crate::leases::held::Held;
+use crate::leases::held_lease::HeldLease;
 use crate::leases::home::ClientHandle;
 use crate::leases::registry::Inbox;
 use crate::leases::release::Withdrawal;
 use crate::leases::suspicion::DeadlockProbe;
 use crate::name::Name;
 use crate::options::{CallTimeout, LockOptions, check_timeout};
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::sql::check_transaction;
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, Limits, Wait};
 use crate::runtime::caller::{Caller, OwnerMetadata};
@@ -179,8 +180,8 @@ impl Lock {
         };
         check_timeout(timeout)?;
         let (first, limit) = match timeout {
-            Some(limit) if limit.is_zero() => (Mode::Try, None),
-            limit => (Mode::Enqueue, limit),
+            Some(limit) if limit.is_zero() => (AcquireMode::Try, None),
+            limit => (AcquireMode::Enqueue, limit),
         };
         match self.contend(first, limit, cancelled).await? {
             Some(lease) => Ok(lease),
@@ -210,7 +211,7 @@ impl Lock {
     /// `Unavailable` if the request got no answer, and the other errors of
     /// [`acquire`](Lock::acquire).
     pub async fn try_acquire(&self) -> Result<Option<Lease>> {
-        self.contend(Mode::Try, None, pending()).await
+        self.contend(AcquireMode::Try, None, pending()).await
     }
 
     /// Waits for the lock, runs `work` and releases the lock.
@@ -250,7 +251,7 @@ impl Lock {
 
     async fn contend(
         &self,
-        first: Mode,
+        first: AcquireMode,
         timeout: Option<Duration>,
         cancelled: impl Future<Output = ()> + Send,
     ) -> Result<Option<Lease>> {
@@ -274,7 +275,7 @@ impl Lock {
         &self,
         shared: &Arc<Shared>,
         caller: &Caller,
-        first: Mode,
+        first: AcquireMode,
         timeout: Option<Duration>,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
     ) -> Result<Option<Lease>> {
@@ -362,7 +363,7 @@ struct Asked<'a> {
     name: &'a Name,
     options: &'a LockOptions,
     caller: &'a Caller,
-    first: Mode,
+    first: AcquireMode,
     timeout: Option<Duration>,
 }
 
@@ -378,7 +379,7 @@ struct Acquire<'a> {
     suspicion: &'a mut DeadlockProbe,
     waiter: Arc<LockRequest>,
     inbox: Arc<Inbox>,
-    look: Option<Request<AcquireReply>>,
+    look: Option<ReplyFuture<AcquireReply>>,
     /// True if the waiter has a lease, or if its withdrawal has begun.
     is_settled: bool,
     /// Makes closing the client wait until the withdrawal has begun.
@@ -403,11 +404,11 @@ impl<'a> Acquire<'a> {
         let options = asked.options;
         let text = options.metadata.as_ref().unwrap_or(&shared.metadata).clone();
         let waiter = Arc::new(LockRequest {
-            owner: shared.backend.owner(),
+            owner: shared.backend.new_owner_id(),
             name: asked.name.clone(),
             ttl: options.ttl,
             limit: options.waiter_limit(),
-            about: OwnerMetadata { text, caller: asked.caller.clone() },
+            metadata: OwnerMetadata { text, caller: asked.caller.clone() },
         });
         Ok(Acquire {
             shared,
@@ -429,7 +430,7 @@ impl<'a> Acquire<'a> {
     ) -> Result<Outcome> {
         let period =
             self.shared.settings.backend_kind.poll_schedule().poll_interval(self.waiter.ttl);
-        let mut event = Event::Begun { jitter: self.waiter.owner.share_of(period / 10) };
+        let mut event = Event::Begun { jitter: self.waiter.owner.jitter(period / 10) };
         loop {
             match self.wait.on(event, Instant::now()) {
                 Action::Wait(look, until) => {
@@ -499,7 +500,7 @@ impl<'a> Acquire<'a> {
                 }
                 Event::Answer(look)
             }
-            notice = self.inbox.next() => Event::Notice(notice),
+            notice = self.inbox.next() => Event::Notification(notice),
             () = cancelled => Event::Cancelled,
             () = sleep(pause) => Event::Time,
         }
@@ -507,7 +508,7 @@ impl<'a> Acquire<'a> {
 
     fn hold(mut self, grant: Grant) -> Result<Lease> {
         self.is_settled = true;
-        let held = Arc::new(Held::new(
+        let held = Arc::new(HeldLease::new(
             self.waiter.clone(),
             grant,
             self.options,

@@ -6,21 +6,15 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::settings::{SentinelUser, Settings, TlsFiles};
+use crate::config::settings::{SentinelCredentials, Settings, TlsFiles};
 use crate::error::{Error, Result};
+use crate::protocol::messages::NO_LIMIT;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
 const LONGEST_WAIT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const MAX_TEXT_BYTES: usize = 256;
 const HIGHEST_LIMIT: u32 = 1_000_000;
-/// The limit of a shared lease.
-pub(crate) const NO_LIMIT: u32 = u32::MAX;
-
-/// Returns a limit as `inspect` shows it.
-pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
-    (limit != NO_LIMIT).then_some(limit)
-}
 
 /// The options of a lock. [`Client::lock_with`](crate::Client::lock_with) checks them before any
 /// I/O.
@@ -270,7 +264,7 @@ pub struct ClientOptions {
     pub(crate) replicas: Option<u32>,
     pub(crate) longest_ttl: Option<Duration>,
     pub(crate) tls: TlsFiles,
-    pub(crate) sentinel: SentinelUser,
+    pub(crate) sentinel: SentinelCredentials,
     pub(crate) lazy: Option<bool>,
     pub(crate) language: Option<&'static str>,
 }
@@ -511,7 +505,7 @@ mod tests {
     #[test]
     fn g10_ttl_and_max_hold_are_checked_and_cut_to_milliseconds() {
         let ms = Duration::from_millis;
-        let settings = ClientOptions::new().settled(BackendKind::Memory).unwrap();
+        let settings = ClientOptions::new().into_settings(BackendKind::Memory).unwrap();
         for (ttl, expected) in [
             (Duration::ZERO, "INVALID_ARGUMENT"),
             (Duration::from_nanos(1), "INVALID_ARGUMENT"),
@@ -553,13 +547,13 @@ mod tests {
             (lock().min_hold(Duration::from_secs(1)), &[ZooKeeper], "UNSUPPORTED"),
         ] {
             for &family in families {
-                let settings = ClientOptions::new().settled(family).unwrap();
+                let settings = ClientOptions::new().into_settings(family).unwrap();
                 let checked = options.clone().checked(&settings);
                 assert_eq!(code(checked), expected, "{family}: {options:?}");
             }
         }
         let plain = ClientOptions::new().node_layout(NodeLayout::Plain);
-        let plain = plain.settled(ZooKeeper).unwrap();
+        let plain = plain.into_settings(ZooKeeper).unwrap();
         assert_eq!(code(lock().shared().checked(&plain)), "UNSUPPORTED");
     }
 

@@ -9,38 +9,39 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 use super::select::connect;
-use super::{
-    AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
-};
+use super::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::OwnerId;
-use crate::runtime::clock::within;
+use crate::runtime::clock::with_timeout;
 use crate::token::Token;
 
 /// A backend that connects at its first request.
 pub(super) struct Lazy(Arc<Shared>);
 
 struct Shared {
-    target: Target,
+    target: BackendUrl,
     settings: Settings,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     connected: OnceCell<Arc<dyn Backend>>,
 }
 
 impl Lazy {
-    pub(super) fn new(target: Target, settings: Settings, events: Arc<dyn Events>) -> Self {
+    pub(super) fn new(target: BackendUrl, settings: Settings, events: Arc<dyn EventSink>) -> Self {
         Lazy(Arc::new(Shared { target, settings, events, connected: OnceCell::new() }))
     }
 
     fn ask<T: 'static>(
         &self,
-        request: impl FnOnce(&dyn Backend) -> Request<T> + Send + 'static,
-    ) -> Request<T> {
+        request: impl FnOnce(&dyn Backend) -> ReplyFuture<T> + Send + 'static,
+    ) -> ReplyFuture<T> {
         if let Some(backend) = self.0.connected.get() {
             return request(&**backend);
         }
@@ -62,16 +63,19 @@ impl Shared {
         let connecting = self
             .connected
             .get_or_try_init(|| connect(&self.target, &self.settings, self.events.clone()));
-        within(limit, connecting).await.unwrap_or_else(|| Err(Error::no_answer(limit))).cloned()
+        with_timeout(limit, connecting)
+            .await
+            .unwrap_or_else(|| Err(Error::no_reply(limit)))
+            .cloned()
     }
 }
 
 impl Backend for Lazy {
-    fn owner(&self) -> OwnerId {
-        self.0.connected.get().map_or_else(OwnerId::random, |backend| backend.owner())
+    fn new_owner_id(&self) -> OwnerId {
+        self.0.connected.get().map_or_else(OwnerId::random, |backend| backend.new_owner_id())
     }
 
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
         self.ask(move |backend| backend.acquire(&waiter, mode))
     }
@@ -80,10 +84,10 @@ impl Backend for Lazy {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
-    ) -> Request<ReleaseReply> {
+        tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply> {
         match self.0.connected.get() {
-            Some(backend) => backend.release(waiter, token, mark),
+            Some(backend) => backend.release(waiter, token, tombstone),
             // This waiter never sent a request.
             None => Box::pin(std::future::ready(Ok(ReleaseReply::Lost))),
         }
@@ -93,14 +97,14 @@ impl Backend for Lazy {
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        mark: bool,
+        tombstone: bool,
         left: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
-        self.ask(move |backend| backend.release_after(&waiter, token, mark, left))
+        self.ask(move |backend| backend.release_after(&waiter, token, tombstone, left))
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         self.ask(move |backend| backend.renew(leases))
     }
 
@@ -108,29 +112,29 @@ impl Backend for Lazy {
         self.0.connected.get().map_or(0, |backend| backend.shard(name))
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
         self.ask(move |backend| backend.inspect(&name))
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         self.ask(|backend| backend.list())
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         self.ask(|backend| backend.guarantees())
     }
 
-    fn can_list_often(&self) -> Request<bool> {
+    fn can_list_often(&self) -> ReplyFuture<bool> {
         self.ask(|backend| backend.can_list_often())
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let name = name.clone();
         self.ask(move |backend| backend.force_release(&name))
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         match self.0.connected.get() {
             Some(backend) => backend.close(),
             None => Box::pin(std::future::ready(Ok(()))),

@@ -4,15 +4,18 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use super::{AcquireReply, Backend, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request};
-use crate::backend::Events;
-use crate::config::url::Target;
+use super::{Backend, ReplyFuture};
+use crate::backend::EventSink;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
 use crate::name::Name;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::ClientId;
-use crate::protocol::table::{Entry, Owner, TableEnv};
+use crate::protocol::table::{LockRecord, Owner, TableEnv};
 use crate::runtime::clock::{Instant, unix_micros};
 use crate::runtime::fork::PerProcess;
 use crate::token::Token;
@@ -26,7 +29,7 @@ pub(super) struct Memory {
 impl Memory {
     /// Opens the space of the URL. `memory:` is private to the client, and `memory:NAME` is shared
     /// within the process.
-    pub(super) fn open(target: &Target, events: &Arc<dyn Events>) -> Result<Self> {
+    pub(super) fn open(target: &BackendUrl, events: &Arc<dyn EventSink>) -> Result<Self> {
         let name = target.after_scheme();
         let space = if name.is_empty() {
             Arc::default()
@@ -48,7 +51,7 @@ impl Memory {
         waiter: &LockRequest,
         token: Option<Token>,
         rest: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let owner = waiter.owner;
         done(
             self.space()
@@ -78,12 +81,12 @@ fn shared_space(name: &str) -> Arc<Mutex<Space>> {
         .clone()
 }
 
-fn done<T: Send + 'static>(value: T) -> Request<T> {
+fn done<T: Send + 'static>(value: T) -> ReplyFuture<T> {
     Box::pin(std::future::ready(Ok(value)))
 }
 
 impl Backend for Memory {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let me = Owner::new(waiter, self.client);
         done(self.space().at(&waiter.name, |entry, around| entry.acquire(me, mode, around)))
     }
@@ -92,8 +95,8 @@ impl Backend for Memory {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        _mark: bool,
-    ) -> Request<ReleaseReply> {
+        _tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply> {
         self.end(waiter, token, Duration::ZERO)
     }
 
@@ -101,13 +104,13 @@ impl Backend for Memory {
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        _mark: bool,
+        _tombstone: bool,
         left: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         self.end(waiter, Some(token), left)
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let mut space = self.space();
         let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
             Ok(space.at(&waiter.name, |entry, around| entry.renew(waiter.owner, *ttl, around)))
@@ -115,11 +118,11 @@ impl Backend for Memory {
         done(renewed.collect())
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         done(self.space().at(name, |entry, around| entry.info(name, around)))
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         let mut space = self.space();
         let names: Vec<_> = space.locks.keys().cloned().collect();
         let mut infos: Vec<_> = names
@@ -131,16 +134,16 @@ impl Backend for Memory {
         done(infos)
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         done(self.space().at(name, |entry, around| entry.force_release(around)))
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let text = "These locks exclude only the threads and tasks of this process.";
         done(vec![Guarantee::new("reach", Safety::Safe, text)])
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         done(())
     }
 }
@@ -148,7 +151,7 @@ impl Backend for Memory {
 /// All locks of one space.
 #[derive(Default)]
 struct Space {
-    locks: HashMap<Name, Entry>,
+    locks: HashMap<Name, LockRecord>,
     surroundings: Around,
 }
 
@@ -157,12 +160,12 @@ struct Space {
 /// The last token is kept for all names together, so a name that isn't in use takes no memory.
 #[derive(Default)]
 struct Around {
-    clients: HashMap<ClientId, Weak<dyn Events>>,
+    clients: HashMap<ClientId, Weak<dyn EventSink>>,
     last_token: u64,
 }
 
 impl Space {
-    fn at<T>(&mut self, name: &Name, step: impl FnOnce(&mut Entry, &mut Around) -> T) -> T {
+    fn at<T>(&mut self, name: &Name, step: impl FnOnce(&mut LockRecord, &mut Around) -> T) -> T {
         let mut entry = self.locks.remove(name).unwrap_or_default();
         let result = step(&mut entry, &mut self.surroundings);
         if !entry.is_empty() {
@@ -173,7 +176,7 @@ impl Space {
 }
 
 impl Around {
-    fn tell(&self, client: ClientId, what: impl FnOnce(&dyn Events)) {
+    fn tell(&self, client: ClientId, what: impl FnOnce(&dyn EventSink)) {
         if let Some(events) = self.clients.get(&client).and_then(Weak::upgrade) {
             what(&*events);
         }
@@ -185,12 +188,12 @@ impl TableEnv for Around {
         Instant::now()
     }
 
-    fn mint(&mut self) -> Token {
-        self.last_token = self.floor();
+    fn next_token(&mut self) -> Token {
+        self.last_token = self.min_token();
         Token::at_least(self.last_token)
     }
 
-    fn floor(&self) -> u64 {
+    fn min_token(&self) -> u64 {
         unix_micros().max(self.last_token + 1)
     }
 

@@ -16,8 +16,8 @@ use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::Result;
 use crate::name::Name;
-pub(crate) use crate::protocol::messages::{
-    AcquireReply, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
@@ -42,10 +42,10 @@ mod zookeeper;
 ///
 /// It owns all its data, so a cancelled caller can pass it to a background task. Dropping it loses
 /// the answer but doesn't undo the request.
-pub(crate) type Request<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
+pub(crate) type ReplyFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
 
 /// Receives the events that a backend reports without a request, such as a grant.
-pub(crate) trait Events: Send + Sync {
+pub(crate) trait EventSink: Send + Sync {
     /// The backend granted the lock to this waiter.
     fn granted(&self, owner: OwnerId, token: u64);
 
@@ -67,15 +67,15 @@ pub(crate) trait Events: Send + Sync {
 
 /// A backend. Every method makes one request, and the caller limits its time.
 ///
-/// The backend reports all other events to the [`Events`] that it was created with.
+/// The backend reports all other events to the [`EventSink`] that it was created with.
 pub(crate) trait Backend: Send + Sync + 'static {
     /// Returns an owner id for a new waiter.
-    fn owner(&self) -> OwnerId {
+    fn new_owner_id(&self) -> OwnerId {
         OwnerId::random()
     }
 
     /// Makes one look for a waiter.
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply>;
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply>;
 
     /// Releases a lease, or withdraws a waiter if `token` is `None`.
     ///
@@ -86,8 +86,8 @@ pub(crate) trait Backend: Send + Sync + 'static {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
-    ) -> Request<ReleaseReply>;
+        tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply>;
 
     /// Releases a lease like [`release`](Backend::release), but keeps its name taken for `left`.
     ///
@@ -96,15 +96,15 @@ pub(crate) trait Backend: Send + Sync + 'static {
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        mark: bool,
+        tombstone: bool,
         _left: Duration,
-    ) -> Request<ReleaseReply> {
-        self.release(waiter, Some(token), mark)
+    ) -> ReplyFuture<ReleaseReply> {
+        self.release(waiter, Some(token), tombstone)
     }
 
     /// Renews leases. Returns one result for each, in the same order. An outer error applies to all
     /// of them.
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>>;
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>>;
 
     /// Returns the number of the shard that has this name.
     ///
@@ -114,28 +114,28 @@ pub(crate) trait Backend: Send + Sync + 'static {
     }
 
     /// Returns the state of a name.
-    fn inspect(&self, name: &Name) -> Request<LockInfo>;
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo>;
 
     /// Returns all names that have a holder or a waiter.
-    fn list(&self) -> Request<Vec<LockInfo>>;
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>>;
 
     /// Returns the guarantees of the deployment, as reported by its servers.
-    fn guarantees(&self) -> Request<Vec<Guarantee>>;
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>>;
 
     /// Returns the setting that makes the backend delete held locks, if there is one.
-    fn eviction(&self) -> Request<Option<Guarantee>> {
+    fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Returns true if [`list`](Backend::list) is cheap enough for waiters to call it.
-    fn can_list_often(&self) -> Request<bool> {
+    fn can_list_often(&self) -> ReplyFuture<bool> {
         Box::pin(std::future::ready(Ok(true)))
     }
 
     /// Ends all current leases of the name, including those of other clients. Returns false if
     /// there were none.
-    fn force_release(&self, name: &Name) -> Request<bool>;
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool>;
 
     /// Closes the connections. No request follows.
-    fn close(&self) -> Request<()>;
+    fn close(&self) -> ReplyFuture<()>;
 }

@@ -12,23 +12,27 @@ use super::mongodb;
 use super::redis;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
-use super::{Backend, Events, lazy};
+use super::{Backend, EventSink, lazy};
 use crate::config::settings::{BackendKind, Settings};
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
 /// Returns a backend that connects at its first request.
 pub(crate) fn lazy(
-    target: &Target,
+    target: &BackendUrl,
     settings: &Settings,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
 ) -> Arc<dyn Backend> {
     Arc::new(lazy::Lazy::new(target.clone(), settings.clone(), events))
 }
 
 /// Checks the URL and the settings without I/O.
 #[allow(unused_variables, reason = "used with the features of the servers")]
-pub(crate) fn check(target: &Target, settings: &Settings, events: Arc<dyn Events>) -> Result<()> {
+pub(crate) fn check(
+    target: &BackendUrl,
+    settings: &Settings,
+    events: Arc<dyn EventSink>,
+) -> Result<()> {
     match settings.backend_kind {
         #[cfg(feature = "redis")]
         BackendKind::Redis => redis::Redis::new(target, settings, events).map(drop),
@@ -47,9 +51,9 @@ pub(crate) fn check(target: &Target, settings: &Settings, events: Arc<dyn Events
 /// The futures of the drivers are large, and callers may have small stacks. So these futures are on
 /// the heap.
 pub(crate) async fn connect(
-    target: &Target,
+    target: &BackendUrl,
     settings: &Settings,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
 ) -> Result<Arc<dyn Backend>> {
     match target.backend_kind()? {
         #[cfg(feature = "memory")]

@@ -3,19 +3,19 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use super::{AcquireReply, Queued};
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{AcquireReply, Queued};
+use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 /// Long enough for a busy machine. Only a hang takes longer.
-pub(crate) const PATIENCE: Duration = ms(60_000);
+pub(crate) const HANG_TIMEOUT: Duration = ms(60_000);
 
 pub(crate) const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
 #[track_caller]
-pub(crate) fn granted(look: AcquireReply) -> (Token, Term) {
+pub(crate) fn granted(look: AcquireReply) -> (Token, Validity) {
     match look {
         AcquireReply::Granted(token, term) => (token, term),
         other => panic!("not granted: {other:?}"),
@@ -31,15 +31,20 @@ pub(crate) fn queued(look: AcquireReply) -> Queued {
 }
 
 /// Waits for the future. Panics with `what` if it takes too long.
-pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("never came: {what}"))
+pub(crate) async fn expect_soon<F: Future>(what: &str, future: F) -> F::Output {
+    tokio::time::timeout(HANG_TIMEOUT, future)
+        .await
+        .unwrap_or_else(|_| panic!("never came: {what}"))
 }
 
 /// Waits until the condition holds.
-pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
+pub(crate) async fn wait_until<F: Future<Output = bool>>(
+    what: &str,
+    mut condition: impl FnMut() -> F,
+) {
     let start = Instant::now();
-    while !soon(what, condition()).await {
-        assert!(start.elapsed() < PATIENCE, "never came: {what}");
+    while !expect_soon(what, condition()).await {
+        assert!(start.elapsed() < HANG_TIMEOUT, "never came: {what}");
         tokio::time::sleep(ms(2)).await;
     }
 }

@@ -34,7 +34,7 @@ impl BackendKind {
 
     /// Returns true if leases live as long as a session that the backend itself keeps alive.
     ///
-    /// The backend reports this by [`Events::extended`](crate::backend::Events::extended). So the
+    /// The backend reports this by [`EventSink::extended`](crate::backend::EventSink::extended). So the
     /// watchdog renews none of these leases.
     pub(crate) fn keeps_sessions(self) -> bool {
         self == BackendKind::ZooKeeper
@@ -78,22 +78,25 @@ impl TlsFiles {
 
 /// The credentials for the sentinels.
 #[derive(Clone, Default)]
-pub(crate) struct SentinelUser {
+pub(crate) struct SentinelCredentials {
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
 }
 
-impl SentinelUser {
+impl SentinelCredentials {
     pub(crate) fn is_empty(&self) -> bool {
         self.user.is_none() && self.password.is_none()
     }
 
-    pub(crate) fn or(self, other: SentinelUser) -> Self {
-        SentinelUser { user: self.user.or(other.user), password: self.password.or(other.password) }
+    pub(crate) fn or(self, other: SentinelCredentials) -> Self {
+        SentinelCredentials {
+            user: self.user.or(other.user),
+            password: self.password.or(other.password),
+        }
     }
 }
 
-impl std::fmt::Debug for SentinelUser {
+impl std::fmt::Debug for SentinelCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(if self.is_empty() { "none" } else { "given" })
     }
@@ -104,7 +107,7 @@ impl ClientOptions {
     ///
     /// An option that the backend doesn't have is an error. Ignoring it would promise a missing
     /// feature.
-    pub(crate) fn settled(self, backend_kind: BackendKind) -> Result<Settings> {
+    pub(crate) fn into_settings(self, backend_kind: BackendKind) -> Result<Settings> {
         use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
         for (option, is_given, families) in [
             ("prefix", self.prefix.is_some(), &[Memory, File, Redis, Quorum] as &[BackendKind]),
@@ -178,7 +181,7 @@ pub(crate) struct Settings {
     pub(crate) node_layout: NodeLayout,
     pub(crate) replicas: u32,
     pub(crate) tls: TlsFiles,
-    pub(crate) sentinel: SentinelUser,
+    pub(crate) sentinel: SentinelCredentials,
     pub(crate) lazy: bool,
     language: &'static str,
 }

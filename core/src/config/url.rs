@@ -11,15 +11,15 @@ pub(crate) const SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, r
 
 /// The server or space that a client connects to. Its `Debug` output shows no password.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub(crate) struct BackendUrl {
     /// The scheme in lower case, without the colon.
     pub(crate) scheme: String,
     /// The whole URL, except the options that begin with `fl.`.
     pub(crate) url: String,
 }
 
-impl Target {
-    pub(crate) fn parse(url: &str) -> Result<(Target, ClientOptions)> {
+impl BackendUrl {
+    pub(crate) fn parse(url: &str) -> Result<(BackendUrl, ClientOptions)> {
         let Some((scheme, _)) = url.split_once(':') else {
             return Err(Error::invalid(format!("the URL has no scheme; expected {SCHEMES}")));
         };
@@ -39,7 +39,7 @@ impl Target {
                 if rest.is_empty() { base.to_owned() } else { format!("{base}?{}", rest.join("&")) }
             }
         };
-        Ok((Target { scheme: scheme.to_ascii_lowercase(), url }, options))
+        Ok((BackendUrl { scheme: scheme.to_ascii_lowercase(), url }, options))
     }
 
     /// Returns the kind of backend for this scheme.
@@ -75,7 +75,7 @@ impl Target {
     }
 }
 
-impl std::fmt::Debug for Target {
+impl std::fmt::Debug for BackendUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:…", self.scheme)
     }
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn g10_own_options_are_taken_out_and_the_drivers_stay() {
-        let (target, options) = Target::parse(
+        let (target, options) = BackendUrl::parse(
             "redis://u:p@h:1/2?fl.prefix=a%3A&protocol=resp3&fl.request_timeout_ms=50",
         )
         .unwrap();
@@ -108,7 +108,7 @@ mod tests {
             ("fl%2Eprefix=a+b%2Bc=%C3%A9", "a b+c=é"),
             ("fl.prefix=50%&fl.request_timeout_ms=50", "50%"),
         ] {
-            let (target, options) = Target::parse(&format!("memory:?{query}")).unwrap();
+            let (target, options) = BackendUrl::parse(&format!("memory:?{query}")).unwrap();
             assert_eq!((target.url.as_str(), options.prefix.as_deref()), ("memory:", Some(prefix)));
         }
     }
@@ -116,7 +116,11 @@ mod tests {
     #[test]
     fn g10_unknown_and_malformed_options_are_refused() {
         for url in ["", "localhost", "memory:?fl.ttl=3", "memory:?fl.request_timeout_ms=1.5"] {
-            assert_eq!(Target::parse(url).unwrap_err().kind().code(), "INVALID_ARGUMENT", "{url}");
+            assert_eq!(
+                BackendUrl::parse(url).unwrap_err().kind().code(),
+                "INVALID_ARGUMENT",
+                "{url}"
+            );
         }
     }
 }

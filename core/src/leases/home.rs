@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Shared, SharedRef};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork::PerProcess;
@@ -13,14 +13,14 @@ use crate::runtime::fork::PerProcess;
 ///
 /// In a forked child, the first use connects again (G9).
 pub(crate) struct ClientHandle {
-    target: Target,
+    target: BackendUrl,
     settings: Settings,
     is_closed: AtomicBool,
     shared: PerProcess<SharedRef>,
 }
 
 impl ClientHandle {
-    pub(crate) async fn connect(target: Target, settings: Settings) -> Result<Self> {
+    pub(crate) async fn connect(target: BackendUrl, settings: Settings) -> Result<Self> {
         let engine = Engine::current()?;
         let shared = engine.call(Shared::connect(engine, &target, &settings)).await?;
         let home = ClientHandle {

@@ -11,20 +11,21 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::backend::{self, Backend, ReleaseReply, Request};
+use crate::backend::{self, Backend, ReplyFuture};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::deadlock::Deadlock;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Groups;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
-use crate::runtime::clock::{Alarm, within};
+use crate::protocol::messages::ReleaseReply;
+use crate::runtime::clock::{Alarm, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 
-pub(crate) mod held;
+pub(crate) mod held_lease;
 pub(crate) mod home;
 mod joined;
 pub(crate) mod parts;
@@ -33,9 +34,9 @@ pub(crate) mod release;
 pub(crate) mod suspicion;
 mod watchdog;
 
-use held::Held;
+use held_lease::HeldLease;
 use joined::SingleFlight;
-use registry::{Registry, Renewals};
+use registry::{Registry, RenewPolicy};
 
 /// The longest time that closing waits for releases.
 const CLOSING: Duration = Duration::from_millis(450);
@@ -67,7 +68,7 @@ pub(crate) struct Shared {
 impl Shared {
     async fn connect(
         engine: &'static Engine,
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
     ) -> Result<Arc<Self>> {
         let registry = Arc::<Registry>::default();
@@ -77,10 +78,10 @@ impl Shared {
         } else {
             let limit = settings.connect_timeout;
             let backend =
-                within(limit, backend::select::connect(target, settings, registry.clone()))
+                with_timeout(limit, backend::select::connect(target, settings, registry.clone()))
                     .await
-                    .unwrap_or_else(|| Err(Error::no_answer(limit)))?;
-            engine.spawn(warn_of_eviction(backend.eviction()));
+                    .unwrap_or_else(|| Err(Error::no_reply(limit)))?;
+            engine.spawn(warn_of_eviction(backend.eviction_risk()));
             backend
         };
         Self::new(engine, settings, registry, backend)
@@ -89,7 +90,7 @@ impl Shared {
     /// Creates the state in a forked child of the process that connected.
     fn in_child(
         engine: &'static Engine,
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
     ) -> Result<Arc<Self>> {
         let registry = Arc::<Registry>::default();
@@ -162,19 +163,19 @@ impl Shared {
     /// Waiters that give up at the same moment share one request.
     pub(crate) async fn look_at(&self, name: &Name) -> Option<Arc<LockInfo>> {
         let answer = self.inspections.ask(name.clone(), || self.backend.inspect(name));
-        within(release::WITHDRAWAL, answer).await.flatten()
+        with_timeout(release::WITHDRAWAL, answer).await.flatten()
     }
 
     /// Hands a lease over to the watchdog.
-    pub(crate) fn add_lease(&self, held: &Arc<Held>, handed_over: bool) {
+    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, handed_over: bool) {
         let renewals = if self.settings.backend_kind.keeps_sessions() {
-            Renewals::Never
+            RenewPolicy::Never
         } else if held.renews {
-            Renewals::Always
+            RenewPolicy::Always
         } else if handed_over {
-            Renewals::Once
+            RenewPolicy::Once
         } else {
-            Renewals::Never
+            RenewPolicy::Never
         };
         self.registry.add_lease(held, renewals, handed_over);
     }
@@ -242,7 +243,7 @@ impl Shared {
 /// Warns about a setting that makes the server delete held locks.
 ///
 /// There is no warning if the server refuses to answer.
-async fn warn_of_eviction(eviction: Request<Option<Guarantee>>) {
+async fn warn_of_eviction(eviction: ReplyFuture<Option<Guarantee>>) {
     if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
         tracing::warn!(detail = text, remedy, "the server can delete locks that are held");
     }

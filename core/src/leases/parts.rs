@@ -4,30 +4,30 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 
-use super::held::{Held, LeaseEnd, State};
+use super::held_lease::{Held, LeaseEnd, State};
 use super::release::release_in_background;
 use super::{Shared, SharedRef};
 use crate::runtime::clock::Instant;
 
 /// At least one lease. The holder has all of them or none.
 #[derive(Clone)]
-pub(crate) struct Parts(Vec<Arc<Held>>);
+pub(crate) struct Parts(Vec<Arc<HeldLease>>);
 
 impl Parts {
-    pub(crate) fn new(held: Arc<Held>) -> Self {
+    pub(crate) fn new(held: Arc<HeldLease>) -> Self {
         Parts(vec![held])
     }
 
-    pub(crate) fn first(&self) -> &Held {
+    pub(crate) fn first(&self) -> &HeldLease {
         &self.0[0]
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Held>> {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<HeldLease>> {
         self.0.iter()
     }
 
     /// Replaces each lease.
-    pub(crate) fn replace(&mut self, other: impl Fn(&Arc<Held>) -> Arc<Held>) {
+    pub(crate) fn replace(&mut self, other: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
         self.0.iter_mut().for_each(|held| *held = other(held));
     }
 
@@ -37,7 +37,7 @@ impl Parts {
     }
 
     /// Returns a lease that was lost, if there is one.
-    pub(crate) fn lost(&self) -> Option<&Held> {
+    pub(crate) fn lost(&self) -> Option<&HeldLease> {
         self.0.iter().find(|held| held.is_lost()).map(|held| &**held)
     }
 

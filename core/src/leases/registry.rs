@@ -10,13 +10,14 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
-use super::held::{Held, State};
-use crate::backend::{Events, RenewReply, Renewal};
+use super::held_lease::{HeldLease, State};
+use crate::backend::EventSink;
 use crate::diagnostics::stats::Loss;
 use crate::error::{Error, ErrorKind, Result};
+use crate::protocol::messages::{RenewReply, Renewal};
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::claim_window;
-use crate::protocol::waiter::Notice;
+use crate::protocol::waiter::Notification;
 use crate::runtime::caller::Caller;
 use crate::runtime::clock::Instant;
 
@@ -48,7 +49,12 @@ impl Registry {
     }
 
     /// Turns a waiter into a holder.
-    pub(crate) fn add_lease(&self, held: &Arc<Held>, renewals: Renewals, handed_over: bool) {
+    pub(crate) fn add_lease(
+        &self,
+        held: &Arc<HeldLease>,
+        renewals: RenewPolicy,
+        handed_over: bool,
+    ) {
         let replaced = self.entries().add_lease(held, renewals, handed_over, Instant::now());
         if replaced.is_early {
             self.bell.notify_one();
@@ -62,18 +68,18 @@ impl Registry {
     }
 
     /// Adjusts the registry to a deadline that the holder moved.
-    pub(crate) fn renewed(&self, held: &Arc<Held>) {
+    pub(crate) fn renewed(&self, held: &Arc<HeldLease>) {
         self.entries().renewed(held);
     }
 
-    pub(crate) fn leases(&self) -> Vec<Arc<Held>> {
+    pub(crate) fn leases(&self) -> Vec<Arc<HeldLease>> {
         let entries = self.entries();
         entries.by_owner.values().filter_map(|entry| entry.lease().cloned()).collect()
     }
 
     /// Returns true if the unit of this caller holds a lease.
     pub(crate) fn holds(&self, caller: &Caller) -> bool {
-        let is_theirs = |held: &Arc<Held>| held.waiter.about.caller.is_same_unit(caller);
+        let is_theirs = |held: &Arc<HeldLease>| held.waiter.metadata.caller.is_same_unit(caller);
         self.entries().by_owner.values().filter_map(Entry::lease).any(is_theirs)
     }
 
@@ -95,7 +101,7 @@ impl Registry {
     }
 }
 
-impl Events for Registry {
+impl EventSink for Registry {
     fn granted(&self, owner: OwnerId, token: u64) {
         if let Some(Entry::LockRequest(inbox)) = self.entries().by_owner.get(&owner) {
             inbox.token.fetch_max(token, Ordering::AcqRel);
@@ -148,19 +154,19 @@ impl Inbox {
     }
 
     /// Waits for the next notice. Cancel-safe. Only one task may wait.
-    pub(crate) async fn next(&self) -> Notice {
+    pub(crate) async fn next(&self) -> Notification {
         let mut is_registered = false;
         poll_fn(|cx| {
             self.waker.register(cx.waker());
             let token = self.token.swap(0, Ordering::AcqRel);
             if token > 0 {
-                return Poll::Ready(Notice::Granted(token));
+                return Poll::Ready(Notification::Granted(token));
             }
             if self.changed.swap(false, Ordering::AcqRel) {
-                return Poll::Ready(Notice::Changed);
+                return Poll::Ready(Notification::Changed);
             }
             if std::mem::replace(&mut is_registered, true) {
-                return Poll::Ready(Notice::Woken);
+                return Poll::Ready(Notification::Woken);
             }
             Poll::Pending
         })
@@ -170,7 +176,7 @@ impl Inbox {
 
 /// The renewals that the watchdog makes for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Renewals {
+pub(crate) enum RenewPolicy {
     Always,
     /// One renewal after a handover. It extends the claim window to a full ttl.
     Once,
@@ -195,8 +201,8 @@ enum Entry {
 }
 
 struct Lease {
-    held: Arc<Held>,
-    renewals: Renewals,
+    held: Arc<HeldLease>,
+    renewals: RenewPolicy,
     /// The instant at which the lease needs attention.
     next: Instant,
     /// The number of renewals sent.
@@ -204,7 +210,7 @@ struct Lease {
 }
 
 impl Entry {
-    fn lease(&self) -> Option<&Arc<Held>> {
+    fn lease(&self) -> Option<&Arc<HeldLease>> {
         match self {
             Entry::Lease(lease) => Some(&lease.held),
             Entry::LockRequest(_) => None,
@@ -223,7 +229,7 @@ pub(super) struct Replaced {
 #[derive(Default)]
 pub(super) struct Work {
     pub(super) renew: Vec<(Renewal, Round)>,
-    pub(super) lost: Vec<Arc<Held>>,
+    pub(super) lost: Vec<Arc<HeldLease>>,
 }
 
 /// One renewal of one lease.
@@ -242,7 +248,7 @@ pub(super) struct Answers {
 
 /// A renewal that failed.
 pub(super) struct Failure {
-    pub(super) held: Arc<Held>,
+    pub(super) held: Arc<HeldLease>,
     pub(super) left: Duration,
     pub(super) error: Error,
 }
@@ -257,15 +263,15 @@ impl Entries {
 
     fn add_lease(
         &mut self,
-        held: &Arc<Held>,
-        renewals: Renewals,
+        held: &Arc<HeldLease>,
+        renewals: RenewPolicy,
         handed_over: bool,
         now: Instant,
     ) -> Replaced {
         let deadline = held.deadline();
         let ttl = held.waiter.ttl;
         let pause = if handed_over { claim_pause(ttl, now.until(deadline)) } else { pace(held) };
-        let next = if renewals == Renewals::Never || !held.can_extend() {
+        let next = if renewals == RenewPolicy::Never || !held.can_extend() {
             deadline
         } else {
             now.plus(pause).min(deadline)
@@ -288,9 +294,9 @@ impl Entries {
         entry
     }
 
-    fn renewed(&mut self, held: &Held) {
+    fn renewed(&mut self, held: &HeldLease) {
         if let Some(lease) = self.lease(held.waiter.owner)
-            && lease.renewals == Renewals::Never
+            && lease.renewals == RenewPolicy::Never
         {
             self.move_to(held.waiter.owner, held.deadline());
         }
@@ -324,7 +330,7 @@ impl Entries {
                     work.lost.push(lease.held.clone());
                 }
                 self.remove(owner);
-            } else if lease.renewals == Renewals::Never || !lease.held.can_extend() {
+            } else if lease.renewals == RenewPolicy::Never || !lease.held.can_extend() {
                 self.move_to(owner, deadline);
             } else {
                 lease.round += 1;
@@ -374,10 +380,10 @@ impl Entries {
         let next = match result {
             Ok(RenewReply::Renewed(term)) => {
                 held.extend(held.waiter.ttl, sent, term, now);
-                if lease.renewals == Renewals::Once {
-                    lease.renewals = Renewals::Never;
+                if lease.renewals == RenewPolicy::Once {
+                    lease.renewals = RenewPolicy::Never;
                 }
-                if lease.renewals == Renewals::Never || !held.can_extend() {
+                if lease.renewals == RenewPolicy::Never || !held.can_extend() {
                     held.deadline()
                 } else {
                     sent.plus(pace(&held)).max(now)
@@ -418,9 +424,9 @@ impl Entries {
 /// Returns the time from one renewal to the next: a third of the ttl, minus up to a tenth.
 ///
 /// The difference keeps leases that began together from being renewed together forever.
-fn pace(held: &Held) -> Duration {
+fn pace(held: &HeldLease) -> Duration {
     let ttl = held.waiter.ttl;
-    ttl / 3 - held.waiter.owner.share_of(ttl / 30)
+    ttl / 3 - held.waiter.owner.jitter(ttl / 30)
 }
 
 /// Returns the pause between a handover and the renewal that extends the claim window to a full

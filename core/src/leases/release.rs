@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::held::{Held, State};
+use super::held_lease::{HeldLease, State};
 use super::{Shared, SharedRef};
-use crate::backend::{AcquireReply, LockRequest, ReleaseReply, Request};
+use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
-use crate::runtime::clock::{Instant, within};
+use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The pause after a failed request. Each further failure doubles it.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -28,7 +29,7 @@ pub(crate) const WITHDRAWAL: Duration = Duration::from_millis(35);
 /// After that, the release continues in the background until the lease ends by itself.
 pub(crate) async fn release(
     shared: &Arc<Shared>,
-    held: &Arc<Held>,
+    held: &Arc<HeldLease>,
     limit: Duration,
 ) -> Result<ReleaseReply> {
     match begin(shared, held) {
@@ -38,23 +39,23 @@ pub(crate) async fn release(
     }
     let problem = Arc::<Problem>::default();
     let work = end_lease(shared, held, problem.clone());
-    match within(limit, Finished::new(shared, work)).await {
+    match with_timeout(limit, Finished::new(shared, work)).await {
         Some(verdict) => verdict,
-        None => Err(problem
-            .take()
-            .unwrap_or_else(|| Error::no_answer(limit).of_lock(&held.waiter.name))),
+        None => {
+            Err(problem.take().unwrap_or_else(|| Error::no_reply(limit).of_lock(&held.waiter.name)))
+        }
     }
 }
 
 /// Releases a lease in the background, unless it has ended or its release has begun.
-pub(crate) fn release_in_background(shared: &Arc<Shared>, held: &Arc<Held>) {
+pub(crate) fn release_in_background(shared: &Arc<Shared>, held: &Arc<HeldLease>) {
     if begin(shared, held) == State::Held {
         shared.spawn(end_lease(shared, held, Arc::default()));
     }
 }
 
 /// Changes a held lease to [`State::Releasing`] and returns the state before.
-fn begin(shared: &Shared, held: &Held) -> State {
+fn begin(shared: &Shared, held: &HeldLease) -> State {
     let state = held.begin_release();
     // The watchdog cleans up after a lost lease.
     if state != State::Lost {
@@ -66,7 +67,7 @@ fn begin(shared: &Shared, held: &Held) -> State {
 /// Sends release requests until the backend answers or the deadline passes.
 fn end_lease(
     shared: &Arc<Shared>,
-    held: &Arc<Held>,
+    held: &Arc<HeldLease>,
     problem: Arc<Problem>,
 ) -> impl Future<Output = Result<ReleaseReply>> + Send + 'static {
     let (shared, held) = (SharedRef::new(shared.clone()), held.clone());
@@ -97,7 +98,7 @@ fn end_lease(
 pub(crate) struct Withdrawal {
     pub(crate) waiter: Arc<LockRequest>,
     /// The look under way.
-    pub(crate) look: Option<Request<AcquireReply>>,
+    pub(crate) look: Option<ReplyFuture<AcquireReply>>,
     /// True if the withdrawal must leave a mark, because a request may still arrive.
     pub(crate) mark: bool,
     pub(crate) request_limit: Duration,
@@ -107,7 +108,7 @@ impl Withdrawal {
     /// Withdraws and waits a moment for the answer. After that, the withdrawal continues in the
     /// background.
     pub(crate) async fn run(self, shared: &Arc<Shared>) {
-        let _ = within(WITHDRAWAL, Finished::new(shared, self.end(shared))).await;
+        let _ = with_timeout(WITHDRAWAL, Finished::new(shared, self.end(shared))).await;
     }
 
     pub(crate) fn run_in_background(self, shared: &Arc<Shared>) {
@@ -124,7 +125,7 @@ impl Withdrawal {
         async move {
             let Withdrawal { waiter, look, mark, request_limit: limit } = self;
             let answered = match look {
-                Some(look) => matches!(within(limit, look).await, Some(Ok(_))),
+                Some(look) => matches!(with_timeout(limit, look).await, Some(Ok(_))),
                 None => true,
             };
             let mark = mark || !answered;
@@ -154,7 +155,7 @@ impl Problem {
 struct End<'a> {
     waiter: &'a Arc<LockRequest>,
     /// The lease, or `None` for a waiter.
-    lease: Option<&'a Held>,
+    lease: Option<&'a HeldLease>,
     mark: bool,
     /// The time limit of one request.
     limit: Duration,
@@ -174,14 +175,14 @@ impl End<'_> {
                 }
                 _ => shared.backend.release(waiter, lease.map(|held| held.token), mark),
             };
-            let error = match within(limit, request).await {
+            let error = match with_timeout(limit, request).await {
                 Some(Ok(verdict)) => return Ok(verdict),
-                Some(Err(error)) if !error.is_passing() => {
+                Some(Err(error)) if !error.is_transient() => {
                     return Err(error.of_lock(&waiter.name));
                 }
                 Some(Err(error)) => error,
                 None => {
-                    let error = Error::no_answer(limit);
+                    let error = Error::no_reply(limit);
                     limit = (limit * 2).min(shared.settings.request_timeout);
                     error
                 }

@@ -4,10 +4,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::Shared;
-use crate::backend::LockRequest;
 use crate::diagnostics::deadlock::Deadlock;
 use crate::error::Result;
-use crate::runtime::clock::{Instant, within};
+use crate::protocol::messages::LockRequest;
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The wait before the first search. Each further search comes after twice the time.
 const FIRST: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ impl DeadlockProbe {
 
     /// Asks for the trace of the holder, but only once.
     pub(crate) fn queued(&mut self, shared: &Arc<Shared>, waiter: &LockRequest) {
-        if self.held_in.is_some() || !waiter.about.caller.has_trace() {
+        if self.held_in.is_some() || !waiter.metadata.caller.has_trace() {
             return;
         }
         let found = Arc::<OnceLock<String>>::default();
@@ -61,7 +61,7 @@ impl DeadlockProbe {
         let name = &waiter.name;
         let answer = shared.inspections.ask(name.clone(), || shared.backend.inspect(name));
         drop(shared.engine.spawn(async move {
-            let info = within(FIRST, answer).await.flatten();
+            let info = with_timeout(FIRST, answer).await.flatten();
             let holder = info.as_ref().and_then(|info| info.holders.first());
             if let Some(trace) = holder.and_then(|holder| holder.trace.clone()) {
                 let _ = found.set(trace);
@@ -73,8 +73,8 @@ impl DeadlockProbe {
     pub(crate) fn search(&mut self, shared: &Arc<Shared>, waiter: &Arc<LockRequest>, now: Instant) {
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         self.next = now.plus(self.pause);
-        let Some(unit) = waiter.about.caller.unit() else { return };
-        if self.found().is_some() || !shared.registry.holds(&waiter.about.caller) {
+        let Some(unit) = waiter.metadata.caller.unit() else { return };
+        if self.found().is_some() || !shared.registry.holds(&waiter.metadata.caller) {
             return;
         }
         let answer = shared.searches.ask((), || {
@@ -88,7 +88,7 @@ impl DeadlockProbe {
         let waiter = waiter.clone();
         let limit = self.pause;
         drop(shared.engine.spawn(async move {
-            let deadlocks = within(limit, answer).await.flatten().unwrap_or_default();
+            let deadlocks = with_timeout(limit, answer).await.flatten().unwrap_or_default();
             if let Some(ours) = deadlocks.iter().find(|deadlock| deadlock.concerns(&unit)) {
                 tracing::warn!(lock = %waiter.name, "deadlock: {ours}");
                 let _ = found.set(ours.clone());

@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::held::Held;
+use super::held_lease::HeldLease;
 use super::registry::{Answers, Failure, Registry, Round};
-use crate::backend::{Backend, Renewal};
+use crate::backend::Backend;
 use crate::error::Error;
-use crate::runtime::clock::{Alarm, Instant, within};
+use crate::protocol::messages::Renewal;
+use crate::runtime::clock::{Alarm, Instant, with_timeout};
 
 /// Large enough to make the time of a round trip negligible. Small enough for a server to answer in
 /// time.
@@ -68,7 +69,7 @@ pub(super) fn finish(registry: &Registry) {
     registry.stop();
 }
 
-fn log_loss(held: &Held) {
+fn log_loss(held: &HeldLease) {
     tracing::warn!(lock = %held.waiter.name, token = held.token.get(), "lease lost");
 }
 
@@ -104,16 +105,17 @@ fn renew(backend: &dyn Backend, due: Vec<(Renewal, Round)>, limit: Duration) -> 
     let sent = Instant::now();
     let request = backend.renew(renewals);
     Box::pin(async move {
-        let results = within(limit, request).await.unwrap_or_else(|| Err(Error::no_answer(limit)));
+        let results =
+            with_timeout(limit, request).await.unwrap_or_else(|| Err(Error::no_reply(limit)));
         Some(Answers { sent, rounds, results })
     })
 }
 
 /// Releases a lost lease once, so that waiters needn't wait for its ttl.
-fn clean_up(backend: &dyn Backend, held: &Held, limit: Duration) -> Batch {
+fn clean_up(backend: &dyn Backend, held: &HeldLease, limit: Duration) -> Batch {
     let request = backend.release(&held.waiter, Some(held.token), held.unanswered);
     Box::pin(async move {
-        let _ = within(limit, request).await;
+        let _ = with_timeout(limit, request).await;
         None
     })
 }

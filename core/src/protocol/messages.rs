@@ -5,9 +5,17 @@ use std::time::Duration;
 
 use crate::name::Name;
 use crate::protocol::owner::OwnerId;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 use crate::runtime::caller::OwnerMetadata;
 use crate::token::Token;
+
+/// The limit of a shared lease.
+pub(crate) const NO_LIMIT: u32 = u32::MAX;
+
+/// Returns a limit as `inspect` shows it.
+pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
+    (limit != NO_LIMIT).then_some(limit)
+}
 
 /// An acquire that waits for its turn. It has its own owner id, which its lease keeps.
 #[derive(Debug)]
@@ -16,14 +24,14 @@ pub(crate) struct LockRequest {
     pub(crate) name: Name,
     pub(crate) ttl: Duration,
     /// The number of leases of the name that this waiter allows at the same time. 1 is an
-    /// exclusive lock, [`NO_LIMIT`](crate::options::NO_LIMIT) a shared one.
+    /// exclusive lock, [`NO_LIMIT`] a shared one.
     pub(crate) limit: u32,
-    pub(crate) about: OwnerMetadata,
+    pub(crate) metadata: OwnerMetadata,
 }
 
 /// The kind of a waiter's look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum AcquireMode {
     /// Asks for a place in the queue. You can send it again: an owner id gets only one place.
     Enqueue,
     /// Looks again. An owner id that has no place doesn't get one.
@@ -36,10 +44,10 @@ pub(crate) enum Mode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireReply {
     /// The waiter has the lock.
-    Granted(Token, Term),
+    Granted(Token, Validity),
     /// The waiter waits.
     Queued(Queued),
-    /// The lock isn't free (only for [`Mode::Try`]).
+    /// The lock isn't free (only for [`AcquireMode::Try`]).
     Busy,
     /// The owner id has ended for good. The waiter starts again with a new one.
     Gone,
@@ -54,7 +62,7 @@ pub(crate) struct Queued {
     /// ends by itself.
     pub(crate) remaining: Option<Duration>,
     /// The smallest token that a later grant can have.
-    pub(crate) floor: u64,
+    pub(crate) min_token: u64,
     /// True if no waiter is known to wait before this one.
     pub(crate) first: bool,
     /// The holder is a foreign client, which won't wake the waiter.
@@ -92,7 +100,7 @@ impl Renewal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewReply {
     /// The lease was renewed.
-    Renewed(Term),
+    Renewed(Validity),
     /// The lease has ended. This answer is final.
     Lost,
 }

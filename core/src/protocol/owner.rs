@@ -30,7 +30,7 @@ impl OwnerId {
     /// Returns a part of the span that differs between owner ids.
     ///
     /// This is jitter without another request to the system for random bytes.
-    pub(crate) fn share_of(self, span: Duration) -> Duration {
+    pub(crate) fn jitter(self, span: Duration) -> Duration {
         span.mul_f64(f64::from(self.0 as u32) / f64::from(u32::MAX))
     }
 }
@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_ne!(id, OwnerId::random());
         let shares: Vec<_> =
-            (0..100).map(|_| OwnerId::random().share_of(Duration::from_secs(1))).collect();
+            (0..100).map(|_| OwnerId::random().jitter(Duration::from_secs(1))).collect();
         assert!(shares.iter().all(|share| *share <= Duration::from_secs(1)));
         assert!(shares.iter().max() > shares.iter().min());
         for bad in ["", "1", &"g".repeat(32), &"1".repeat(33)] {

@@ -5,22 +5,23 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::messages::{AcquireReply, LockRequest, Mode, Queued, ReleaseReply, RenewReply};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
-use crate::options::{NO_LIMIT, shown_limit};
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, NO_LIMIT, Queued, ReleaseReply, RenewReply, shown_limit,
+};
 use crate::protocol::owner::{ClientId, OwnerId};
-use crate::protocol::timing::{PollSchedule, Term, claim_window};
+use crate::protocol::timing::{PollSchedule, Validity, claim_window};
 use crate::runtime::caller::OwnerMetadata;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The state of one name while it has a holder or a waiter.
 #[derive(Default)]
-pub(crate) struct Entry {
+pub(crate) struct LockRecord {
     /// The leases, oldest first.
     pub(crate) holders: Vec<Holder>,
-    pub(crate) queue: VecDeque<Waiting>,
+    pub(crate) queue: VecDeque<QueueEntry>,
 }
 
 /// The owner of a lease or of a place in the queue.
@@ -31,7 +32,7 @@ pub(crate) struct Owner {
     /// Zero once the lease was released and its name rests.
     pub(crate) ttl: Duration,
     pub(crate) limit: u32,
-    pub(crate) about: OwnerMetadata,
+    pub(crate) metadata: OwnerMetadata,
 }
 
 pub(crate) struct Holder {
@@ -41,7 +42,7 @@ pub(crate) struct Holder {
     pub(crate) until: Instant,
 }
 
-pub(crate) struct Waiting {
+pub(crate) struct QueueEntry {
     pub(crate) owner: Owner,
     pub(crate) since: Instant,
     pub(crate) alive_until: Instant,
@@ -51,9 +52,9 @@ pub(crate) struct Waiting {
 pub(crate) trait TableEnv {
     fn now(&self) -> Instant;
     /// Returns a token above all earlier ones.
-    fn mint(&mut self) -> Token;
+    fn next_token(&mut self) -> Token;
     /// Returns the smallest token that a later grant can have.
-    fn floor(&self) -> u64;
+    fn min_token(&self) -> u64;
     /// Returns false if the client's process has ended. Its leases and places then end at once.
     fn is_alive(&mut self, client: ClientId) -> bool;
     fn granted(&mut self, to: &Owner, token: Token);
@@ -67,7 +68,7 @@ impl Owner {
             client,
             ttl: waiter.ttl,
             limit: waiter.limit,
-            about: waiter.about.clone(),
+            metadata: waiter.metadata.clone(),
         }
     }
 }
@@ -83,7 +84,7 @@ impl Holder {
     }
 }
 
-impl Entry {
+impl LockRecord {
     /// Returns true if the name has neither a holder nor a waiter.
     pub(crate) fn is_empty(&self) -> bool {
         self.holders.is_empty() && self.queue.is_empty()
@@ -92,7 +93,7 @@ impl Entry {
     pub(crate) fn acquire(
         &mut self,
         me: Owner,
-        mode: Mode,
+        mode: AcquireMode,
         around: &mut impl TableEnv,
     ) -> AcquireReply {
         let now = around.now();
@@ -103,34 +104,34 @@ impl Entry {
                 return AcquireReply::Gone;
             }
             holder.until = holder.until.max(now.plus(me.ttl));
-            return AcquireReply::Granted(holder.token, Term::FullTtl);
+            return AcquireReply::Granted(holder.token, Validity::FullTtl);
         }
         match self.queue.iter_mut().find(|c| c.owner.id == me.id) {
             Some(waiter) => waiter.alive_until = alive_until,
-            None if mode == Mode::Poll => return AcquireReply::Gone,
+            None if mode == AcquireMode::Poll => return AcquireReply::Gone,
             None => {}
         }
         // Waiters in the queue go first, even if a newcomer would find room.
         if let Some(token) = self.let_in(Some(me.id), around) {
-            return AcquireReply::Granted(token, Term::FullTtl);
+            return AcquireReply::Granted(token, Validity::FullTtl);
         }
         if self.queue.is_empty() && self.has_room(me.limit) {
             let token = self.grant(me.clone(), me.ttl, around);
-            return AcquireReply::Granted(token, Term::FullTtl);
+            return AcquireReply::Granted(token, Validity::FullTtl);
         }
-        if mode == Mode::Try {
+        if mode == AcquireMode::Try {
             return AcquireReply::Busy;
         }
         let remaining = self.room_at(me.limit).map(|at| now.until(at));
         let rank = match self.queue.iter().position(|c| c.owner.id == me.id) {
             Some(rank) => rank,
             None => {
-                self.queue.push_back(Waiting { owner: me, since: now, alive_until });
+                self.queue.push_back(QueueEntry { owner: me, since: now, alive_until });
                 self.queue.len() - 1
             }
         };
-        let floor = around.floor();
-        AcquireReply::Queued(Queued { remaining, floor, first: rank == 0, foreign: false })
+        let min_token = around.min_token();
+        AcquireReply::Queued(Queued { remaining, min_token, first: rank == 0, foreign: false })
     }
 
     /// Ends a lease or a waiter. After a lease, the name rests for `rest`.
@@ -171,7 +172,7 @@ impl Entry {
         match self.holders.iter_mut().find(is_ours) {
             Some(holder) => {
                 holder.until = holder.until.max(now.plus(ttl));
-                RenewReply::Renewed(Term::FullTtl)
+                RenewReply::Renewed(Validity::FullTtl)
             }
             None => RenewReply::Lost,
         }
@@ -200,7 +201,7 @@ impl Entry {
                     held: Some(holder.since.until(now)),
                     ttl_left: Some(now.until(holder.until)),
                     limit: shown_limit(holder.owner.limit),
-                    metadata: Some(holder.owner.about.to_string()),
+                    metadata: Some(holder.owner.metadata.to_string()),
                     ..HolderInfo::default()
                 });
             }
@@ -211,7 +212,7 @@ impl Entry {
                 queue.push(WaiterInfo {
                     owner: waiter.owner.id.to_string(),
                     waiting: waiter.since.until(now),
-                    metadata: Some(waiter.owner.about.to_string()),
+                    metadata: Some(waiter.owner.metadata.to_string()),
                     ..WaiterInfo::default()
                 });
             }
@@ -256,7 +257,7 @@ impl Entry {
             if is_alive && !self.has_room(head.owner.limit) {
                 break;
             }
-            let Some(Waiting { owner, .. }) = self.queue.pop_front() else { break };
+            let Some(QueueEntry { owner, .. }) = self.queue.pop_front() else { break };
             if is_me {
                 let ttl = owner.ttl;
                 mine = Some(self.grant(owner, ttl, around));
@@ -269,7 +270,7 @@ impl Entry {
     }
 
     fn grant(&mut self, owner: Owner, period: Duration, around: &mut impl TableEnv) -> Token {
-        let token = around.mint();
+        let token = around.next_token();
         let since = around.now();
         self.holders.push(Holder { owner, token, since, until: since.plus(period) });
         token
@@ -288,10 +289,10 @@ mod tests {
         fn now(&self) -> Instant {
             Instant::default()
         }
-        fn mint(&mut self) -> Token {
+        fn next_token(&mut self) -> Token {
             Token::at_least(1)
         }
-        fn floor(&self) -> u64 {
+        fn min_token(&self) -> u64 {
             1
         }
         fn is_alive(&mut self, _: ClientId) -> bool {
@@ -304,12 +305,12 @@ mod tests {
     #[test]
     fn g1_no_late_request_shortens_a_lease() {
         let (id, client) = (OwnerId::random(), ClientId::random());
-        let me = Owner { id, client, ttl: ms(100), limit: 1, about: "".into() };
-        let mut entry = Entry::default();
-        granted(entry.acquire(me.clone(), Mode::Enqueue, &mut Still));
+        let me = Owner { id, client, ttl: ms(100), limit: 1, metadata: "".into() };
+        let mut entry = LockRecord::default();
+        granted(entry.acquire(me.clone(), AcquireMode::Enqueue, &mut Still));
         entry.renew(id, ms(900), &Still);
         entry.renew(id, me.ttl, &Still);
-        granted(entry.acquire(me, Mode::Poll, &mut Still));
+        granted(entry.acquire(me, AcquireMode::Poll, &mut Still));
         assert_eq!(entry.holders[0].until, Still.now().plus(ms(900)));
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn claim_window(ttl: Duration) -> Duration {
 
 /// The term of a grant or a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Term {
+pub(crate) enum Validity {
     /// A full ttl, counted from an instant before the request was sent.
     FullTtl,
     /// Until this instant, with the margin already subtracted.
@@ -37,12 +37,12 @@ pub(crate) enum Term {
     Until(Instant),
 }
 
-impl Term {
+impl Validity {
     /// Returns the instant until which a lease of this ttl certainly lasts.
     pub(crate) fn deadline(self, sent: Instant, ttl: Duration) -> Instant {
         match self {
-            Term::FullTtl => deadline(sent, ttl),
-            Term::Until(instant) => instant,
+            Validity::FullTtl => deadline(sent, ttl),
+            Validity::Until(instant) => instant,
         }
     }
 }
@@ -131,8 +131,8 @@ mod tests {
     #[test]
     fn g2_a_term_counts_from_the_send_instant_unless_the_backend_says_until_when() {
         let sent = Instant::from_nanos(1_000_000_000);
-        assert_eq!(Term::FullTtl.deadline(sent, ms(30_000)), sent.plus(ms(29_698)));
+        assert_eq!(Validity::FullTtl.deadline(sent, ms(30_000)), sent.plus(ms(29_698)));
         let until = sent.plus(ms(700));
-        assert_eq!(Term::Until(until).deadline(sent, ms(30_000)), until);
+        assert_eq!(Validity::Until(until).deadline(sent, ms(30_000)), until);
     }
 }

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use crate::diagnostics::timeout_error::timeout;
+use crate::diagnostics::describe::timeout;
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::protocol::messages::{AcquireReply, Mode, Queued};
+use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
 use crate::protocol::timing::{PollSchedule, claim_window, deadline};
 use crate::runtime::clock::{Instant, STOPPED};
 use crate::token::Token;
@@ -45,9 +45,9 @@ impl Limits {
     ///
     /// A try has only one request, so it waits as long as possible. A grant that takes longer than
     /// the ttl doesn't count.
-    fn patience(&self, first: Mode) -> Duration {
+    fn patience(&self, first: AcquireMode) -> Duration {
         match first {
-            Mode::Try => self.longest_patience(),
+            AcquireMode::Try => self.longest_patience(),
             _ => self.pace.request_limit(self.ttl, self.request),
         }
     }
@@ -67,7 +67,7 @@ pub(crate) enum Event {
     /// The backend answered the request under way.
     Answer(Result<AcquireReply>),
     /// The backend reported something without a request.
-    Notice(Notice),
+    Notification(Notification),
     /// The time to wait is over.
     Time,
     /// The caller no longer wants the lock.
@@ -76,7 +76,7 @@ pub(crate) enum Event {
 
 /// A notice from the backend to one waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
+pub(crate) enum Notification {
     /// The lock was granted with this token.
     Granted(u64),
     /// A look may find something new.
@@ -90,7 +90,7 @@ pub(crate) enum Notice {
 pub(crate) enum Action {
     /// Sends the look, if there is one, in place of the request under way. Then waits for an event
     /// until this instant.
-    Wait(Option<Mode>, Instant),
+    Wait(Option<AcquireMode>, Instant),
     /// Holds the lock.
     Hold(Grant),
     /// Begins again with a new owner id.
@@ -115,8 +115,8 @@ pub(crate) struct Grant {
 /// The wait of one acquire, which may use several owner ids.
 pub(crate) struct Wait {
     limits: Limits,
-    /// The request for a place in the queue: [`Mode::Enqueue`] or [`Mode::Try`].
-    first: Mode,
+    /// The request for a place in the queue: [`AcquireMode::Enqueue`] or [`AcquireMode::Try`].
+    first: AcquireMode,
     started: Instant,
     /// The time limit of one request. It doubles after each slower request: the server may be slow.
     patience: Duration,
@@ -132,7 +132,7 @@ pub(crate) struct Wait {
 
 /// The part of the wait that belongs to one owner id.
 struct Attempt {
-    outstanding: Option<(Mode, Instant)>,
+    outstanding: Option<(AcquireMode, Instant)>,
     next_look: Instant,
     /// True if a new look may find something that the request under way misses.
     must_look: bool,
@@ -178,7 +178,7 @@ impl Attempt {
 }
 
 impl Wait {
-    pub(crate) fn new(limits: Limits, first: Mode, now: Instant) -> Self {
+    pub(crate) fn new(limits: Limits, first: AcquireMode, now: Instant) -> Self {
         Wait {
             patience: limits.patience(first),
             limits,
@@ -215,15 +215,15 @@ impl Wait {
             }
             Event::Answer(Ok(look)) => self.answered(look, now),
             Event::Answer(Err(error)) => self.failed(error, now),
-            Event::Notice(Notice::Granted(token)) => {
+            Event::Notification(Notification::Granted(token)) => {
                 self.attempt.pushed = self.attempt.pushed.max(token);
                 self.claim(now)
             }
-            Event::Notice(Notice::Changed) => {
+            Event::Notification(Notification::Changed) => {
                 self.attempt.must_look = true;
                 None
             }
-            Event::Notice(Notice::Woken) | Event::Time => None,
+            Event::Notification(Notification::Woken) | Event::Time => None,
             Event::Cancelled => Some(Action::Fail(Error::cancelled(&self.limits.name))),
         };
         end.unwrap_or_else(|| self.go_on(now))
@@ -248,7 +248,7 @@ impl Wait {
                     // The backend may have granted the lock by a handover, before this request.
                     let handed_over = left < self.limits.ttl / 2;
                     Action::Hold(Grant { token, sent, deadline, handed_over })
-                } else if self.first == Mode::Try {
+                } else if self.first == AcquireMode::Try {
                     Action::Busy
                 } else {
                     Action::BeginAgain
@@ -271,9 +271,9 @@ impl Wait {
     /// Handles an error. The waiter tries again only if that can help.
     fn failed(&mut self, error: Error, now: Instant) -> Option<Action> {
         let (mode, _) = self.attempt.outstanding.take()?;
-        if error.is_to_be_undone() {
+        if error.was_applied() {
             self.attempt.leftover = Leftover::Unanswered;
-        } else if error.is_passing() {
+        } else if error.is_transient() {
             return self.unanswered(mode, error, now, self.attempt.backoff);
         } else if self.attempt.queued.is_none() && self.attempt.leftover == Leftover::Place {
             // The backend answered and wrote nothing.
@@ -284,15 +284,15 @@ impl Wait {
 
     fn unanswered(
         &mut self,
-        mode: Mode,
+        mode: AcquireMode,
         error: Error,
         now: Instant,
         pause: Duration,
     ) -> Option<Action> {
-        if mode != Mode::Poll {
+        if mode != AcquireMode::Poll {
             self.attempt.leftover = Leftover::Unanswered;
         }
-        if mode == Mode::Try {
+        if mode == AcquireMode::Try {
             return Some(Action::Fail(error.of_lock(&self.limits.name)));
         }
         self.silent_since.get_or_insert(now);
@@ -313,7 +313,8 @@ impl Wait {
     /// arrival of the push tells nothing, because the push may have been under way for long.
     fn claim(&mut self, now: Instant) -> Option<Action> {
         let (sent, queued) = self.attempt.queued?;
-        let token = Token::new(self.attempt.pushed).filter(|token| token.get() >= queued.floor)?;
+        let token =
+            Token::new(self.attempt.pushed).filter(|token| token.get() >= queued.min_token)?;
         let window = claim_window(self.limits.ttl);
         let deadline = deadline(sent, window);
         if now.until(deadline) < window / 3 {
@@ -341,7 +342,7 @@ impl Wait {
             self.attempt.outstanding.take_if(|(_, sent)| now >= sent.plus(limit))
         {
             self.patience = (limit * 2).min(self.limits.longest_patience());
-            let error = Error::no_answer(limit);
+            let error = Error::no_reply(limit);
             if let Some(end) = self.unanswered(mode, error, now, Duration::ZERO) {
                 return end;
             }
@@ -350,7 +351,7 @@ impl Wait {
         let is_due = self.attempt.must_look || now >= self.attempt.next_look;
         if self.attempt.outstanding.is_none() && is_due {
             self.attempt.must_look = false;
-            let mode = if self.attempt.queued.is_some() { Mode::Poll } else { self.first };
+            let mode = if self.attempt.queued.is_some() { AcquireMode::Poll } else { self.first };
             look = Some(mode);
             self.attempt.outstanding = Some((mode, now));
             if self.attempt.leftover == Leftover::None {
@@ -394,7 +395,7 @@ impl Wait {
             });
         }
         if timed_out || now >= self.gives_up_at() {
-            let error = self.last_error.take().unwrap_or_else(|| Error::no_answer(waited));
+            let error = self.last_error.take().unwrap_or_else(|| Error::no_reply(waited));
             return Some(error.of_lock(&self.limits.name));
         }
         None

@@ -46,7 +46,7 @@ pub(crate) const STOPPED: Duration = Duration::from_millis(50);
 /// Waits for `work`, but at most `limit`.
 ///
 /// If the whole process was stopped, an answer that arrived meanwhile still counts.
-pub(crate) async fn within<F: Future>(limit: Duration, work: F) -> Option<F::Output> {
+pub(crate) async fn with_timeout<F: Future>(limit: Duration, work: F) -> Option<F::Output> {
     let end = Instant::now().plus(limit);
     let mut work = pin!(work);
     match timeout(limit, work.as_mut()).await {

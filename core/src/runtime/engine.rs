@@ -158,50 +158,50 @@ impl Drop for Engine {
 
 /// The place that polls a call. It also reads the answers to it.
 #[derive(Clone)]
-pub(crate) enum Place {
+pub(crate) enum Executor {
     Runtime(Handle),
     Loop(Arc<EventLoop>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PlaceId {
+pub(crate) enum ExecutorId {
     Runtime(Id),
     /// The number of the event loop.
     Loop(u64),
 }
 
-impl Place {
-    pub(crate) fn id(&self) -> PlaceId {
+impl Executor {
+    pub(crate) fn id(&self) -> ExecutorId {
         match self {
-            Place::Runtime(runtime) => PlaceId::Runtime(runtime.id()),
-            Place::Loop(event_loop) => PlaceId::Loop(event_loop.number),
+            Executor::Runtime(runtime) => ExecutorId::Runtime(runtime.id()),
+            Executor::Loop(event_loop) => ExecutorId::Loop(event_loop.number),
         }
     }
 }
 
 thread_local! {
     /// The caller's place, while this thread polls a call inside the engine's runtime.
-    static CALLER: RefCell<Option<Place>> = const { RefCell::new(None) };
+    static CALLER: RefCell<Option<Executor>> = const { RefCell::new(None) };
 }
 
 /// Returns the place of the task that makes the current call.
 ///
 /// For the engine's own work and for blocked threads, that is the engine's runtime.
-pub(crate) fn caller_place() -> Place {
-    CALLER.with_borrow(Option::clone).unwrap_or_else(|| Place::Runtime(Handle::current()))
+pub(crate) fn caller_executor() -> Executor {
+    CALLER.with_borrow(Option::clone).unwrap_or_else(|| Executor::Runtime(Handle::current()))
 }
 
 /// A guard that keeps the current thread inside the engine's runtime.
 pub(super) struct Entered<'a> {
     _inside: EnterGuard<'a>,
-    caller_before: Option<Place>,
+    caller_before: Option<Executor>,
 }
 
 impl<'a> Entered<'a> {
     fn new(runtime: &'a Runtime) -> Self {
         let caller = Handle::try_current().ok();
         let caller_before = match caller.filter(|caller| caller.id() != runtime.handle().id()) {
-            Some(caller) => CALLER.replace(Some(Place::Runtime(caller))),
+            Some(caller) => CALLER.replace(Some(Executor::Runtime(caller))),
             None => CALLER.with_borrow(Option::clone),
         };
         Entered { _inside: runtime.enter(), caller_before }
@@ -214,7 +214,7 @@ impl<'a> Entered<'a> {
     }
 
     /// Enters the runtime for calls that this place polls.
-    pub(super) fn at(runtime: &'a Runtime, place: Place) -> Self {
+    pub(super) fn at(runtime: &'a Runtime, place: Executor) -> Self {
         Entered { _inside: runtime.enter(), caller_before: CALLER.replace(Some(place)) }
     }
 }

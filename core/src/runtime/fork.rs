@@ -58,18 +58,18 @@ impl Drop for SameProcess {
 ///
 /// It is created before it is stored, so no thread ever waits for another one to create it. Two
 /// threads may create it at the same time.
-pub(crate) struct Constant<T> {
+pub(crate) struct ForkSafeLazy<T> {
     made: OnceLock<T>,
     make: fn() -> T,
 }
 
-impl<T> Constant<T> {
+impl<T> ForkSafeLazy<T> {
     pub(crate) const fn new(make: fn() -> T) -> Self {
-        Constant { made: OnceLock::new(), make }
+        ForkSafeLazy { made: OnceLock::new(), make }
     }
 }
 
-impl<T> Deref for Constant<T> {
+impl<T> Deref for ForkSafeLazy<T> {
     type Target = T;
 
     fn deref(&self) -> &T {

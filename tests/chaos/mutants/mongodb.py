@@ -8,16 +8,16 @@ MUTANTS = [
     ("mongodb: an answer that no majority has counts", MONGODB + "store.rs",
            "Ok(error) => Err(Fault::Unacknowledged(text(error))),", "Ok(error) if text(error).is_empty() => Err(Fault::Unacknowledged(text(error))),\n        Ok(_) => Ok(answer),"),
     ("mongodb: a read that still says queued counts as a look", MONGODB + "mod.rs",
-           "        self.step(waiter, pipeline, mode != Mode::Poll, fields).await\n",
-           "        if mode == Mode::Poll {\n"
+           "        self.step(waiter, pipeline, mode != AcquireMode::Poll, fields).await\n",
+           "        if mode == AcquireMode::Poll {\n"
            "            let find = rawdoc! { \"find\": self.store.collection.as_str(), \"filter\": { \"_id\": waiter.name.as_str() }, \"projection\": fields };\n"
            "            let answer = self.store.run(find).await?;\n"
            "            let row = answer.get_document(\"cursor\").and_then(|c| c.get_array(\"firstBatch\")).ok();\n"
            "            return Ok(row.and_then(|r| r.first()).and_then(|r| r.as_document()).cloned());\n"
            "        }\n"
-           "        self.step(waiter, pipeline, mode != Mode::Poll, fields).await\n"),
-    ("mongodb: the floor is the last token", MONGODB + "document.rs",
-           "floor: token + 1,", "floor: token,"),
+           "        self.step(waiter, pipeline, mode != AcquireMode::Poll, fields).await\n"),
+    ("mongodb: the min_token is the last token", MONGODB + "document.rs",
+           "min_token: token + 1,", "min_token: token,"),
     # What a late or lost request leaves behind.
     ("mongodb: no tombstone", MONGODB + "pipeline.rs",
            '["$_mark", "$_receipt"]', '[false, "$_receipt"]'),
@@ -32,7 +32,7 @@ MUTANTS = [
     ("mongodb: a look-again introduces", MONGODB + "pipeline.rs",
            '["$_again", { "$not": "$_queued" }, {', '["$_again", false, {'),
     ("mongodb: a look-again makes the document", MONGODB + "mod.rs",
-           "pipeline, mode != Mode::Poll, fields", "pipeline, true, fields"),
+           "pipeline, mode != AcquireMode::Poll, fields", "pipeline, true, fields"),
     ("mongodb: an incomplete batch is all right", MONGODB + "renew.rs",
            "Ok(found) if found >= leases.len() =>", "Ok(found) if found > 0 =>"),
     ("mongodb: an incomplete batch is lost as a whole", MONGODB + "renew.rs",
@@ -65,7 +65,7 @@ MUTANTS = [
     ("mongodb: another name by collation is no conflict", MONGODB + "document.rs",
            'if document.get_str("_id").is_ok_and(|id| id == name) {', "if !name.is_empty() {"),
     ("mongodb: metadata may be an operator", MONGODB + "pipeline.rs",
-           '"_meta": { "$literal": waiter.about.to_string() },', '"_meta": waiter.about.to_string(),'),
+           '"_meta": { "$literal": waiter.metadata.to_string() },', '"_meta": waiter.metadata.to_string(),'),
     ("mongodb: a duplicate key is an error", MONGODB + "mod.rs",
            "MAX_CONFLICTS: u32 = 16", "MAX_CONFLICTS: u32 = 0"),
     # The short form.

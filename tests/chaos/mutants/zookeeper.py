@@ -96,8 +96,8 @@ MUTANTS = [
     ("zookeeper: children that are no waiters count", ZOOKEEPER + "sequence.rs",
            "Some((sequence(&child)?, child))", "Some((sequence(&child).unwrap_or(0), child))"),
     ("zookeeper: a try stays in the queue", ZOOKEEPER + "node.rs",
-           "Rank::Behind(_) if self.mode == Mode::Try => return Turn::Busy,",
-           "Rank::Behind(_) if self.mode == Mode::Try && path.is_empty() => return Turn::Busy,"),
+           "Rank::Behind(_) if self.mode == AcquireMode::Try => return Turn::Busy,",
+           "Rank::Behind(_) if self.mode == AcquireMode::Try && path.is_empty() => return Turn::Busy,"),
     # What a lost or cancelled request leaves behind.
     ("zookeeper: a cancel deletes nothing", ZOOKEEPER + "node.rs",
            "        let outcome = self.leave(&path).await;\n",

@@ -12,7 +12,7 @@ use tokio::net::unix::pipe;
 use tokio::task::AbortHandle;
 
 use super::directory::{Files, PRIVATE_FILE};
-use crate::backend::Events;
+use crate::backend::EventSink;
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::unix::make_pipe;
 use crate::token::Token;
@@ -22,12 +22,12 @@ const WAKE: &str = "wake-";
 /// This client, until it leaves.
 pub(super) struct Present {
     id: ClientId,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     reader: Mutex<Option<AbortHandle>>,
 }
 
 impl Present {
-    pub(super) fn new(events: Arc<dyn Events>) -> Self {
+    pub(super) fn new(events: Arc<dyn EventSink>) -> Self {
         Present { id: ClientId::random(), events, reader: Mutex::new(None) }
     }
 
@@ -116,7 +116,7 @@ pub(super) fn tell(files: &Files, id: ClientId, notice: &str) {
 }
 
 /// Reads the notices that other clients send to this one.
-async fn deliver(pipe: pipe::Receiver, events: Arc<dyn Events>) {
+async fn deliver(pipe: pipe::Receiver, events: Arc<dyn EventSink>) {
     let mut buffer = [0; 4096];
     let mut pending = Vec::new();
     loop {
@@ -137,7 +137,7 @@ async fn deliver(pipe: pipe::Receiver, events: Arc<dyn Events>) {
     }
 }
 
-fn deliver_line(line: &str, events: &dyn Events) {
+fn deliver_line(line: &str, events: &dyn EventSink) {
     let Some((owner, what)) = line.split_once(' ') else { return };
     let Ok(owner) = owner.parse() else { return };
     match what.parse() {

@@ -28,15 +28,18 @@ use self::client::Present;
 use self::directory::{Directory, Files};
 use self::stamp::{BootClock, Stamp};
 use self::text::Kept;
-use super::{AcquireReply, Backend, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request};
-use crate::backend::Events;
-use crate::config::url::Target;
+use super::{Backend, ReplyFuture};
+use crate::backend::EventSink;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::ClientId;
-use crate::protocol::table::{Entry, Owner, TableEnv};
+use crate::protocol::table::{LockRecord, Owner, TableEnv};
 use crate::runtime::clock::{Instant, unix_micros};
 use crate::token::Token;
 
@@ -59,7 +62,7 @@ struct Shared {
 }
 
 impl FileLocks {
-    pub(super) async fn open(target: &Target, events: Arc<dyn Events>) -> Result<Self> {
+    pub(super) async fn open(target: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
         let directory = Directory::open(&path_of(target)?)?;
         let shared =
             Arc::new(Shared { directory, me: Present::new(events), clock: BootClock::find() });
@@ -74,14 +77,14 @@ impl FileLocks {
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
         rest: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
         self.run(move |step| {
             step.at(&waiter.name, |entry, around| entry.release(waiter.owner, token, rest, around))
         })
     }
 
-    fn run<T, F>(&self, step: F) -> Request<T>
+    fn run<T, F>(&self, step: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
         F: FnOnce(&mut Step<'_>) -> io::Result<T> + Send + 'static,
@@ -105,7 +108,7 @@ impl Drop for Shared {
     }
 }
 
-fn path_of(target: &Target) -> Result<String> {
+fn path_of(target: &BackendUrl) -> Result<String> {
     let refused = |why: &str| {
         Error::invalid(format!("the file URL {why}; it has the form file:///absolute/directory"))
     };
@@ -130,7 +133,7 @@ fn path_of(target: &Target) -> Result<String> {
 }
 
 impl Backend for FileLocks {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
         self.run(move |step| {
             let me = Owner::new(&waiter, step.me.id());
@@ -142,8 +145,8 @@ impl Backend for FileLocks {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        _mark: bool,
-    ) -> Request<ReleaseReply> {
+        _tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply> {
         self.end(waiter, token, Duration::ZERO)
     }
 
@@ -151,13 +154,13 @@ impl Backend for FileLocks {
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        _mark: bool,
+        _tombstone: bool,
         left: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         self.end(waiter, Some(token), left)
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         self.run(move |step| {
             let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
@@ -168,12 +171,12 @@ impl Backend for FileLocks {
         })
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
         self.run(move |step| step.at(&name, |entry, around| entry.info(&name, around)))
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         self.run(|step| {
             let mut infos = BTreeMap::new();
             for file in step.files.of_names()? {
@@ -189,17 +192,17 @@ impl Backend for FileLocks {
         })
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let name = name.clone();
         self.run(move |step| step.at(&name, |entry, around| entry.force_release(around)))
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let text = "These locks exclude only the processes of this machine.";
         Box::pin(std::future::ready(Ok(vec![Guarantee::new("reach", Safety::Safe, text)])))
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         self.shared.me.leave(self.shared.directory.path());
         Box::pin(async { Ok(()) })
     }
@@ -216,7 +219,7 @@ impl Step<'_> {
     fn at<T>(
         &mut self,
         name: &Name,
-        step: impl FnOnce(&mut Entry, &mut Around<'_>) -> T,
+        step: impl FnOnce(&mut LockRecord, &mut Around<'_>) -> T,
     ) -> io::Result<T> {
         let files = self.files;
         let file = file_of(name);
@@ -226,7 +229,7 @@ impl Step<'_> {
         let mut entry = match before {
             Some((kept, entry)) if kept == name.as_str() => entry,
             Some(_) => return Err(io::Error::other("two names share one hash")),
-            None => Entry::default(),
+            None => LockRecord::default(),
         };
         let last_token = files.read(TOKEN)?.and_then(|text| text.parse().ok());
         let mut around = Around {
@@ -256,7 +259,7 @@ impl Step<'_> {
         Ok(result)
     }
 
-    fn read(&self, file: &str, now: Stamp) -> io::Result<Option<(String, Entry)>> {
+    fn read(&self, file: &str, now: Stamp) -> io::Result<Option<(String, LockRecord)>> {
         match self.files.read(file)?.map(|line| text::read(&line, now)) {
             None => Ok(None),
             Some(Kept::Entry(name, entry)) => Ok(Some((name, entry))),
@@ -285,13 +288,13 @@ impl TableEnv for Around<'_> {
         self.now
     }
 
-    fn mint(&mut self) -> Token {
-        self.last_token = self.floor();
+    fn next_token(&mut self) -> Token {
+        self.last_token = self.min_token();
         self.minted = true;
         Token::at_least(self.last_token)
     }
 
-    fn floor(&self) -> u64 {
+    fn min_token(&self) -> u64 {
         unix_micros().max(self.last_token + 1)
     }
 
@@ -340,7 +343,7 @@ mod tests {
             "file:///../a/./x/../b%20c/.",
             "FILE:///a/b%20c\n",
         ] {
-            let (target, _) = Target::parse(url).unwrap();
+            let (target, _) = BackendUrl::parse(url).unwrap();
             assert_eq!(path_of(&target).unwrap(), "/a/b c", "{url:?}");
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hmac_sha256::Hash;
 
-use crate::protocol::table::Entry;
+use crate::protocol::table::LockRecord;
 use crate::runtime::clock::{Instant, unix_micros};
 
 /// Identifies a boot. Zero stands for an unknown one.
@@ -67,7 +67,7 @@ pub(super) struct Stamp {
 
 impl Stamp {
     /// Converts the times of released leases from the clock of `written` to this stamp's clock.
-    pub(super) fn convert(self, entry: &mut Entry, written: Stamp) {
+    pub(super) fn convert(self, entry: &mut LockRecord, written: Stamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
             return;
         }
@@ -94,7 +94,7 @@ mod tests {
         Stamp { boot, uptime: Instant::from_nanos(uptime * SECOND), unix_micros: unix * 1_000_000 }
     }
 
-    fn read(line: &str, now: Stamp) -> Entry {
+    fn read(line: &str, now: Stamp) -> LockRecord {
         let Kept::Entry(_, entry) = text::read(line, now) else { panic!("rejected: {line}") };
         entry
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::stamp::Stamp;
-use crate::protocol::table::{Entry, Holder, Owner, Waiting};
+use crate::protocol::table::{Holder, LockRecord, Owner, QueueEntry};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -23,19 +23,19 @@ const FIELDS: usize = 8;
 const NOT_PLAIN: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 pub(super) enum Kept {
-    Entry(String, Entry),
+    Entry(String, LockRecord),
     NewerLayout,
     Lost,
 }
 
-pub(super) fn write(name: &str, entry: &Entry, now: Stamp) -> String {
+pub(super) fn write(name: &str, entry: &LockRecord, now: Stamp) -> String {
     let holders = entry.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
     let queue = entry.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
     let mut line = format!("fencelock {LAYOUT} {}", utf8_percent_encode(name, NOT_PLAIN));
-    for (Owner { id, client, ttl, limit, about }, token, since, until) in holders.chain(queue) {
+    for (Owner { id, client, ttl, limit, metadata }, token, since, until) in holders.chain(queue) {
         let (since, until, ttl) = (since.as_nanos(), until.as_nanos(), ttl.as_nanos());
-        let about = about.to_string();
-        let metadata = utf8_percent_encode(&about, NOT_PLAIN);
+        let metadata = metadata.to_string();
+        let metadata = utf8_percent_encode(&metadata, NOT_PLAIN);
         line += &format!(" {token} {since} {until} {id} {client} {ttl} {limit} {metadata}");
     }
     if entry.holders.iter().any(Holder::rests) {
@@ -57,8 +57,8 @@ pub(super) fn read(line: &str, now: Stamp) -> Kept {
     }
 }
 
-fn entry(fields: &[&str], now: Stamp) -> Option<Entry> {
-    let mut entry = Entry::default();
+fn entry(fields: &[&str], now: Stamp) -> Option<LockRecord> {
+    let mut entry = LockRecord::default();
     let mut owners = fields.chunks_exact(FIELDS);
     for fields in &mut owners {
         let [token, since, until, id, client, ttl, limit, metadata] = fields else { return None };
@@ -67,13 +67,13 @@ fn entry(fields: &[&str], now: Stamp) -> Option<Entry> {
             client: client.parse().ok()?,
             ttl: Duration::from_nanos(ttl.parse().ok()?),
             limit: limit.parse().ok()?,
-            about: plain(metadata)?.as_str().into(),
+            metadata: plain(metadata)?.as_str().into(),
         };
         let since = Instant::from_nanos(since.parse().ok()?);
         let until = Instant::from_nanos(until.parse().ok()?);
         match Token::new(token.parse().ok()?) {
             Some(token) => entry.holders.push(Holder { owner, token, since, until }),
-            None => entry.queue.push_back(Waiting { owner, since, alive_until: until }),
+            None => entry.queue.push_back(QueueEntry { owner, since, alive_until: until }),
         }
     }
     let written = match owners.remainder() {

@@ -6,7 +6,7 @@ use mongodb::options::{ClientOptions, ConnectionString};
 
 use super::error::Server;
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
 /// The maximum number of connections of a client. With the driver's default of 10, a few dozen
@@ -111,7 +111,10 @@ impl Namespace {
 
 /// Returns the driver's options. Options of the URL apply unless they could make a lock unsafe.
 /// fencelock always uses the primary and its own concerns, and turns retries off.
-pub(super) async fn driver_options(target: &Target, settings: &Settings) -> Result<ClientOptions> {
+pub(super) async fn driver_options(
+    target: &BackendUrl,
+    settings: &Settings,
+) -> Result<ClientOptions> {
     let (url, unused) = without_unused_options(&target.url);
     if !unused.is_empty() {
         let options = unused.join(", ");
@@ -142,7 +145,7 @@ pub(super) async fn driver_options(target: &Target, settings: &Settings) -> Resu
 }
 
 /// Checks the URL, without I/O.
-pub(super) fn check(target: &Target) -> Result<()> {
+pub(super) fn check(target: &BackendUrl) -> Result<()> {
     let (url, _) = without_unused_options(&target.url);
     let parsed = ConnectionString::parse(url);
     parsed.map(drop).map_err(|error| Server::of_url().explain_url(&error, &target.url))
@@ -207,7 +210,8 @@ mod tests {
 
     #[tokio::test]
     async fn g10_urls_are_checked_without_io_and_show_no_password() {
-        let settings = crate::options::ClientOptions::new().settled(BackendKind::MongoDb).unwrap();
+        let settings =
+            crate::options::ClientOptions::new().into_settings(BackendKind::MongoDb).unwrap();
         for (url, code) in [
             ("mongodb://user:hunter2@h:notaport/", "INVALID_ARGUMENT"),
             ("mongodb://user:hunter2@/", "INVALID_ARGUMENT"),
@@ -224,7 +228,7 @@ mod tests {
             ("mongodb://h/?connect=direct", "INVALID_ARGUMENT"),
             ("mongodb://h/?replicaSte=rs0", "INVALID_ARGUMENT"),
         ] {
-            let (target, _) = Target::parse(url).unwrap();
+            let (target, _) = BackendUrl::parse(url).unwrap();
             let error = driver_options(&target, &settings).await.unwrap_err();
             assert_eq!(error.kind().code(), code, "{url}: {error}");
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error:?}");
@@ -232,8 +236,8 @@ mod tests {
     }
 
     async fn parsed(options: &str) -> DriverOptions {
-        let settings = ClientOptions::new().settled(BackendKind::MongoDb).unwrap();
-        let (target, _) = Target::parse(&format!("mongodb://h/?{options}")).unwrap();
+        let settings = ClientOptions::new().into_settings(BackendKind::MongoDb).unwrap();
+        let (target, _) = BackendUrl::parse(&format!("mongodb://h/?{options}")).unwrap();
         driver_options(&target, &settings).await.unwrap()
     }
 

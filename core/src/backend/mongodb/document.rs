@@ -21,10 +21,10 @@ use std::time::Duration;
 use mongodb::bson::{Bson, Document, RawDocumentBuf, rawdoc};
 
 use super::pipeline;
-use crate::backend::{AcquireReply, LockRequest, Mode, Queued, ReleaseReply};
 use crate::error::{Error, ErrorKind, Result};
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Queued, ReleaseReply};
 use crate::protocol::owner::{ClientId, OwnerId};
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 /// The version of the layout.
@@ -70,14 +70,14 @@ pub(super) fn looked(
     answer: Option<&Document>,
     waiter: &LockRequest,
     client: ClientId,
-    mode: Mode,
+    mode: AcquireMode,
 ) -> Result<Looked> {
     let without_a_place = match mode {
-        Mode::Try => AcquireReply::Busy,
-        Mode::Poll => AcquireReply::Gone,
+        AcquireMode::Try => AcquireReply::Busy,
+        AcquireMode::Poll => AcquireReply::Gone,
         // A newcomer can't have lost a place. So the queue is full, or the newcomer has a
         // tombstone.
-        Mode::Enqueue => AcquireReply::Full,
+        AcquireMode::Enqueue => AcquireReply::Full,
     };
     let Some(document) = answer else {
         return Ok(Looked { look: without_a_place, left: Duration::ZERO });
@@ -100,12 +100,12 @@ fn parse_looked(
     let key = pipeline::key(waiter.owner);
     let look = if let Ok(lease) = document.get_document("h").ok()?.get_document(&key) {
         let token = u64::try_from(lease.get_i64("t").ok()?).ok()?;
-        AcquireReply::Granted(Token::new(token)?, Term::FullTtl)
+        AcquireReply::Granted(Token::new(token)?, Validity::FullTtl)
     } else if document.get_document("q").ok()?.contains_key(&key) {
         AcquireReply::Queued(Queued {
             // The backend watches the holder's time with reads, because a look is a write.
             remaining: None,
-            floor: token + 1,
+            min_token: token + 1,
             first: first == format!("{client}:{}", waiter.owner),
             foreign: false,
         })

@@ -120,7 +120,7 @@ impl Server {
                 unsupported(&format!("{self} has no sessions; locks need MongoDB 4.4 or later"))
             }
             DriverKind::InvalidTlsConfig { .. } => Error::invalid(format!("TLS options: {text}")),
-            _ => self.unavailable(&format!("sent an unexpected answer: {text}")).lasting(),
+            _ => self.unavailable(&format!("sent an unexpected answer: {text}")).permanent(),
         }
     }
 
@@ -159,7 +159,7 @@ impl Server {
             )),
             100 | 79 => self
                 .unavailable(&format!("has too few members for a majority ({text})")),
-            _ => self.unavailable(&format!("returned an error: {text}")).lasting(),
+            _ => self.unavailable(&format!("returned an error: {text}")).permanent(),
         }
     }
 

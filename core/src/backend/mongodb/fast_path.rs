@@ -12,9 +12,9 @@ use super::document::LAYOUT;
 use super::error::Fault;
 use super::renew::of_lease;
 use super::{Shared, document, pipeline};
-use crate::backend::LockRequest;
 use crate::error::Result;
 use crate::name::Name;
+use crate::protocol::messages::LockRequest;
 use crate::token::Token;
 
 /// The number of entries in the cache. A name that loses its entry to another name takes the full

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mongodb::bson::{Document, rawdoc};
 
 use super::Shared;
+use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
-use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 

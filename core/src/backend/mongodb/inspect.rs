@@ -11,7 +11,7 @@ use super::{Shared, pipeline};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::options::shown_limit;
+use crate::protocol::messages::shown_limit;
 use crate::token::Token;
 
 /// The number of characters shown of a foreign document.

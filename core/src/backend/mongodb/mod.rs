@@ -29,17 +29,18 @@ use self::monitor::Peeker;
 use self::store::Store;
 use self::ttl_index::Index;
 use self::waiters::Waiting;
-use crate::backend::{
-    AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
-};
+use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
 use crate::name::Name;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::ClientId;
-use crate::protocol::timing::{PollSchedule, Term};
+use crate::protocol::timing::{PollSchedule, Validity};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -93,7 +94,7 @@ struct Shared {
 }
 
 /// Checks the URL and the settings, without I/O.
-pub(super) fn check(target: &Target, settings: &Settings) -> Result<()> {
+pub(super) fn check(target: &BackendUrl, settings: &Settings) -> Result<()> {
     Namespace::parse(&settings.collection)?;
     address::check(target)
 }
@@ -101,9 +102,9 @@ pub(super) fn check(target: &Target, settings: &Settings) -> Result<()> {
 impl MongoDb {
     /// Checks the settings, then connects: one handshake, within the connect timeout.
     pub(super) async fn connect(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let namespace = Namespace::parse(&settings.collection)?;
         let limit = settings.connect_timeout;
@@ -119,7 +120,7 @@ impl MongoDb {
         };
         match tokio::time::timeout(limit, connecting).await {
             Ok(connected) => connected,
-            Err(_) => Err(Error::no_answer(limit)),
+            Err(_) => Err(Error::no_reply(limit)),
         }
     }
 
@@ -127,7 +128,7 @@ impl MongoDb {
         driver: Client,
         store: Arc<Store>,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Self {
         let client = ClientId::random();
         let waiting = Arc::new(Waiting::default());
@@ -180,7 +181,7 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
             return Err(store
                 .server
                 .unavailable("is a secondary; locks need the primary")
-                .lasting());
+                .permanent());
         }
         // The server was the primary a moment ago. The driver will soon notice that it stepped
         // down.
@@ -189,7 +190,7 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
 }
 
 impl Backend for MongoDb {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let shared = self.shared.clone();
         let waiter = waiter.clone();
         Box::pin(async move { shared.acquire(&waiter, mode).await })
@@ -199,56 +200,56 @@ impl Backend for MongoDb {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
-    ) -> Request<ReleaseReply> {
+        tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply> {
         let shared = self.shared.clone();
         let waiter = waiter.clone();
         // The waiter stops waiting now, not when the request is polled.
         shared.waiting.leave(waiter.owner);
-        Box::pin(async move { shared.release(&waiter, token, mark, Duration::ZERO).await })
+        Box::pin(async move { shared.release(&waiter, token, tombstone, Duration::ZERO).await })
     }
 
     fn release_after(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        mark: bool,
+        tombstone: bool,
         left: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let shared = self.shared.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.release(&waiter, Some(token), mark, left).await })
+        Box::pin(async move { shared.release(&waiter, Some(token), tombstone, left).await })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         let renewing = shared.renew(leases);
         Box::pin(async move { Ok(renewing.await) })
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let shared = self.shared.clone();
         let name = name.clone();
         Box::pin(async move { shared.inspect(&name).await })
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.list().await })
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let shared = self.shared.clone();
         let name = name.clone();
         Box::pin(async move { shared.force_release(&name).await })
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.guarantees().await })
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         // The server may be dead. So this runs in its own task, and the caller may stop waiting.
         let ending = self.runtime.spawn(self.end());
         Box::pin(async move {
@@ -259,11 +260,12 @@ impl Backend for MongoDb {
 }
 
 impl Shared {
-    async fn acquire(&self, waiter: &LockRequest, mode: Mode) -> Result<AcquireReply> {
-        if mode != Mode::Poll && waiter.limit == 1 && self.uncontended.contains(&waiter.name) {
+    async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
+        if mode != AcquireMode::Poll && waiter.limit == 1 && self.uncontended.contains(&waiter.name)
+        {
             let granted = self.short_grant(waiter).await;
             match granted.map_err(|fault| self.store.explain(&fault))? {
-                Some(token) => return Ok(AcquireReply::Granted(token, Term::FullTtl)),
+                Some(token) => return Ok(AcquireReply::Granted(token, Validity::FullTtl)),
                 None => self.uncontended.remove(&waiter.name),
             }
         }
@@ -272,9 +274,9 @@ impl Shared {
         match looked.look {
             AcquireReply::Queued(queued) => {
                 self.uncontended.remove(&waiter.name);
-                let (floor, first, left) = (queued.floor, queued.first, looked.left);
+                let (min_token, first, left) = (queued.min_token, queued.first, looked.left);
                 let now = Instant::now();
-                self.waiting.enter(waiter.owner, &waiter.name, floor, first, left, now);
+                self.waiting.enter(waiter.owner, &waiter.name, min_token, first, left, now);
                 self.watch.start();
                 self.index.start(&self.store);
             }
@@ -287,21 +289,25 @@ impl Shared {
         Ok(looked.look)
     }
 
-    async fn look(&self, waiter: &LockRequest, mode: Mode) -> Result<Option<Document>, Fault> {
+    async fn look(
+        &self,
+        waiter: &LockRequest,
+        mode: AcquireMode,
+    ) -> Result<Option<Document>, Fault> {
         let fields = document::look_fields(waiter.owner);
         let pipeline = || pipeline::contend(waiter, self.client, mode);
-        self.step(waiter, pipeline, mode != Mode::Poll, fields).await
+        self.step(waiter, pipeline, mode != AcquireMode::Poll, fields).await
     }
 
     async fn release(
         &self,
         waiter: &LockRequest,
         token: Option<Token>,
-        mark: bool,
+        tombstone: bool,
         rest: Duration,
     ) -> Result<ReleaseReply> {
         if let Some(token) = token
-            && !mark
+            && !tombstone
             && rest.is_zero()
             && waiter.limit == 1
             && self.uncontended.contains(&waiter.name)
@@ -312,8 +318,8 @@ impl Shared {
             }
             self.uncontended.remove(&waiter.name);
         }
-        let pipeline = || pipeline::release(waiter, self.client, mark, rest);
-        let ending = self.step(waiter, pipeline, mark, document::release_fields(token)).await;
+        let pipeline = || pipeline::release(waiter, self.client, tombstone, rest);
+        let ending = self.step(waiter, pipeline, tombstone, document::release_fields(token)).await;
         let answer = ending.map_err(|fault| self.store.explain(&fault))?;
         let ended = document::ended(answer.as_ref(), waiter.name.as_str(), token)?;
         if ended.uncontended && token.is_some() {

@@ -14,7 +14,7 @@ use super::document;
 use super::error::Fault;
 use super::store::Store;
 use super::waiters::{Peeked, Waiting};
-use crate::backend::Events;
+use crate::backend::EventSink;
 use crate::name::Name;
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::clock::Instant;
@@ -29,7 +29,7 @@ const NAMES: usize = 1000;
 pub(super) struct Peeker {
     pub(super) store: Arc<Store>,
     pub(super) waiting: Arc<Waiting>,
-    pub(super) events: Arc<dyn Events>,
+    pub(super) events: Arc<dyn EventSink>,
     pub(super) client: ClientId,
     pub(super) limit: Duration,
     /// True while no change stream reports handovers, so reads have to find them.
@@ -42,7 +42,7 @@ impl Peeker {
     pub(super) fn new(
         store: Arc<Store>,
         waiting: Arc<Waiting>,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
         client: ClientId,
         limit: Duration,
     ) -> Self {

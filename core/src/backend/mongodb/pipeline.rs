@@ -18,9 +18,9 @@ use mongodb::bson::{
 };
 
 use super::document::LAYOUT;
-use crate::backend::{LockRequest, Mode};
+use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
-use crate::runtime::fork::Constant;
+use crate::runtime::fork::ForkSafeLazy;
 
 /// The maximum number of waiters of a name. Their entries stay far below the server's limit of
 /// 16 MB.
@@ -64,8 +64,9 @@ impl Stages {
 }
 
 /// Returns the pipeline for one look of a waiter.
-pub(super) fn contend(waiter: &LockRequest, client: ClientId, mode: Mode) -> RawArrayBuf {
-    static STAGES: Constant<Stages> = Constant::new(|| Stages::new(enter(), settle_queue()));
+pub(super) fn contend(waiter: &LockRequest, client: ClientId, mode: AcquireMode) -> RawArrayBuf {
+    static STAGES: ForkSafeLazy<Stages> =
+        ForkSafeLazy::new(|| Stages::new(enter(), settle_queue()));
     STAGES.with(rawdoc! {
         "_me": waiter.owner.to_string(),
         "_key": key(waiter.owner),
@@ -73,9 +74,9 @@ pub(super) fn contend(waiter: &LockRequest, client: ClientId, mode: Mode) -> Raw
         "_ttl": millis(waiter.ttl),
         "_limit": i64::from(waiter.limit),
         // The user's own text. Even `$where` is only text here.
-        "_meta": { "$literal": waiter.about.to_string() },
-        "_again": mode == Mode::Poll,
-        "_try": mode == Mode::Try,
+        "_meta": { "$literal": waiter.metadata.to_string() },
+        "_again": mode == AcquireMode::Poll,
+        "_try": mode == AcquireMode::Try,
         "_upto": 0_i64,
     })
 }
@@ -85,15 +86,15 @@ pub(super) fn contend(waiter: &LockRequest, client: ClientId, mode: Mode) -> Raw
 pub(super) fn release(
     waiter: &LockRequest,
     client: ClientId,
-    mark: bool,
+    tombstone: bool,
     rest: Duration,
 ) -> RawArrayBuf {
-    static STAGES: Constant<Stages> = Constant::new(|| Stages::new(leave(), entomb()));
+    static STAGES: ForkSafeLazy<Stages> = ForkSafeLazy::new(|| Stages::new(leave(), entomb()));
     STAGES.with(rawdoc! {
         "_me": waiter.owner.to_string(),
         "_key": key(waiter.owner),
         "_client": client.to_string(),
-        "_mark": mark,
+        "_mark": tombstone,
         "_rest": millis(rest),
         "_upto": 0_i64,
     })
@@ -101,8 +102,8 @@ pub(super) fn release(
 
 /// Returns the pipeline that ends all leases with a token up to this one. They count as lost.
 pub(super) fn force_release(client: ClientId, upto: i64) -> RawArrayBuf {
-    static STAGES: Constant<Stages> =
-        Constant::new(|| Stages::new([], doc! { "$set": { "_changed": true } }));
+    static STAGES: ForkSafeLazy<Stages> =
+        ForkSafeLazy::new(|| Stages::new([], doc! { "$set": { "_changed": true } }));
     STAGES.with(rawdoc! { "_key": "", "_client": client.to_string(), "_upto": upto })
 }
 
@@ -118,7 +119,7 @@ pub(super) fn short_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf
             "ttl": millis(waiter.ttl),
             "a": "$$NOW",
             "k": "own",
-            "m": { "$literal": waiter.about.to_string() },
+            "m": { "$literal": waiter.metadata.to_string() },
             "n": i64::from(waiter.limit),
             "t": next_token(),
             "u": until.clone(),

@@ -10,9 +10,9 @@ use mongodb::bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 
 use super::document::LAYOUT;
 use super::{Shared, pipeline};
-use crate::backend::{LockRequest, RenewReply, Renewal};
 use crate::error::Result;
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{LockRequest, RenewReply, Renewal};
+use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 /// The maximum number of leases in one command.
@@ -39,7 +39,7 @@ impl Shared {
             let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
             match self.store.update(statements, self.limit(shortest)).await {
                 Ok(found) if found >= leases.len() => {
-                    leases.iter().map(|_| Ok(RenewReply::Renewed(Term::FullTtl))).collect()
+                    leases.iter().map(|_| Ok(RenewReply::Renewed(Validity::FullTtl))).collect()
                 }
                 Ok(_) if leases.len() == 1 => vec![Ok(RenewReply::Lost)],
                 Ok(_) => self.renew_parts(&leases, leases.len().div_ceil(PARTS)).await,

@@ -24,7 +24,7 @@ pub(super) struct Waiting {
 struct Waiter {
     name: Name,
     /// The smallest token that a grant can have from now on.
-    floor: u64,
+    min_token: u64,
     first: bool,
     /// The time at which a read may find that the holder's lease has ended.
     check_at: Instant,
@@ -51,14 +51,14 @@ impl Waiting {
         &self,
         owner: OwnerId,
         name: &Name,
-        floor: u64,
+        min_token: u64,
         first: bool,
         left: Duration,
         now: Instant,
     ) {
         let check_at = due(first, left, now);
         let looks_until = Instant::from_nanos(0);
-        let waiter = Waiter { name: name.clone(), floor, first, check_at, looks_until };
+        let waiter = Waiter { name: name.clone(), min_token, first, check_at, looks_until };
         self.places().insert(owner, waiter);
     }
 
@@ -70,7 +70,7 @@ impl Waiting {
     /// answer changes nothing.
     pub(super) fn granted(&self, owner: OwnerId, token: u64) {
         let mut places = self.places();
-        if places.get(&owner).is_some_and(|waiter| token >= waiter.floor) {
+        if places.get(&owner).is_some_and(|waiter| token >= waiter.min_token) {
             places.remove(&owner);
         }
     }

@@ -226,15 +226,15 @@ impl Server {
             "DENIED" => refused("is in protected mode and refuses other hosts"),
             "NOPERM" => refused("refuses this user a right that locks need"),
             "READONLY" if self.kind == Kind::Single => {
-                self.unavailable("is a read-only replica; locks need the primary").lasting()
+                self.unavailable("is a read-only replica; locks need the primary").permanent()
             }
             "READONLY" => self.demoted(),
             "OOM" => self
                 .unavailable("is out of memory and refuses writes (maxmemory, noeviction)")
-                .lasting(),
-            "MISCONF" => {
-                self.unavailable("refuses writes because it cannot save its data to disk").lasting()
-            }
+                .permanent(),
+            "MISCONF" => self
+                .unavailable("refuses writes because it cannot save its data to disk")
+                .permanent(),
             "NOREPLICAS" => self.unavailable("refuses writes because too few replicas follow it"),
             "LOADING" => self.unavailable("is still loading its data"),
             "BUSY" => self.unavailable("is busy with a script"),
@@ -271,7 +271,7 @@ impl Server {
             _ if text.contains("max number of clients") => {
                 self.unavailable("has no room for another connection (maxclients)")
             }
-            _ => self.unavailable(&format!("answered with an error: {text}")).lasting(),
+            _ => self.unavailable(&format!("answered with an error: {text}")).permanent(),
         }
     }
 

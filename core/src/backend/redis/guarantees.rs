@@ -6,8 +6,8 @@ use redis::{Cmd, Value, cmd, from_redis_value};
 
 use super::transport::manager::Link;
 use super::{Route, Shared};
+use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
-use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
@@ -58,7 +58,7 @@ impl Shared {
     }
 
     /// Returns the eviction setting if it deletes held locks.
-    pub(super) async fn eviction(&self) -> Result<Option<Guarantee>> {
+    pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
         for link in self.links().await? {
             let memory = memory(&self.facts(&link).await?);
             if memory.safety == Safety::Risk {

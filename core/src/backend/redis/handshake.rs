@@ -10,7 +10,7 @@ use super::topology::cluster::ANSWER;
 use super::transport::manager::Link;
 use super::{Route, Shared, scripts};
 use crate::error::{Error, ErrorKind, Result};
-use crate::runtime::clock::{Instant, within};
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The oldest supported major version. Older servers lack the commands that remove a waiter from
 /// its queue. Their replication also doesn't allow scripts to ask for the time.
@@ -39,7 +39,9 @@ impl Shared {
         // A node that is down or silent may be replaced soon, so one reachable node is enough. All
         // other errors are permanent.
         let (mut up, mut trouble, mut end) = (false, None, Instant::NEVER);
-        while let Some(Some(greeted)) = within(Instant::now().until(end), greetings.next()).await {
+        while let Some(Some(greeted)) =
+            with_timeout(Instant::now().until(end), greetings.next()).await
+        {
             match greeted {
                 Ok(()) => (up, end) = (true, Instant::now().plus(ANSWER)),
                 Err(error) if error.kind() == ErrorKind::Unavailable => trouble = Some(error),

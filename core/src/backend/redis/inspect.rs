@@ -12,7 +12,7 @@ use super::{BATCH, Shared, scripts};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
-use crate::options::shown_limit;
+use crate::protocol::messages::shown_limit;
 use crate::token::Token;
 
 /// The maximum number of bytes shown of a foreign value. fencelock's own values are shorter.

@@ -8,7 +8,7 @@
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::owner::ClientId;
-use crate::runtime::fork::Constant;
+use crate::runtime::fork::ForkSafeLazy;
 
 pub(super) const SLOTS: u16 = 16_384;
 /// The start of all helper keys. The `1` is the version of the layout.
@@ -154,7 +154,7 @@ fn tag(slot: u16) -> String {
 /// This table is part of the layout, so every version must derive the same tags. The text uses the
 /// digits `0`–`9` and `a`–`z`. The most significant digit comes first, without leading zeros. Each
 /// process creates the table once, in a few milliseconds.
-static TAGS: Constant<Box<[u32]>> = Constant::new(|| {
+static TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
     const NONE: u32 = u32::MAX;
     let mut tags = vec![NONE; usize::from(SLOTS)].into_boxed_slice();
     let mut missing = tags.len();

@@ -29,17 +29,18 @@ use self::transport::manager::Link;
 use self::transport::script_runner::{Acknowledgement, Answer, Exchange};
 use self::transport::subscription::{Subscription, Trust, Wakeups};
 use self::transport::tls::Tls;
-use crate::backend::{
-    AcquireReply, Backend, Events, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
-};
+use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
 use crate::name::Name;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::ClientId;
-use crate::protocol::timing::{PollSchedule, Term};
+use crate::protocol::timing::{PollSchedule, Validity};
 use crate::token::Token;
 
 mod error;
@@ -104,23 +105,23 @@ struct Batch {
 impl Redis {
     /// Checks the settings, then connects with one handshake within the connect timeout.
     pub(super) async fn connect(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let redis = Self::new(target, settings, events)?;
         let limit = settings.connect_timeout;
         match tokio::time::timeout(limit, redis.shared.handshake()).await {
             Ok(done) => done.map(|()| redis),
-            Err(_) => Err(Error::no_answer(limit)),
+            Err(_) => Err(Error::no_reply(limit)),
         }
     }
 
     /// Checks the settings without any I/O.
     pub(super) fn new(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
         let deployment = Deployment::parse(target)?;
@@ -179,7 +180,7 @@ impl Redis {
 }
 
 impl Backend for Redis {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let shared = self.shared.clone();
         let waiter = waiter.clone();
         Box::pin(async move { shared.acquire(&waiter, mode).await })
@@ -189,26 +190,26 @@ impl Backend for Redis {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
-    ) -> Request<ReleaseReply> {
+        tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply> {
         let shared = self.shared.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.release(&waiter, token, mark, None).await })
+        Box::pin(async move { shared.release(&waiter, token, tombstone, None).await })
     }
 
     fn release_after(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        mark: bool,
+        tombstone: bool,
         left: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let shared = self.shared.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.release(&waiter, Some(token), mark, Some(left)).await })
+        Box::pin(async move { shared.release(&waiter, Some(token), tombstone, Some(left)).await })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         let batches: Vec<_> = leases.chunks(BATCH).map(<[Renewal]>::to_vec).collect();
         Box::pin(async move {
@@ -228,39 +229,39 @@ impl Backend for Redis {
         }
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let shared = self.shared.clone();
         let name = name.clone();
         Box::pin(async move { shared.inspect(&name).await })
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.list().await })
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.guarantees().await })
     }
 
-    fn eviction(&self) -> Request<Option<Guarantee>> {
+    fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
         let shared = self.shared.clone();
-        Box::pin(async move { shared.eviction().await })
+        Box::pin(async move { shared.eviction_risk().await })
     }
 
-    fn can_list_often(&self) -> Request<bool> {
+    fn can_list_often(&self) -> ReplyFuture<bool> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.is_small().await })
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let shared = self.shared.clone();
         let name = name.clone();
         Box::pin(async move { shared.force_release(&name).await })
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         self.shared.subscription.end();
         self.shared.end();
         Box::pin(std::future::ready(Ok(())))
@@ -268,12 +269,12 @@ impl Backend for Redis {
 }
 
 impl Shared {
-    async fn acquire(&self, waiter: &LockRequest, mode: Mode) -> Result<AcquireReply> {
+    async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
         let (mut call, slot) = self.call_at(&scripts::CONTEND, waiter);
         call.arg(&self.channels).arg(millis(waiter.ttl)).arg(match mode {
-            Mode::Enqueue => "intro",
-            Mode::Poll => "again",
-            Mode::Try => "try",
+            AcquireMode::Enqueue => "intro",
+            AcquireMode::Poll => "again",
+            AcquireMode::Try => "try",
         });
         call.arg(format!("{:016}", self.highest_token.load(Ordering::Relaxed)));
         if waiter.limit > 1 {
@@ -288,14 +289,14 @@ impl Shared {
                 | replies::Contend::GrantedBefore(_)
         );
         if granted && let Err(fault) = acknowledged {
-            return Err(self.server.explain(&fault).undo());
+            return Err(self.server.explain(&fault).applied());
         }
         match reply {
             replies::Contend::AcquireReply(look) => {
                 match &look {
                     AcquireReply::Granted(token, _) => self.saw(token.get()),
                     AcquireReply::Queued(queued) => {
-                        self.saw(queued.floor.saturating_sub(1));
+                        self.saw(queued.min_token.saturating_sub(1));
                         self.subscription.start();
                     }
                     AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {}
@@ -304,10 +305,10 @@ impl Shared {
             }
             replies::Contend::GrantedBefore(token) => {
                 self.saw(token.get());
-                if mode == Mode::Poll {
+                if mode == AcquireMode::Poll {
                     self.subscription.found_a_grant();
                 }
-                Ok(AcquireReply::Granted(token, Term::FullTtl))
+                Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
             replies::Contend::NewerLayout => Err(replies::newer_layout()),
         }
@@ -317,13 +318,13 @@ impl Shared {
         &self,
         waiter: &LockRequest,
         token: Option<Token>,
-        mark: bool,
+        tombstone: bool,
         rest: Option<Duration>,
     ) -> Result<ReleaseReply> {
         let token = token.map_or(0, Token::get);
         self.saw(token);
         let (mut call, slot) = self.call_at(&scripts::RELEASE, waiter);
-        call.arg(&self.channels).arg(token).arg(u8::from(mark));
+        call.arg(&self.channels).arg(token).arg(u8::from(tombstone));
         if let Some(rest) = rest {
             call.arg(millis(rest).max(1));
         }

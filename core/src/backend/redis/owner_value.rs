@@ -8,7 +8,7 @@
 
 use std::fmt::Write;
 
-use crate::backend::LockRequest;
+use crate::protocol::messages::LockRequest;
 use crate::protocol::owner::{ClientId, OwnerId};
 
 /// The maximum number of bytes before the text: `fl1:` + 32 + `:` + 16 + `:` + at most 8 digits (24
@@ -21,13 +21,13 @@ const GROUP: &[u8] = b"fl1:limit:";
 
 /// Returns the owner value of a waiter.
 pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
-    let mut value = String::with_capacity(HEAD + waiter.about.text.len() + CALLER);
+    let mut value = String::with_capacity(HEAD + waiter.metadata.text.len() + CALLER);
     // Writing to a string never fails.
     let _ = write!(value, "fl1:{}:{client}:{}:", waiter.owner, waiter.ttl.as_millis());
     if waiter.limit > 1 {
         let _ = write!(value, "{}\t", waiter.limit);
     }
-    let _ = write!(value, "{}", waiter.about);
+    let _ = write!(value, "{}", waiter.metadata);
     value
 }
 
@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
     use crate::name::Name;
-    use crate::options::NO_LIMIT;
+    use crate::protocol::messages::NO_LIMIT;
 
     fn waiter(metadata: &str, limit: u32) -> LockRequest {
         LockRequest {
@@ -103,7 +103,7 @@ mod tests {
             name: Name::new("n").unwrap(),
             ttl: Duration::from_millis(86_400_000),
             limit,
-            about: metadata.into(),
+            metadata: metadata.into(),
         }
     }
 

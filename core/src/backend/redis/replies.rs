@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use redis::Value;
 
-use crate::backend::{AcquireReply, Queued, ReleaseReply, RenewReply};
 use crate::error::{Error, ErrorKind};
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{AcquireReply, Queued, ReleaseReply, RenewReply};
+use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 /// The result of a look.
@@ -21,7 +21,7 @@ pub(super) enum Contend {
 pub(super) fn contend(reply: &Value) -> Option<Contend> {
     if let Some(token) = bytes(reply) {
         let token = Token::new(std::str::from_utf8(token).ok()?.parse().ok()?)?;
-        return Some(Contend::AcquireReply(AcquireReply::Granted(token, Term::FullTtl)));
+        return Some(Contend::AcquireReply(AcquireReply::Granted(token, Validity::FullTtl)));
     }
     let Value::Array(fields) = reply else {
         return None;
@@ -31,9 +31,9 @@ pub(super) fn contend(reply: &Value) -> Option<Contend> {
         (b"granted", [token]) => {
             return Some(Contend::GrantedBefore(Token::new(unsigned(token)?)?));
         }
-        (b"queued", [remaining, floor, first, foreign]) => AcquireReply::Queued(Queued {
+        (b"queued", [remaining, min_token, first, foreign]) => AcquireReply::Queued(Queued {
             remaining: remaining_time(remaining)?,
-            floor: unsigned(floor)?,
+            min_token: unsigned(min_token)?,
             first: flag(first)?,
             foreign: flag(foreign)?,
         }),
@@ -55,7 +55,8 @@ pub(super) fn verdict(reply: &Value) -> Option<ReleaseReply> {
 }
 
 pub(super) fn renewed(reply: &Value) -> Option<RenewReply> {
-    flag(reply).map(|ours| if ours { RenewReply::Renewed(Term::FullTtl) } else { RenewReply::Lost })
+    flag(reply)
+        .map(|ours| if ours { RenewReply::Renewed(Validity::FullTtl) } else { RenewReply::Lost })
 }
 
 pub(super) fn newer_layout() -> Error {
@@ -114,7 +115,7 @@ mod tests {
         let granted = contend(&text("0000000000000007"));
         assert_eq!(
             granted,
-            Some(Contend::AcquireReply(AcquireReply::Granted(token, Term::FullTtl)))
+            Some(Contend::AcquireReply(AcquireReply::Granted(token, Validity::FullTtl)))
         );
         assert_eq!(contend(&reply("granted", &[7])), Some(Contend::GrantedBefore(token)));
         for malformed in ["", "0", "-1", "7 H 6", "granted"] {

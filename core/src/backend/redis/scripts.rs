@@ -2,7 +2,7 @@
 
 use redis::{Arg, Cmd};
 
-use crate::runtime::fork::Constant;
+use crate::runtime::fork::ForkSafeLazy;
 
 /// A script, and the hash that identifies it on the server.
 pub(crate) struct Script {
@@ -12,38 +12,38 @@ pub(crate) struct Script {
 
 macro_rules! script {
     ($($part:literal),+) => {
-        Constant::new(|| {
+        ForkSafeLazy::new(|| {
             let source = concat!($(include_str!($part)),+);
             Script { source, sha1: redis::Script::new(source).get_hash().to_owned() }
         })
     };
 }
 
-pub(crate) static CONTEND: Constant<Script> =
+pub(crate) static CONTEND: ForkSafeLazy<Script> =
     script!("lua/acquire_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/acquire.lua");
-pub(crate) static RELEASE: Constant<Script> =
+pub(crate) static RELEASE: ForkSafeLazy<Script> =
     script!("lua/release_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/release.lua");
-pub(crate) static RENEW: Constant<Script> = script!("lua/renew.lua");
-pub(crate) static FORCE_RELEASE: Constant<Script> =
+pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/renew.lua");
+pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
     script!("lua/common.lua", "lua/queue.lua", "lua/force_release.lua");
-pub(crate) static INSPECT: Constant<Script> = script!("lua/inspect.lua");
+pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/inspect.lua");
 
 /// The scripts of a quorum.
 pub(crate) mod vote {
-    use super::{Constant, Script};
+    use super::{ForkSafeLazy, Script};
 
-    pub(crate) static CONTEND: Constant<Script> =
+    pub(crate) static CONTEND: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_acquire.lua");
-    pub(crate) static RELEASE: Constant<Script> =
+    pub(crate) static RELEASE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_release.lua");
-    pub(crate) static RENEW: Constant<Script> = script!("lua/quorum_renew.lua");
-    pub(crate) static FORCE_RELEASE: Constant<Script> =
+    pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/quorum_renew.lua");
+    pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_force_release.lua");
-    pub(crate) static MARK: Constant<Script> =
+    pub(crate) static MARK: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_status.lua");
 }
 
-pub(crate) static RIGHTS: Constant<Script> = script!("lua/check_permissions.lua");
+pub(crate) static RIGHTS: ForkSafeLazy<Script> = script!("lua/check_permissions.lua");
 
 impl Script {
     /// Returns a call by hash. The caller adds the keys first, and then the arguments.

@@ -1,7 +1,7 @@
 //! The servers in a ZooKeeper URL and the root of the locks, checked before any I/O.
 
 use super::escape::{decode, escape, is_accepted};
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 use crate::name::Name;
 
@@ -20,7 +20,7 @@ pub(super) struct Address {
 
 impl Address {
     /// Parses the URL. Errors never quote the URL, because it may contain a password.
-    pub(super) fn parse(target: &Target) -> Result<Self> {
+    pub(super) fn parse(target: &BackendUrl) -> Result<Self> {
         let rest = target.after_scheme();
         let rest = rest.strip_prefix("//").ok_or_else(|| refused("// is missing"))?;
         if rest.contains(['?', '#']) {
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     fn parse(url: &str) -> Result<Address> {
-        Address::parse(&Target::parse(url).unwrap().0)
+        Address::parse(&BackendUrl::parse(url).unwrap().0)
     }
 
     #[test]

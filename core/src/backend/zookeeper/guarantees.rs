@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Shared;
 use super::error::Fault;
+use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
-use crate::diagnostics::timeout_error::HumanDuration;
 use crate::error::Result;
 use crate::options::LockOptions;
 

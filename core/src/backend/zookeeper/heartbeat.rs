@@ -13,7 +13,7 @@ use super::deadline::Stamps;
 use super::error::Fault;
 use super::node::Seat;
 use super::session::{Line, Node, Session};
-use crate::backend::Events;
+use crate::backend::EventSink;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
@@ -28,7 +28,7 @@ pub(super) const NOBODY: &str = "~fl-beat";
 pub(super) struct Keeper {
     pub(super) session: Session,
     root: Root,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     stamps: Mutex<Stamps>,
     seats: Mutex<HashMap<OwnerId, Arc<Seat>>>,
     beats: watch::Sender<Beats>,
@@ -54,7 +54,7 @@ impl Keeper {
         session: Session,
         ttl: Duration,
         root: Root,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Self {
         let stamps = Stamps::new(session.opened(), session.timeout(), ttl);
         Keeper {

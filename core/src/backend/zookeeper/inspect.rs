@@ -1,6 +1,6 @@
 //! Information about locks for people and tools. fencelock never bases a decision on it.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -15,7 +15,8 @@ use super::session::Node;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::options::{LockOptions, shown_limit};
+use crate::options::LockOptions;
+use crate::protocol::messages::shown_limit;
 use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
@@ -130,8 +131,7 @@ impl Shared {
             }
         }
         keeper.wall_clock().unwrap_or_else(|| {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+            i64::try_from(crate::runtime::clock::unix_micros() / 1000).unwrap_or(i64::MAX)
         })
     }
 }

@@ -1,7 +1,7 @@
 //! The names and contents of waiters' nodes.
 
-use crate::backend::LockRequest;
-use crate::options::{NO_LIMIT, NodeLayout};
+use crate::options::NodeLayout;
+use crate::protocol::messages::{LockRequest, NO_LIMIT};
 use crate::protocol::owner::OwnerId;
 
 /// The version of a node's content.
@@ -60,7 +60,7 @@ pub(super) struct Note {
 impl Note {
     pub(super) fn of(waiter: &LockRequest) -> Vec<u8> {
         let ttl = waiter.ttl.as_millis();
-        format!("{VERSION} {} {ttl} {}", waiter.owner, waiter.about).into_bytes()
+        format!("{VERSION} {} {ttl} {}", waiter.owner, waiter.metadata).into_bytes()
     }
 
     /// Parses the content of a node. Returns `None` if another program or a later version of
@@ -90,7 +90,7 @@ mod tests {
             name: Name::new("a").unwrap(),
             ttl: Duration::from_secs(30),
             limit: 1,
-            about: "host=a pid=1 lang=rust".into(),
+            metadata: "host=a pid=1 lang=rust".into(),
         };
         let note = Note::parse(&Note::of(&waiter)).unwrap();
         assert_eq!(note, Note { owner: waiter.owner, text: "host=a pid=1 lang=rust".to_owned() });

@@ -19,19 +19,19 @@ use self::error::{Ensemble, Fault};
 use self::node::{Layout, Seat, Standing};
 use self::pool::Sessions;
 use self::session::Approach;
-use crate::backend::{
-    AcquireReply, Backend, Events, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
-    Request,
-};
+use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::Result;
 use crate::name::Name;
 use crate::options::LockOptions;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, Queued, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::OwnerId;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 
 mod address;
 mod create;
@@ -64,16 +64,16 @@ struct Shared {
     ensemble: Ensemble,
     layout: Layout,
     sessions: Arc<Sessions>,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     seats: Mutex<HashMap<OwnerId, Arc<Seat>>>,
 }
 
 impl ZooKeeper {
     /// Checks the settings, then opens the session of the default ttl.
     pub(super) async fn connect(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let zookeeper = Self::new(target, settings, events)?;
         let shared = &zookeeper.shared;
@@ -85,9 +85,9 @@ impl ZooKeeper {
 
     /// Checks the settings. Does no network I/O yet.
     pub(super) fn new(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let address = Address::parse(target)?;
         let root = Root::new(&settings.root, &address.chroot)?;
@@ -113,7 +113,7 @@ impl Drop for ZooKeeper {
 }
 
 impl Backend for ZooKeeper {
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let shared = self.shared.clone();
         match shared.seat(waiter, mode) {
             Ok(Some(seat)) => Box::pin(async move { shared.look(&seat).await }),
@@ -127,7 +127,7 @@ impl Backend for ZooKeeper {
         waiter: &Arc<LockRequest>,
         _: Option<crate::Token>,
         _: bool,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let shared = self.shared.clone();
         let owner = waiter.owner;
         let seat = shared.seats().get(&owner).cloned();
@@ -142,7 +142,7 @@ impl Backend for ZooKeeper {
         })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let shared = self.shared.clone();
         Box::pin(async move {
             let renewals = leases.iter().map(|lease| shared.renew(lease.waiter.owner));
@@ -150,41 +150,45 @@ impl Backend for ZooKeeper {
         })
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let shared = self.shared.clone();
         let name = name.clone();
         Box::pin(async move { shared.inspect(&name).await })
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.list().await })
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let shared = self.shared.clone();
         let name = name.clone();
         Box::pin(async move { shared.force_release(&name).await })
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.guarantees().await })
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         Box::pin(self.shared.sessions.close().map(Ok))
     }
 }
 
 impl Shared {
     /// Returns the seat of this waiter. Creates it if the look may introduce the waiter.
-    fn seat(self: &Arc<Self>, waiter: &Arc<LockRequest>, mode: Mode) -> Result<Option<Arc<Seat>>> {
+    fn seat(
+        self: &Arc<Self>,
+        waiter: &Arc<LockRequest>,
+        mode: AcquireMode,
+    ) -> Result<Option<Arc<Seat>>> {
         let mut seats = self.seats();
         if let Some(seat) = seats.get(&waiter.owner) {
             return Ok(Some(seat.clone()));
         }
-        if mode == Mode::Poll {
+        if mode == AcquireMode::Poll {
             return Ok(None);
         }
         let directory = self.layout.root.directory(&waiter.name)?;
@@ -194,7 +198,7 @@ impl Shared {
         Ok(Some(seat))
     }
 
-    async fn occupy(self: Arc<Self>, seat: Arc<Seat>, ttl: Duration, mode: Mode) {
+    async fn occupy(self: Arc<Self>, seat: Arc<Seat>, ttl: Duration, mode: AcquireMode) {
         let session = self.sessions.take(ttl);
         match session.keeper().await {
             Ok(keeper) => {
@@ -230,7 +234,7 @@ impl Shared {
                     }
                     AcquireReply::Queued(Queued {
                         remaining: None,
-                        floor: 1,
+                        min_token: 1,
                         first: false,
                         foreign: false,
                     })
@@ -242,7 +246,7 @@ impl Shared {
                     };
                     match deadline {
                         Ok(deadline) if seat.is_granted() => {
-                            return Ok(AcquireReply::Granted(token, Term::Until(deadline)));
+                            return Ok(AcquireReply::Granted(token, Validity::Until(deadline)));
                         }
                         _ => {
                             let _ = standing.changed().await;
@@ -292,7 +296,7 @@ impl Shared {
         };
         match keeper.fresh_beat().await {
             Ok(()) if seat.is_granted() && !seat.is_leaving() => {
-                Ok(RenewReply::Renewed(Term::Until(keeper.deadline())))
+                Ok(RenewReply::Renewed(Validity::Until(keeper.deadline())))
             }
             Ok(()) | Err(Fault::Ended) => Ok(RenewReply::Lost),
             Err(fault) => Err(self.ensemble.explain(&fault)),

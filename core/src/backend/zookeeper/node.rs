@@ -17,8 +17,9 @@ use super::heartbeat::Keeper;
 use super::layout::Note;
 use super::sequence::{Rank, rank};
 use super::session::Session;
-use crate::backend::{Events, LockRequest, Mode, ReleaseReply};
+use crate::backend::EventSink;
 use crate::options::NodeLayout;
+use crate::protocol::messages::{AcquireMode, LockRequest, ReleaseReply};
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
@@ -146,7 +147,7 @@ impl Seat {
         self.outcome.receiver_count() > 0
     }
 
-    fn stand(&self, standing: Standing, events: &dyn Events) {
+    fn stand(&self, standing: Standing, events: &dyn EventSink) {
         let is_news = !matches!(standing, Standing::Entering | Standing::Queued);
         self.standing.send_replace(standing);
         if is_news {
@@ -176,8 +177,8 @@ pub(super) async fn occupy(
     seat: &Arc<Seat>,
     keeper: &Arc<Keeper>,
     layout: &Layout,
-    mode: Mode,
-    events: &dyn Events,
+    mode: AcquireMode,
+    events: &dyn EventSink,
 ) {
     let _ = seat.keeper.set(Arc::downgrade(keeper));
     let visit = Visit { seat, keeper, layout, mode, events, directory: &seat.directory };
@@ -202,8 +203,8 @@ pub(super) struct Visit<'a> {
     pub(super) seat: &'a Arc<Seat>,
     pub(super) keeper: &'a Arc<Keeper>,
     pub(super) layout: &'a Layout,
-    mode: Mode,
-    events: &'a dyn Events,
+    mode: AcquireMode,
+    events: &'a dyn EventSink,
     pub(super) directory: &'a str,
 }
 
@@ -259,7 +260,7 @@ impl Visit<'_> {
                 self.stand(Standing::Gone);
                 None
             }
-            Some(Turn::Full) if self.mode != Mode::Try => Some(Standing::Full),
+            Some(Turn::Full) if self.mode != AcquireMode::Try => Some(Standing::Full),
             Some(Turn::Full | Turn::Busy) => Some(Standing::Busy),
             Some(Turn::Refused(fault)) => Some(Standing::Refused(fault)),
             None => None,
@@ -312,7 +313,7 @@ impl Visit<'_> {
                 Rank::Holds => return Turn::Granted,
                 Rank::Missing => return Turn::Vanished,
                 Rank::Full => return Turn::Full,
-                Rank::Behind(_) if self.mode == Mode::Try => return Turn::Busy,
+                Rank::Behind(_) if self.mode == AcquireMode::Try => return Turn::Busy,
                 Rank::Behind(children) => {
                     self.stand(Standing::Queued);
                     // Waiters that are still in the way stay watched.

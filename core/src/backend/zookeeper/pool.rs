@@ -14,7 +14,7 @@ use super::address::Root;
 use super::error::Fault;
 use super::heartbeat::Keeper;
 use super::session::Approach;
-use crate::backend::Events;
+use crate::backend::EventSink;
 use crate::runtime::clock::Instant;
 
 /// The shortest time for which an unused session stays open.
@@ -27,7 +27,7 @@ type Opened = Option<Result<Arc<Keeper>, Fault>>;
 pub(super) struct Sessions {
     approach: Approach,
     root: Root,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     connect_timeout: Duration,
     runtime: Handle,
     slots: Mutex<Slots>,
@@ -84,7 +84,7 @@ impl Sessions {
     pub(super) fn new(
         approach: Approach,
         root: Root,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
         connect_timeout: Duration,
     ) -> Self {
         let runtime = Handle::current();

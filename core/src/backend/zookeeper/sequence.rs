@@ -1,7 +1,7 @@
 //! The number at the end of a node's name, and the order of service that follows from it.
 
 use super::layout::limit;
-use crate::options::NO_LIMIT;
+use crate::protocol::messages::NO_LIMIT;
 
 /// A waiter with this number or a higher one never holds the lock.
 ///

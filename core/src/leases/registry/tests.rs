@@ -1,10 +1,10 @@
 //! Tests of the watchdog's decisions, with plain numbers as instants.
 
 use super::*;
-use crate::backend::LockRequest;
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::timing::Term;
+use crate::protocol::messages::LockRequest;
+use crate::protocol::timing::Validity;
 use crate::protocol::waiter::Grant;
 use crate::token::Token;
 
@@ -22,24 +22,32 @@ fn owner(number: u64) -> OwnerId {
 }
 
 /// Returns a lease that began at 0. Its deadline is at 29,698 ms, or at 4,948 ms after a handover.
-fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<Held> {
+fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<HeldLease> {
     let waiter = LockRequest {
         owner: owner(number),
         name: Name::new("a").unwrap(),
         ttl: ms(30_000),
         limit: 1,
-        about: "".into(),
+        metadata: "".into(),
     };
     let deadline = at(if handed_over { 4_948 } else { 29_698 });
     let grant = Grant { token: Token::new(1).unwrap(), sent: at(0), deadline, handed_over };
-    Arc::new(Held::new(Arc::new(waiter), grant, &options, ms(2_000), false, at(0), Arc::default()))
+    Arc::new(HeldLease::new(
+        Arc::new(waiter),
+        grant,
+        &options,
+        ms(2_000),
+        false,
+        at(0),
+        Arc::default(),
+    ))
 }
 
-fn renewed() -> Arc<Held> {
+fn renewed() -> Arc<HeldLease> {
     lease(1, LockOptions::new(), false)
 }
 
-fn entries(held: &Arc<Held>, renewals: Renewals) -> Entries {
+fn entries(held: &Arc<HeldLease>, renewals: RenewPolicy) -> Entries {
     let mut entries = Entries::default();
     entries.add_lease(held, renewals, false, at(0));
     entries
@@ -62,13 +70,13 @@ fn answer(entries: &mut Entries, round: Round, sent: u64, result: Result<RenewRe
 }
 
 fn ours() -> Result<RenewReply> {
-    Ok(RenewReply::Renewed(Term::FullTtl))
+    Ok(RenewReply::Renewed(Validity::FullTtl))
 }
 
 #[test]
 fn g2_a_lease_is_renewed_after_a_third_of_its_ttl_and_its_deadline_moves() {
     let held = renewed();
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     assert_eq!(next(&entries), at(10_000));
     assert!(entries.collect(at(9_999)).renew.is_empty());
     let round = one_renewal(&mut entries, at(10_000));
@@ -85,21 +93,34 @@ fn g2_jitter_only_shortens() {
         let grant =
             Grant { token: held.token, sent: at(0), deadline: held.deadline(), handed_over: false };
         let options = LockOptions::new();
-        let held =
-            Held::new(Arc::new(waiter), grant, &options, ms(2_000), false, at(0), Arc::default());
+        let held = HeldLease::new(
+            Arc::new(waiter),
+            grant,
+            &options,
+            ms(2_000),
+            false,
+            at(0),
+            Arc::default(),
+        );
         assert!(pace(&held) > ms(8_999) && pace(&held) <= ms(10_000));
     }
 }
 
-fn waiter_of(held: &Held) -> LockRequest {
-    let LockRequest { owner, name, ttl, about, .. } = &*held.waiter;
-    LockRequest { owner: *owner, name: name.clone(), ttl: *ttl, limit: 1, about: about.clone() }
+fn waiter_of(held: &HeldLease) -> LockRequest {
+    let LockRequest { owner, name, ttl, metadata, .. } = &*held.waiter;
+    LockRequest {
+        owner: *owner,
+        name: name.clone(),
+        ttl: *ttl,
+        limit: 1,
+        metadata: metadata.clone(),
+    }
 }
 
 #[test]
 fn g2_without_an_answer_renewals_continue_until_the_deadline_and_then_the_lease_is_lost() {
     let held = renewed();
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     let mut now = next(&entries);
     let mut last = now;
     while now < at(29_698) {
@@ -120,7 +141,7 @@ fn g2_without_an_answer_renewals_continue_until_the_deadline_and_then_the_lease_
 #[test]
 fn g2_a_late_answer_counts_although_a_later_renewal_is_under_way() {
     let held = renewed();
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     let first = one_renewal(&mut entries, at(10_000));
     let second = one_renewal(&mut entries, at(12_000));
     answer(&mut entries, first, 10_000, Err(Error::unavailable("x")), 12_050);
@@ -134,7 +155,7 @@ fn g2_a_late_answer_counts_although_a_later_renewal_is_under_way() {
 #[test]
 fn g1_an_answer_that_arrives_after_the_deadline_does_not_count() {
     let held = renewed();
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     let round = one_renewal(&mut entries, at(12_000));
     answer(&mut entries, round, 12_000, ours(), 29_698);
     assert_eq!(held.state_at(at(29_698)), State::Lost);
@@ -144,7 +165,7 @@ fn g1_an_answer_that_arrives_after_the_deadline_does_not_count() {
 #[test]
 fn g2_one_error_does_not_end_the_renewals() {
     let held = renewed();
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     let round = one_renewal(&mut entries, at(10_000));
     answer(&mut entries, round, 10_000, Err(Error::unavailable("x")), 10_010);
     assert_eq!(next(&entries), at(10_260));
@@ -158,7 +179,7 @@ fn g2_each_result_of_a_batch_is_judged_alone() {
     let leases = [1, 2, 3].map(|number| lease(number, LockOptions::new(), false));
     let mut entries = Entries::default();
     for held in &leases {
-        entries.add_lease(held, Renewals::Always, false, at(0));
+        entries.add_lease(held, RenewPolicy::Always, false, at(0));
     }
     let rounds: Vec<_> =
         entries.collect(at(10_000)).renew.into_iter().map(|(_, round)| round).collect();
@@ -175,7 +196,7 @@ fn g2_each_result_of_a_batch_is_judged_alone() {
 #[test]
 fn g2_a_fixed_lease_is_never_renewed_and_ends_at_its_ttl() {
     let held = lease(1, LockOptions::new().renew(false), false);
-    let mut entries = entries(&held, Renewals::Never);
+    let mut entries = entries(&held, RenewPolicy::Never);
     assert_eq!(next(&entries), at(29_698));
     assert_eq!(entries.collect(at(29_698)).lost.len(), 1);
 }
@@ -184,7 +205,7 @@ fn g2_a_fixed_lease_is_never_renewed_and_ends_at_its_ttl() {
 fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
     for renews in [true, false] {
         let held = lease(1, LockOptions::new().renew(renews), true);
-        let renewals = if renews { Renewals::Always } else { Renewals::Once };
+        let renewals = if renews { RenewPolicy::Always } else { RenewPolicy::Once };
         let mut entries = Entries::default();
         entries.add_lease(&held, renewals, true, at(0));
         assert_eq!(next(&entries), at(500), "a short hold costs no renewal");
@@ -200,14 +221,14 @@ fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
 fn g2_a_claim_that_is_old_already_is_renewed_at_once() {
     let held = lease(1, LockOptions::new(), true);
     let mut entries = Entries::default();
-    entries.add_lease(&held, Renewals::Always, true, at(1_900));
+    entries.add_lease(&held, RenewPolicy::Always, true, at(1_900));
     one_renewal(&mut entries, at(1_900));
 }
 
 #[test]
 fn g2_max_hold_caps_every_deadline() {
     let held = lease(1, LockOptions::new().max_hold(ms(45_000)), false);
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     for sent in [10_000, 20_000] {
         let round = one_renewal(&mut entries, at(sent));
         answer(&mut entries, round, sent, ours(), sent);
@@ -220,7 +241,7 @@ fn g2_max_hold_caps_every_deadline() {
 #[test]
 fn g7_a_released_lease_is_neither_renewed_nor_cleaned_up() {
     let held = renewed();
-    let mut entries = entries(&held, Renewals::Always);
+    let mut entries = entries(&held, RenewPolicy::Always);
     let round = one_renewal(&mut entries, at(10_000));
     entries.remove(held.waiter.owner);
     answer(&mut entries, round, 10_000, Ok(RenewReply::Lost), 10_001);
@@ -235,13 +256,13 @@ fn short_leases_do_not_move_the_alarm() {
     assert_eq!(entries.set_alarm(at(0)), Instant::NEVER);
     for round in 0..5 {
         let held = lease(round, LockOptions::new(), false);
-        let added = entries.add_lease(&held, Renewals::Always, false, at(round));
+        let added = entries.add_lease(&held, RenewPolicy::Always, false, at(round));
         assert_eq!(added.is_early, round == 0, "only the first must set the alarm");
         entries.remove(held.waiter.owner);
         assert_eq!(entries.set_alarm(at(round)), at(10_000));
     }
     let early = lease(9, LockOptions::new(), true);
-    assert!(entries.add_lease(&early, Renewals::Always, true, at(5)).is_early);
+    assert!(entries.add_lease(&early, RenewPolicy::Always, true, at(5)).is_early);
     assert_eq!(entries.set_alarm(at(5)), at(505));
     // The alarm goes off although its lease has ended. No lease is left to set the next one.
     entries.remove(early.waiter.owner);
@@ -252,7 +273,7 @@ fn short_leases_do_not_move_the_alarm() {
 fn g2_a_lease_in_a_session_is_never_renewed_and_a_fixed_one_ends_at_its_ttl() {
     for (renews, end) in [(true, 60_000), (false, 29_698)] {
         let held = lease(1, LockOptions::new().renew(renews), false);
-        let mut entries = entries(&held, Renewals::Never);
+        let mut entries = entries(&held, RenewPolicy::Never);
         held.extend_to(at(60_000), at(10));
         assert_eq!(held.deadline(), at(end));
         let work = entries.collect(at(29_697));
@@ -267,7 +288,7 @@ fn g2_a_lease_in_a_session_is_never_renewed_and_a_fixed_one_ends_at_its_ttl() {
 #[test]
 fn g2_renewing_a_fixed_lease_gives_it_another_full_ttl_in_its_session() {
     let held = lease(1, LockOptions::new().renew(false), false);
-    held.extend(ms(30_000), at(10_000), Term::Until(at(20_000)), at(10_001));
+    held.extend(ms(30_000), at(10_000), Validity::Until(at(20_000)), at(10_001));
     assert_eq!(held.deadline(), at(29_698));
     held.extend_to(at(60_000), at(10_002));
     assert_eq!(held.deadline(), at(39_698));
@@ -276,12 +297,12 @@ fn g2_renewing_a_fixed_lease_gives_it_another_full_ttl_in_its_session() {
 #[test]
 fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
     let held = renewed();
-    held.extend(ms(600_000), at(0), Term::FullTtl, at(1));
+    held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     let promised = held.deadline();
     // A quorum replies with the end of the time that the request asked for.
-    let end = Term::FullTtl.deadline(at(2), held.renewal(ms(30_000), at(2)).ttl);
+    let end = Validity::FullTtl.deadline(at(2), held.renewal(ms(30_000), at(2)).ttl);
     assert!(end >= promised);
-    held.extend(ms(30_000), at(2), Term::Until(end), at(3));
+    held.extend(ms(30_000), at(2), Validity::Until(end), at(3));
     assert_eq!(held.deadline(), promised);
 }
 
@@ -289,7 +310,10 @@ fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
 fn g4_a_long_renewal_asks_for_little_more_than_max_hold() {
     let held = lease(1, LockOptions::new().max_hold(ms(60_000)), false);
     let asked = held.renewal(ms(600_000), at(0)).ttl;
-    held.extend(ms(600_000), at(0), Term::FullTtl, at(1));
+    held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     assert_eq!(held.deadline(), at(60_000));
-    assert!(Term::FullTtl.deadline(at(0), asked) >= at(60_000) && asked < ms(62_000), "{asked:?}");
+    assert!(
+        Validity::FullTtl.deadline(at(0), asked) >= at(60_000) && asked < ms(62_000),
+        "{asked:?}"
+    );
 }

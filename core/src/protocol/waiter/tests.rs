@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::error::ErrorKind;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 
 const TTL: Duration = ms(30_000);
 /// The claim window of this ttl minus its margin: 5 s - (50 ms + 2 ms).
@@ -28,7 +28,7 @@ fn limits(timeout: Option<Duration>) -> Limits {
 }
 
 /// Returns a wait that sent its first look at 0.
-fn asked(limits: Limits, first: Mode, jitter: Duration) -> Wait {
+fn asked(limits: Limits, first: AcquireMode, jitter: Duration) -> Wait {
     let mut wait = Wait::new(limits, first, at(0));
     let action = wait.on(Event::Begun { jitter }, at(0));
     assert!(matches!(action, Action::Wait(Some(mode), _) if mode == first), "{action:?}");
@@ -36,20 +36,20 @@ fn asked(limits: Limits, first: Mode, jitter: Duration) -> Wait {
 }
 
 fn waiting() -> Wait {
-    asked(limits(None), Mode::Enqueue, ms(0))
+    asked(limits(None), AcquireMode::Enqueue, ms(0))
 }
 
-fn queued(floor: u64) -> Event {
-    let queued = Queued { remaining: Some(TTL), floor, first: false, foreign: false };
+fn queued(min_token: u64) -> Event {
+    let queued = Queued { remaining: Some(TTL), min_token, first: false, foreign: false };
     Event::Answer(Ok(AcquireReply::Queued(queued)))
 }
 
-fn granted(token: u64, term: Term) -> Event {
+fn granted(token: u64, term: Validity) -> Event {
     Event::Answer(Ok(AcquireReply::Granted(Token::new(token).unwrap(), term)))
 }
 
 fn push(token: u64) -> Event {
-    Event::Notice(Notice::Granted(token))
+    Event::Notification(Notification::Granted(token))
 }
 
 fn no_answer() -> Event {
@@ -64,7 +64,7 @@ fn assert_holds(action: Action, token: u64, sent: u64, deadline: u64, handed_ove
 }
 
 #[track_caller]
-fn assert_waits(action: Action, look: Option<Mode>, until: u64) {
+fn assert_waits(action: Action, look: Option<AcquireMode>, until: u64) {
     let Action::Wait(sent, instant) = action else { panic!("it doesn't wait: {action:?}") };
     assert_eq!((sent, instant), (look, at(until)));
 }
@@ -77,13 +77,13 @@ fn assert_fails(action: Action, kind: ErrorKind) {
 
 #[test]
 fn g2_a_grant_counts_from_the_send_instant_of_its_request() {
-    let action = waiting().on(granted(7, Term::FullTtl), at(900));
+    let action = waiting().on(granted(7, Validity::FullTtl), at(900));
     assert_holds(action, 7, 0, 29_698, false);
 }
 
 #[test]
 fn g2_a_backend_may_say_until_when_a_lease_lasts() {
-    let term = Term::Until(at(500));
+    let term = Validity::Until(at(500));
     // The lease is as short as after a handover, so it is renewed as soon.
     assert_holds(waiting().on(granted(7, term), at(499)), 7, 0, 500, true);
     assert!(matches!(waiting().on(granted(7, term), at(500)), Action::BeginAgain));
@@ -93,7 +93,7 @@ fn g2_a_backend_may_say_until_when_a_lease_lasts() {
 fn g1_a_grant_that_arrives_after_its_deadline_is_not_a_lease() {
     let mut wait = waiting();
     // The machine was suspended, so no time limit ended the request.
-    assert!(matches!(wait.on(granted(7, Term::FullTtl), at(29_698)), Action::BeginAgain));
+    assert!(matches!(wait.on(granted(7, Validity::FullTtl), at(29_698)), Action::BeginAgain));
     assert_eq!(wait.leftover(), Leftover::Place, "the lapsed lease must be released");
 }
 
@@ -124,38 +124,39 @@ fn g1_a_push_with_a_token_below_the_floor_is_an_old_grant() {
 fn g1_a_waiter_looks_again_when_less_than_a_third_of_the_claim_window_is_left() {
     let mut wait = waiting();
     wait.on(queued(5), at(1));
-    assert_waits(wait.on(push(5), at(3_300)), Some(Mode::Poll), 5_300);
+    assert_waits(wait.on(push(5), at(3_300)), Some(AcquireMode::Poll), 5_300);
     // The look finds the lease and extends it to a full ttl.
-    let action = wait.on(granted(5, Term::FullTtl), at(3_301));
+    let action = wait.on(granted(5, Validity::FullTtl), at(3_301));
     assert_holds(action, 5, 3_300, 3_300 + 29_698, false);
 }
 
 #[test]
 fn g1_a_short_ttl_bounds_the_claim_window() {
     let limits = Limits { ttl: ms(1_000), ..limits(None) };
-    let mut wait = asked(limits, Mode::Enqueue, ms(0));
+    let mut wait = asked(limits, AcquireMode::Enqueue, ms(0));
     wait.on(queued(5), at(1));
     assert_holds(wait.on(push(5), at(2)), 5, 0, 988, true);
 }
 
 #[test]
 fn g4_waiters_look_every_two_seconds_and_jitter_only_lengthens() {
-    let mut wait = asked(limits(None), Mode::Enqueue, ms(150));
+    let mut wait = asked(limits(None), AcquireMode::Enqueue, ms(150));
     assert_waits(wait.on(queued(1), at(1)), None, 2_151);
-    assert_waits(wait.on(Event::Time, at(2_151)), Some(Mode::Poll), 4_151);
+    assert_waits(wait.on(Event::Time, at(2_151)), Some(AcquireMode::Poll), 4_151);
 }
 
 #[test]
 fn g4_a_change_during_a_look_causes_another_look() {
     let mut wait = waiting();
-    assert_waits(wait.on(Event::Notice(Notice::Changed), at(1)), None, 2_000);
-    assert_waits(wait.on(queued(1), at(2)), Some(Mode::Poll), 2_002);
+    assert_waits(wait.on(Event::Notification(Notification::Changed), at(1)), None, 2_000);
+    assert_waits(wait.on(queued(1), at(2)), Some(AcquireMode::Poll), 2_002);
 }
 
 #[test]
 fn g4_the_first_in_line_also_looks_when_the_holders_time_is_over() {
     for (left, next) in [(400, 402), (9_000, 2_001)] {
-        let queued = Queued { remaining: Some(ms(left)), floor: 1, first: true, foreign: false };
+        let queued =
+            Queued { remaining: Some(ms(left)), min_token: 1, first: true, foreign: false };
         let action = waiting().on(Event::Answer(Ok(AcquireReply::Queued(queued))), at(1));
         assert_waits(action, None, next);
     }
@@ -163,21 +164,21 @@ fn g4_the_first_in_line_also_looks_when_the_holders_time_is_over() {
 
 #[test]
 fn g4_the_first_behind_a_foreign_holder_polls_less_and_less_often() {
-    let foreign = Queued { remaining: None, floor: 1, first: true, foreign: true };
+    let foreign = Queued { remaining: None, min_token: 1, first: true, foreign: true };
     let (mut wait, mut now) = (waiting(), 0);
     for pause in [10, 20, 40, 80, 160, 200, 200] {
         let action = wait.on(Event::Answer(Ok(AcquireReply::Queued(foreign))), at(now));
         assert_waits(action, None, now + pause);
         now += pause;
-        assert_waits(wait.on(Event::Time, at(now)), Some(Mode::Poll), now + 2_000);
+        assert_waits(wait.on(Event::Time, at(now)), Some(AcquireMode::Poll), now + 2_000);
     }
 }
 
 #[test]
 fn g4_a_waiter_asks_a_full_queue_again_after_two_seconds() {
-    let mut wait = asked(limits(None), Mode::Enqueue, ms(9));
+    let mut wait = asked(limits(None), AcquireMode::Enqueue, ms(9));
     assert_waits(wait.on(Event::Answer(Ok(AcquireReply::Full)), at(1)), None, 2_010);
-    assert_waits(wait.on(Event::Time, at(2_010)), Some(Mode::Enqueue), 4_010);
+    assert_waits(wait.on(Event::Time, at(2_010)), Some(AcquireMode::Enqueue), 4_010);
 }
 
 #[test]
@@ -187,18 +188,18 @@ fn g4_errors_are_tried_again_with_growing_pauses() {
         assert_waits(wait.on(no_answer(), at(now)), None, now + pause);
         now += pause;
         let Action::Wait(look, _) = wait.on(Event::Time, at(now)) else { panic!() };
-        assert_eq!(look, Some(Mode::Enqueue));
+        assert_eq!(look, Some(AcquireMode::Enqueue));
     }
 }
 
 #[test]
 fn g4_a_busy_server_gets_more_time_with_each_request_up_to_the_ttl() {
-    let mut wait = asked(Limits { ttl: ms(300), ..limits(None) }, Mode::Enqueue, ms(0));
+    let mut wait = asked(Limits { ttl: ms(300), ..limits(None) }, AcquireMode::Enqueue, ms(0));
     for (now, until) in [(100, 300), (300, 600), (600, 900)] {
-        assert_waits(wait.on(Event::Time, at(now)), Some(Mode::Enqueue), until);
+        assert_waits(wait.on(Event::Time, at(now)), Some(AcquireMode::Enqueue), until);
     }
-    assert_holds(wait.on(granted(7, Term::FullTtl), at(700)), 7, 600, 895, false);
-    let attempt = asked(Limits { ttl: ms(300), ..limits(None) }, Mode::Try, ms(0));
+    assert_holds(wait.on(granted(7, Validity::FullTtl), at(700)), 7, 600, 895, false);
+    let attempt = asked(Limits { ttl: ms(300), ..limits(None) }, AcquireMode::Try, ms(0));
     assert_eq!(attempt.request_limit(), ms(300));
 }
 
@@ -212,11 +213,11 @@ fn g5_an_owner_id_that_is_gone_begins_again_and_a_try_never_waits() {
         Action::BeginAgain
     ));
     assert_eq!(wait.leftover(), Leftover::None);
-    let mut attempt = asked(limits(None), Mode::Try, ms(0));
+    let mut attempt = asked(limits(None), AcquireMode::Try, ms(0));
     assert!(matches!(attempt.on(Event::Answer(Ok(AcquireReply::Busy)), at(1)), Action::Busy));
     assert_eq!(attempt.leftover(), Leftover::None);
     assert_fails(
-        asked(limits(None), Mode::Try, ms(0)).on(no_answer(), at(1)),
+        asked(limits(None), AcquireMode::Try, ms(0)).on(no_answer(), at(1)),
         ErrorKind::Unavailable,
     );
 }
@@ -225,24 +226,24 @@ fn g5_an_owner_id_that_is_gone_begins_again_and_a_try_never_waits() {
 fn g7_a_request_without_an_answer_leaves_a_mark() {
     let mut wait = waiting();
     assert_eq!(wait.leftover(), Leftover::Place);
-    assert_waits(wait.on(Event::Time, at(2_000)), Some(Mode::Enqueue), 4_000);
+    assert_waits(wait.on(Event::Time, at(2_000)), Some(AcquireMode::Enqueue), 4_000);
     wait.on(Event::Answer(Ok(AcquireReply::Gone)), at(2_001));
     assert_eq!(wait.leftover(), Leftover::Unanswered);
 }
 
 #[test]
 fn a_wait_that_got_an_answer_times_out_and_one_without_finds_the_backend_unavailable() {
-    let mut wait = asked(limits(Some(ms(1_000))), Mode::Enqueue, ms(0));
+    let mut wait = asked(limits(Some(ms(1_000))), AcquireMode::Enqueue, ms(0));
     assert_waits(wait.on(queued(1), at(1)), None, 1_000);
     assert_fails(wait.on(Event::Time, at(1_000)), ErrorKind::Timeout);
-    let mut unheard = asked(limits(Some(ms(1_000))), Mode::Enqueue, ms(0));
+    let mut unheard = asked(limits(Some(ms(1_000))), AcquireMode::Enqueue, ms(0));
     assert_fails(unheard.on(Event::Time, at(1_000)), ErrorKind::Unavailable);
-    let mut hasty = asked(limits(Some(ms(5))), Mode::Enqueue, ms(0));
+    let mut hasty = asked(limits(Some(ms(5))), AcquireMode::Enqueue, ms(0));
     assert_fails(hasty.on(Event::Time, at(5)), ErrorKind::Timeout);
-    let mut refused = asked(limits(Some(ms(50))), Mode::Enqueue, ms(0));
+    let mut refused = asked(limits(Some(ms(50))), AcquireMode::Enqueue, ms(0));
     refused.on(no_answer(), at(1));
     assert_fails(refused.on(Event::Time, at(50)), ErrorKind::Unavailable);
-    let mut refused = asked(limits(None), Mode::Enqueue, ms(0));
+    let mut refused = asked(limits(None), AcquireMode::Enqueue, ms(0));
     refused.on(no_answer(), at(1));
     assert_fails(refused.on(Event::Time, at(5_000)), ErrorKind::Unavailable);
 }
@@ -264,9 +265,9 @@ fn a_waiter_tolerates_an_outage_of_30_seconds_once_it_was_answered() {
 
 #[test]
 fn an_answer_that_arrived_while_the_process_was_stopped_counts() {
-    let mut wait = asked(limits(Some(ms(60_000))), Mode::Enqueue, ms(0));
+    let mut wait = asked(limits(Some(ms(60_000))), AcquireMode::Enqueue, ms(0));
     // The request timed out at 2 s, and the wait for a first answer at 5 s. But the process was
     // stopped.
     assert_waits(wait.on(Event::Time, at(7_000)), None, 7_050);
-    assert_holds(wait.on(granted(7, Term::FullTtl), at(7_001)), 7, 0, 29_698, false);
+    assert_holds(wait.on(granted(7, Validity::FullTtl), at(7_001)), 7, 0, 29_698, false);
 }

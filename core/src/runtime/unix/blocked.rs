@@ -17,7 +17,7 @@ use crate::runtime::fork::PerProcess;
 use crate::runtime::unix::Bell;
 
 /// A connection that a blocked thread can read.
-pub(crate) trait Source: Send + Sync {
+pub(crate) trait ReadSource: Send + Sync {
     fn socket(&self) -> BorrowedFd<'_>;
 
     /// Reads the data that has arrived, for every caller that waits for it.
@@ -63,7 +63,7 @@ struct Blocked {
     state: AtomicU8,
     /// Wakes the thread while it reads a source.
     bell: Option<Bell>,
-    source: Mutex<Option<Arc<dyn Source>>>,
+    source: Mutex<Option<Arc<dyn ReadSource>>>,
 }
 
 impl Default for Blocked {
@@ -78,7 +78,7 @@ impl Default for Blocked {
 }
 
 impl Blocked {
-    fn source(&self) -> MutexGuard<'_, Option<Arc<dyn Source>>> {
+    fn source(&self) -> MutexGuard<'_, Option<Arc<dyn ReadSource>>> {
         self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -99,7 +99,7 @@ impl Blocked {
         }
     }
 
-    fn read(&self, source: Arc<dyn Source>, limit: Option<Duration>) {
+    fn read(&self, source: Arc<dyn ReadSource>, limit: Option<Duration>) {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
         let Some(bell) = &self.bell else { return };
         if !self.begin_sleep(READING) {
@@ -163,20 +163,20 @@ impl Drop for Waiting {
 }
 
 /// Lets one blocked thread read a source until this value is dropped.
-pub(crate) struct Reading(Arc<Blocked>);
+pub(crate) struct DirectRead(Arc<Blocked>);
 
-impl Reading {
+impl DirectRead {
     /// Makes the current thread read `source` while it sleeps.
     ///
     /// Returns `None` if the thread isn't blocked or already reads another source.
-    pub(crate) fn begin(source: impl FnOnce() -> Arc<dyn Source>) -> Option<Self> {
+    pub(crate) fn begin(source: impl FnOnce() -> Arc<dyn ReadSource>) -> Option<Self> {
         let thread = WAITING.with_borrow(Option::clone)?;
         if thread.bell.is_some() {
             let mut reads = thread.source();
             if reads.is_none() {
                 *reads = Some(source());
                 drop(reads);
-                return Some(Reading(thread));
+                return Some(DirectRead(thread));
             }
         }
         None
@@ -188,7 +188,7 @@ impl Reading {
     }
 }
 
-impl Drop for Reading {
+impl Drop for DirectRead {
     fn drop(&mut self) {
         let _source = self.0.source().take();
     }

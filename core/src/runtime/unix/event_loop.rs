@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::runtime::engine::{Engine, Entered, Place, process_id};
+use crate::runtime::engine::{Engine, Entered, Executor, process_id};
 use crate::runtime::fork::SameProcess;
 use crate::runtime::unix::Poller;
 
@@ -150,7 +150,7 @@ impl EventLoop {
 
     /// Runs `first`, and then the calls that it wakes.
     fn run(self: &Arc<Self>, first: impl FnOnce()) {
-        let _inside = Entered::at(self.engine.runtime(), Place::Loop(self.clone()));
+        let _inside = Entered::at(self.engine.runtime(), Executor::Loop(self.clone()));
         let _same = SameProcess::begin();
         let outer = WOKEN.replace(Some(VecDeque::new()));
         first();
@@ -167,9 +167,9 @@ impl EventLoop {
         self: &Arc<Self>,
         socket: BorrowedFd<'_>,
         read: Arc<Read>,
-    ) -> io::Result<Watching> {
+    ) -> io::Result<SocketRegistration> {
         let number = self.add(socket, read)?;
-        Ok(Watching { event_loop: Arc::downgrade(self), number, process: process_id() })
+        Ok(SocketRegistration { event_loop: Arc::downgrade(self), number, process: process_id() })
     }
 
     fn add(&self, socket: BorrowedFd<'_>, read: Arc<Read>) -> io::Result<u64> {
@@ -238,19 +238,19 @@ async fn guard(event_loop: Weak<EventLoop>) {
 }
 
 /// A source that an event loop watches.
-pub(crate) struct Watching {
+pub(crate) struct SocketRegistration {
     event_loop: Weak<EventLoop>,
     number: u64,
     process: u32,
 }
 
-impl Watching {
+impl SocketRegistration {
     pub(crate) fn has_ended(&self) -> bool {
         self.event_loop.strong_count() == 0
     }
 }
 
-impl Drop for Watching {
+impl Drop for SocketRegistration {
     fn drop(&mut self) {
         // A forked child shares the poller with its parent, which still needs the source.
         if self.process == process_id()

@@ -1,7 +1,7 @@
 //! Tests for every branch of a look, except handovers.
 
 use super::*;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 
 #[tokio::test]
 async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
@@ -18,7 +18,7 @@ async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
     assert_eq!(number(holder, "t"), token.get());
     assert_eq!(holder.get_str("c").unwrap(), scene.mongo.shared.client.to_string());
     assert_eq!(holder.get_str("k").unwrap(), "own");
-    assert_eq!(holder.get_str("m").unwrap(), waiter.about.to_string());
+    assert_eq!(holder.get_str("m").unwrap(), waiter.metadata.to_string());
     assert_eq!(time(holder, "u") - time(holder, "a"), 30_000);
     assert_eq!(time(&document, "u"), time(holder, "u"));
     assert_eq!(time(&document, "purge") - time(&document, "u"), 86_400_000);
@@ -34,7 +34,7 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
     let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
     let look = queued(scene.intro(&second).await);
     assert!(look.first && !look.foreign && look.remaining.is_none());
-    assert_eq!(look.floor, token.get() + 1);
+    assert_eq!(look.min_token, token.get() + 1);
     assert!(!queued(scene.intro(&third).await).first);
     let expected = [second.owner.to_string(), third.owner.to_string()];
     assert_eq!(scene.queue().await, expected);
@@ -48,10 +48,10 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
 async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
     let scene = Scene::new().await;
     let (waiter, token) = scene.hold(TTL).await;
-    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
         scene.set_end(10_000).await;
         let look = scene.mongo.acquire(&waiter, mode).await.unwrap();
-        assert_eq!(look, AcquireReply::Granted(token, Term::FullTtl));
+        assert_eq!(look, AcquireReply::Granted(token, Validity::FullTtl));
         assert_just_below(scene.left().await, TTL);
     }
     assert!(scene.queue().await.is_empty());
@@ -262,7 +262,7 @@ async fn g7_the_purge_date_keeps_its_distance_from_the_longest_lease_too() {
     scene.again(&waiter).await;
     assert_far("a look").await;
     early().await;
-    let lease = crate::backend::Renewal::new(waiter.clone(), token);
+    let lease = crate::protocol::messages::Renewal::new(waiter.clone(), token);
     scene.mongo.renew(vec![lease]).await.unwrap().pop().unwrap().unwrap();
     assert_far("a renewal").await;
     scene.release(&waiter, token).await;
@@ -277,7 +277,7 @@ async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
     let scene = Scene::new().await;
     let places: Vec<_> = (0..50).map(|_| waiter("n", TTL)).collect();
     let looks = futures_util::future::join_all(places.iter().map(|waiter| scene.intro(waiter)));
-    let looks = soon("all answers", looks).await;
+    let looks = expect_soon("all answers", looks).await;
     let holders = looks.iter().filter(|look| matches!(look, AcquireReply::Granted(..))).count();
     assert_eq!(holders, 1, "{looks:?}");
     assert!(

@@ -19,12 +19,12 @@ async fn g6_inspect_shows_holder_and_queue_in_order() {
     let info = inspect(&scene).await;
     assert_eq!((info.state, info.token), (LockState::Held, Some(token)));
     assert_eq!(info.owner, Some(holder.owner.to_string()));
-    assert_eq!(info.metadata.as_deref(), Some(&*holder.about.text));
+    assert_eq!(info.metadata.as_deref(), Some(&*holder.metadata.text));
     assert_just_below(info.ttl_left.unwrap().as_millis() as i64, TTL);
     let queue: Vec<_> =
         info.queue.iter().map(|w| (w.owner.clone(), w.metadata.clone().unwrap())).collect();
     let expected: Vec<_> =
-        waiting.iter().map(|p| (p.owner.to_string(), p.about.text.to_string())).collect();
+        waiting.iter().map(|p| (p.owner.to_string(), p.metadata.text.to_string())).collect();
     assert_eq!(queue, expected);
     scene.expire().await;
     let info = inspect(&scene).await;
@@ -41,9 +41,9 @@ async fn g6_a_forced_release_counts_as_lost_and_hands_on() {
     scene.intro(&waiting).await;
     assert!(scene.mongo.force_release(&name).await.unwrap());
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
-    let renewal = crate::backend::Renewal::new(holder.clone(), token);
+    let renewal = crate::protocol::messages::Renewal::new(holder.clone(), token);
     let renewed = scene.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap().unwrap();
-    assert_eq!(renewed, crate::backend::RenewReply::Lost);
+    assert_eq!(renewed, crate::protocol::messages::RenewReply::Lost);
     assert_eq!(scene.release(&holder, token).await, ReleaseReply::Lost);
     assert!(scene.mongo.force_release(&name).await.unwrap());
     assert_eq!(scene.holder().await, None);

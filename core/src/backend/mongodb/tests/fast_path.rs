@@ -49,7 +49,7 @@ async fn g1_the_short_form_takes_no_held_lock_and_passes_no_queue() {
     let scene = uncontended_scene().await;
     let other = scene.client().await;
     let held = waiter("n", TTL);
-    let token = granted(other.acquire(&held, Mode::Enqueue).await.unwrap());
+    let token = granted(other.acquire(&held, AcquireMode::Enqueue).await.unwrap());
     let waiting = waiter("n", TTL);
     queued(scene.intro(&waiting).await);
     other.release(&held, Some(token), false).await.unwrap();
@@ -58,8 +58,8 @@ async fn g1_the_short_form_takes_no_held_lock_and_passes_no_queue() {
     let scene = uncontended_scene().await;
     let other = scene.client().await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    granted(other.acquire(&first, Mode::Enqueue).await.unwrap());
-    queued(other.acquire(&second, Mode::Enqueue).await.unwrap());
+    granted(other.acquire(&first, AcquireMode::Enqueue).await.unwrap());
+    queued(other.acquire(&second, AcquireMode::Enqueue).await.unwrap());
     // Makes the lock free while a waiter waits.
     scene.set(doc! { "h": { "$literal": {} }, "u": DateTime::from_millis(0) }).await;
     assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
@@ -93,7 +93,7 @@ async fn g5_a_short_release_that_finds_somebody_waiting_hands_on() {
     let other = scene.client().await;
     let (holder, token) = scene.hold(TTL).await;
     let waiting = waiter("n", TTL);
-    queued(other.acquire(&waiting, Mode::Enqueue).await.unwrap());
+    queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released);
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
     assert!(!scene.mongo.shared.uncontended.contains(&holder.name));
@@ -122,7 +122,7 @@ async fn g6_a_short_release_leaves_the_lease_of_another_alone() {
     let (late, token) = scene.hold(TTL).await;
     scene.expire().await;
     let holder = waiter("n", TTL);
-    let next = granted(other.acquire(&holder, Mode::Enqueue).await.unwrap());
+    let next = granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let before = scene.document().await;
     for token in [token, next] {
         let released = scene.mongo.shared.short_release(&late, token).await;

@@ -30,19 +30,19 @@ async fn g1_a_foreign_document_is_a_conflict_for_every_step_and_stays_as_it_was(
         scene.insert(shape.clone()).await;
         let waiter = waiter("n", TTL);
         let token = Token::new(7).unwrap();
-        for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+        for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
             let error = scene.mongo.acquire(&waiter, mode).await.unwrap_err();
             assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
         }
-        for (token, mark) in [(Some(token), false), (None, false), (None, true)] {
-            let error = scene.mongo.release(&waiter, token, mark).await.unwrap_err();
+        for (token, tombstone) in [(Some(token), false), (None, false), (None, true)] {
+            let error = scene.mongo.release(&waiter, token, tombstone).await.unwrap_err();
             assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
         }
         let error = scene.mongo.force_release(&waiter.name).await.unwrap_err();
         assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
-        let renewal = crate::backend::Renewal::new(waiter.clone(), token);
+        let renewal = crate::protocol::messages::Renewal::new(waiter.clone(), token);
         let renewed = scene.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap();
-        assert_eq!(renewed.unwrap(), crate::backend::RenewReply::Lost);
+        assert_eq!(renewed.unwrap(), crate::protocol::messages::RenewReply::Lost);
         assert_eq!(scene.document().await, shape);
         let info = scene.mongo.inspect(&waiter.name).await.unwrap();
         assert_eq!(info.state, crate::LockState::Foreign);
@@ -58,7 +58,7 @@ async fn g1_a_newer_layout_is_not_touched() {
     let newer = doc! { "_id": "n", "v": 2, "everything": "else" };
     scene.insert(newer.clone()).await;
     let waiter = waiter("n", TTL);
-    for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
         let error = scene.mongo.acquire(&waiter, mode).await.unwrap_err();
         assert_eq!(error.kind().code(), "UNSUPPORTED", "{error}");
     }
@@ -78,7 +78,7 @@ async fn g1_a_collation_that_mixes_up_names_is_a_conflict() {
     };
     store.database.run_command(create).await.unwrap();
     granted(scene.intro(&waiter("name", TTL)).await);
-    let error = scene.mongo.acquire(&waiter("NAME", TTL), Mode::Enqueue).await.unwrap_err();
+    let error = scene.mongo.acquire(&waiter("NAME", TTL), AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind().code(), "CONFLICT", "{error}");
     assert!(error.to_string().contains("collation"), "{error}");
 }

@@ -8,14 +8,14 @@ async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() 
     let scene = Scene::new().await;
     let (holder, token) = scene.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let floor = queued(scene.intro(&first).await).floor;
+    let min_token = queued(scene.intro(&first).await).min_token;
     scene.intro(&second).await;
     assert_eq!(scene.release(&holder, token).await, ReleaseReply::Released);
     let document = scene.document().await;
     let handed = lease(&document, &first);
     assert_eq!(handed.get_str("k").unwrap(), "hand");
     let next = number(&document, "t");
-    assert!(next >= floor && next > token.get());
+    assert!(next >= min_token && next > token.get());
     let client = scene.mongo.shared.client;
     assert_eq!(document.get_str("w").unwrap(), format!(" {client}:{}:{next}", first.owner));
     assert_eq!(document.get_str("n").unwrap(), format!("{client}:{}", second.owner));
@@ -68,7 +68,7 @@ async fn g1_a_hand_off_lasts_from_the_waiters_own_sign_of_life() {
 
 #[tokio::test]
 async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
-    for mode in [Mode::Enqueue, Mode::Try] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Try] {
         let scene = Scene::new().await;
         scene.hold(TTL).await;
         let [waiting, newcomer] = [waiter("n", TTL), waiter("n", TTL)];
@@ -76,7 +76,7 @@ async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
         scene.expire().await;
         let look = scene.mongo.acquire(&newcomer, mode).await.unwrap();
         assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
-        if mode == Mode::Try {
+        if mode == AcquireMode::Try {
             assert_eq!(look, AcquireReply::Busy);
             assert!(scene.queue().await.is_empty());
         } else {
@@ -94,7 +94,7 @@ async fn g4_dead_waiters_are_passed_over_and_forgotten_slow() {
         let (holder, token) = scene.hold(TTL).await;
         let [long, short, live, newcomer] = [TTL, ms(900), TTL, TTL].map(|ttl| waiter("n", ttl));
         for waiter in [&long, &short, &live] {
-            queued(other.acquire(waiter, Mode::Enqueue).await.unwrap());
+            queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
         }
         scene.set_time(&entry(&long, "s"), -25_001).await;
         scene.set_time(&entry(&short, "s"), -901).await;
@@ -134,9 +134,9 @@ async fn g4_an_unclaimed_hand_off_condemns_its_client_but_not_those_seen_since()
     let (holder, token) = scene.hold(TTL).await;
     let [first, dead, seen, live] = [0; 4].map(|_| waiter("n", TTL));
     for waiter in [&first, &dead, &seen] {
-        queued(died.acquire(waiter, Mode::Enqueue).await.unwrap());
+        queued(died.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
     }
-    queued(lives.acquire(&live, Mode::Enqueue).await.unwrap());
+    queued(lives.acquire(&live, AcquireMode::Enqueue).await.unwrap());
     scene.release(&holder, token).await;
     assert_eq!(scene.holder().await, Some(first.owner.to_string()));
     // One waiter looked after the handover, so its process is alive.
@@ -144,7 +144,7 @@ async fn g4_an_unclaimed_hand_off_condemns_its_client_but_not_those_seen_since()
     scene.set(doc! { entry(&seen, "s"): { "$add": [granted_at, 1_i64] } }).await;
     scene.expire().await;
     // Another client looks, because a look never removes waiters of its own client.
-    queued(lives.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+    queued(lives.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
     assert_eq!(scene.holder().await, Some(seen.owner.to_string()));
     let queue = scene.queue().await;
     assert!(!queue.contains(&dead.owner.to_string()));
@@ -162,7 +162,7 @@ async fn g4_a_lease_that_was_claimed_and_ran_out_condemns_nobody() {
     let granted_at = format!("$h.o{}.a", holder.owner);
     scene.set(doc! { entry(&waiting, "s"): { "$add": [granted_at, -1_i64] } }).await;
     scene.expire().await;
-    queued(other.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+    queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
     assert_eq!(scene.holder().await, Some(waiting.owner.to_string()));
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 fn quick(timeout: Duration) -> Settings {
-    ClientOptions::new().connect_timeout(timeout).settled(BackendKind::MongoDb).unwrap()
+    ClientOptions::new().connect_timeout(timeout).into_settings(BackendKind::MongoDb).unwrap()
 }
 
 #[tokio::test]
@@ -31,12 +31,12 @@ async fn g4_a_secondary_alone_is_refused_slow() {
     let hosts = hello.get_array("hosts").unwrap();
     let secondary = hosts.iter().filter_map(Bson::as_str).find(|h| *h != primary).unwrap();
     let url = format!("mongodb://{secondary}/?directConnection=true");
-    let error = try_connect(&url, &quick(PATIENCE)).await.err().unwrap();
+    let error = try_connect(&url, &quick(HANG_TIMEOUT)).await.err().unwrap();
     assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
     assert!(error.to_string().contains("secondary"), "{error}");
-    assert!(!error.is_passing());
+    assert!(!error.is_transient());
     let url = format!("mongodb://{primary}/?directConnection=true");
-    assert!(try_connect(&url, &quick(PATIENCE)).await.is_ok());
+    assert!(try_connect(&url, &quick(HANG_TIMEOUT)).await.is_ok());
 }
 
 #[tokio::test]
@@ -45,8 +45,8 @@ async fn g7_a_closed_client_says_so_and_closing_takes_no_time_slow() {
     let start = Instant::now();
     scene.mongo.close().await.unwrap();
     assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());
-    until("the end of the driver", || async {
-        let error = scene.mongo.acquire(&waiter("n", TTL), Mode::Try).await;
+    wait_until("the end of the driver", || async {
+        let error = scene.mongo.acquire(&waiter("n", TTL), AcquireMode::Try).await;
         error.is_err_and(|error| error.kind() == crate::ErrorKind::Closed)
     })
     .await;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::LockState;
 use crate::diagnostics::info::LockInfo;
-use crate::options::NO_LIMIT;
+use crate::protocol::messages::NO_LIMIT;
 
 fn of_limit(limit: u32) -> Arc<LockRequest> {
     limited("n", TTL, "", limit)

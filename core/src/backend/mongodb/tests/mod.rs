@@ -13,16 +13,17 @@ use mongodb::Collection;
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::MongoDb;
-use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
-use crate::backend::{
-    AcquireReply, Backend, LockRequest, Mode, ReleaseReply, RenewReply, Renewal, Request,
-};
+use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
+use crate::backend::{Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::error::Result;
 use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
@@ -124,15 +125,15 @@ impl Scene {
     }
 
     async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.mongo.acquire(waiter, Mode::Enqueue).await.unwrap()
+        self.mongo.acquire(waiter, AcquireMode::Enqueue).await.unwrap()
     }
 
     async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.mongo.acquire(waiter, Mode::Poll).await.unwrap()
+        self.mongo.acquire(waiter, AcquireMode::Poll).await.unwrap()
     }
 
     async fn attempt(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.mongo.acquire(waiter, Mode::Try).await.unwrap()
+        self.mongo.acquire(waiter, AcquireMode::Try).await.unwrap()
     }
 
     async fn release(&self, waiter: &Arc<LockRequest>, token: Token) -> ReleaseReply {
@@ -187,7 +188,7 @@ impl Deref for Patient {
 }
 
 impl Patient {
-    async fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Result<AcquireReply> {
+    async fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> Result<AcquireReply> {
         answered(|| self.0.acquire(waiter, mode)).await
     }
 
@@ -195,9 +196,9 @@ impl Patient {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
+        tombstone: bool,
     ) -> Result<ReleaseReply> {
-        answered(|| self.0.release(waiter, token, mark)).await
+        answered(|| self.0.release(waiter, token, tombstone)).await
     }
 
     async fn renew(&self, leases: Vec<Renewal>) -> Result<Vec<Result<RenewReply>>> {
@@ -209,11 +210,11 @@ impl Patient {
     }
 }
 
-async fn answered<T>(send: impl Fn() -> Request<T>) -> Result<T> {
+async fn answered<T>(send: impl Fn() -> ReplyFuture<T>) -> Result<T> {
     let start = Instant::now();
     loop {
         match send().await {
-            Err(error) if error.is_passing() && start.elapsed() < PATIENCE => {
+            Err(error) if error.is_transient() && start.elapsed() < HANG_TIMEOUT => {
                 tokio::time::sleep(ms(10)).await;
             }
             answer => return answer,
@@ -226,7 +227,7 @@ async fn at_last<T>(ask: impl AsyncFn() -> mongodb::error::Result<T>) -> T {
     let start = Instant::now();
     loop {
         match ask().await {
-            Err(_) if start.elapsed() < PATIENCE => tokio::time::sleep(ms(10)).await,
+            Err(_) if start.elapsed() < HANG_TIMEOUT => tokio::time::sleep(ms(10)).await,
             answer => return answer.unwrap(),
         }
     }
@@ -252,24 +253,25 @@ fn url(variable: &str) -> String {
 
 fn settings(collection: &str) -> Settings {
     // These tests check the content of an answer, not the speed of a busy machine.
-    let options = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
-    options.collection(collection).settled(BackendKind::MongoDb).unwrap()
+    let options = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
+    options.collection(collection).into_settings(BackendKind::MongoDb).unwrap()
 }
 
 async fn try_connect(url: &str, settings: &Settings) -> Result<MongoDb> {
-    let (target, _) = Target::parse(url).unwrap();
+    let (target, _) = BackendUrl::parse(url).unwrap();
     MongoDb::connect(&target, settings, Arc::<Registry>::default()).await
 }
 
 async fn connect(url: &str, collection: &str) -> (Patient, Arc<Registry>) {
     let registry = Arc::<Registry>::default();
-    let (target, _) = Target::parse(url).unwrap();
+    let (target, _) = BackendUrl::parse(url).unwrap();
     let start = Instant::now();
     loop {
         // After a pause of the machine, the set may have no primary.
         match MongoDb::connect(&target, &settings(collection), registry.clone()).await {
             Err(error)
-                if error.kind() == crate::ErrorKind::Unavailable && start.elapsed() < PATIENCE =>
+                if error.kind() == crate::ErrorKind::Unavailable
+                    && start.elapsed() < HANG_TIMEOUT =>
             {
                 tokio::time::sleep(ms(10)).await;
             }
@@ -293,7 +295,7 @@ fn limited(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<LockReq
         name: Name::new(name).unwrap(),
         ttl,
         limit,
-        about: metadata.into(),
+        metadata: metadata.into(),
     })
 }
 

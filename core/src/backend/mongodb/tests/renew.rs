@@ -1,9 +1,9 @@
 //! Tests for renewals.
 
 use super::*;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 
-const OURS: RenewReply = RenewReply::Renewed(Term::FullTtl);
+const OURS: RenewReply = RenewReply::Renewed(Validity::FullTtl);
 
 fn renewal(waiter: &Arc<LockRequest>, token: Token) -> Renewal {
     Renewal::new(waiter.clone(), token)

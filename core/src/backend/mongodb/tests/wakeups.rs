@@ -5,29 +5,29 @@ use tokio::time::timeout;
 use super::*;
 use crate::leases::registry::Inbox;
 use crate::protocol::owner::ClientId;
-use crate::protocol::waiter::Notice;
+use crate::protocol::waiter::Notification;
 use crate::runtime::clock;
 
 /// A time that never passes during a test.
 const LONG: Duration = ms(600_000);
 
 /// Returns the next notice that is more than a wake-up.
-async fn next_mail(inbox: &Inbox) -> Notice {
+async fn next_mail(inbox: &Inbox) -> Notification {
     let mail = async {
         loop {
             match inbox.next().await {
-                Notice::Woken => {}
+                Notification::Woken => {}
                 mail => return mail,
             }
         }
     };
-    soon("mail", mail).await
+    expect_soon("mail", mail).await
 }
 
 /// Returns the token of the next grant that an event reports. Skips earlier requests to look.
 async fn next_grant(inbox: &Inbox) -> u64 {
     loop {
-        if let Notice::Granted(token) = next_mail(inbox).await {
+        if let Notification::Granted(token) = next_mail(inbox).await {
             return token;
         }
     }
@@ -76,7 +76,7 @@ async fn listening(scene: &Scene) -> i64 {
             }
         }
     };
-    soon("a change stream", found).await
+    expect_soon("a change stream", found).await
 }
 
 #[tokio::test]
@@ -88,13 +88,13 @@ async fn g5_a_release_wakes_the_one_that_it_hands_the_lock_to_and_nobody_else_sl
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_mail, second_mail] =
         [&first, &second].map(|waiter| scene.registry.add_waiter(waiter.owner));
-    let floor = queued(scene.intro(&first).await).floor;
+    let min_token = queued(scene.intro(&first).await).min_token;
     scene.intro(&second).await;
     listening(&scene).await;
     scene.release(&holder, token).await;
     let token = next_grant(&first_mail).await;
     assert_eq!(token, number(&scene.document().await, "t"));
-    assert!(token >= floor);
+    assert!(token >= min_token);
     no_mail(&second_mail, ms(100)).await;
     listening(&scene).await;
 }
@@ -106,9 +106,9 @@ async fn g5_events_reach_waiters_of_other_clients() {
     let (holder, token) = scene.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
-    queued(other.acquire(&waiting, Mode::Enqueue).await.unwrap());
+    queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     scene.release(&holder, token).await;
-    assert!(matches!(next_mail(&inbox).await, Notice::Granted(_) | Notice::Changed));
+    assert!(matches!(next_mail(&inbox).await, Notification::Granted(_) | Notification::Changed));
 }
 
 /// The server would keep the stream for minutes, with megabytes of memory.
@@ -119,13 +119,14 @@ async fn g7_a_client_that_ends_leaves_no_stream_on_the_server_slow() {
     for closes in [true, false] {
         let other = scene.client().await;
         let client = other.shared.client;
-        queued(other.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
-        until("a change stream", || async { !streams_of(&scene, client).await.is_empty() }).await;
+        queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        wait_until("a change stream", || async { !streams_of(&scene, client).await.is_empty() })
+            .await;
         if closes {
             other.close().await.unwrap();
         }
         drop(other);
-        until("its end", || async { streams_of(&scene, client).await.is_empty() }).await;
+        wait_until("its end", || async { streams_of(&scene, client).await.is_empty() }).await;
     }
 }
 
@@ -144,8 +145,8 @@ async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow()
     scene.release(&holder, token).await;
     // Either an event or a read reports the grant.
     let mail = next_mail(&inbox).await;
-    assert!(matches!(mail, Notice::Granted(_) | Notice::Changed), "{mail:?}");
-    until("another stream", || async {
+    assert!(matches!(mail, Notification::Granted(_) | Notification::Changed), "{mail:?}");
+    wait_until("another stream", || async {
         streams(&scene).await.iter().any(|stream| *stream != cursor)
     })
     .await;
@@ -160,7 +161,7 @@ async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
     let shared = &scene.mongo.shared;
     shared.waiting.enter(holder.owner, &holder.name, 0, false, LONG, clock::Instant::now());
     shared.watch.start();
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
 }
 
 /// Simulates a connection that died silently.
@@ -183,7 +184,7 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
     let _mailbox = scene.registry.add_waiter(waiting.owner);
     queued(scene.intro(&waiting).await);
     let cursor = listening(&scene).await;
-    until("another stream", || async {
+    wait_until("another stream", || async {
         streams(&scene).await.iter().any(|stream| *stream != cursor)
     })
     .await;
@@ -232,7 +233,7 @@ async fn g4_a_dropped_collection_wakes_everybody_slow() {
     scene.intro(&waiting).await;
     listening(&scene).await;
     scene.raw.drop().await.unwrap();
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
     assert_eq!(scene.again(&waiting).await, AcquireReply::Gone);
 }
 
@@ -243,7 +244,7 @@ async fn g4_the_first_in_line_looks_when_the_holders_time_is_over_slow() {
     let inbox = scene.registry.add_waiter(waiting.owner);
     let (_, token) = scene.hold(ms(6_000)).await;
     queued(scene.intro(&waiting).await);
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
     assert!(granted(scene.again(&waiting).await) > token);
 }
 
@@ -254,13 +255,13 @@ async fn g4_who_becomes_first_in_line_looks_when_the_next_holders_time_is_over_s
     let (holder, token) = scene.hold(LONG).await;
     let dead = waiter("n", TTL);
     let other = scene.client().await;
-    queued(other.acquire(&dead, Mode::Enqueue).await.unwrap());
+    queued(other.acquire(&dead, AcquireMode::Enqueue).await.unwrap());
     let waiting = waiter("n", TTL);
     let inbox = scene.registry.add_waiter(waiting.owner);
     assert!(!queued(scene.intro(&waiting).await).first);
     listening(&scene).await;
     scene.release(&holder, token).await;
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
     granted(scene.again(&waiting).await);
 }
 
@@ -269,12 +270,12 @@ async fn g4_one_behind_a_dead_first_looks_a_second_later_slow() {
     let scene = Scene::new().await;
     scene.hold(ms(6_000)).await;
     let other = scene.client().await;
-    queued(other.acquire(&waiter("n", ms(300)), Mode::Enqueue).await.unwrap());
+    queued(other.acquire(&waiter("n", ms(300)), AcquireMode::Enqueue).await.unwrap());
     other.close().await.unwrap();
     let waiting = waiter("n", TTL);
     let inbox = scene.registry.add_waiter(waiting.owner);
     assert!(!queued(scene.intro(&waiting).await).first);
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
     granted(scene.again(&waiting).await);
 }
 
@@ -287,7 +288,7 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_there() {
     queued(scene.intro(&waiting).await);
     no_mail(&inbox, ms(150)).await;
     scene.release(&holder, token).await;
-    assert_eq!(next_mail(&inbox).await, Notice::Changed, "a read is a hint, never a grant");
+    assert_eq!(next_mail(&inbox).await, Notification::Changed, "a read is a hint, never a grant");
     assert!(granted(scene.again(&waiting).await) > token);
     let info = scene.mongo.inspect(&waiting.name).await.unwrap();
     assert_eq!(info.owner, Some(waiting.owner.to_string()));

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::Nodes;
 use super::ballot::{Answer, Place, Standing};
-use crate::backend::{AcquireReply, LockRequest};
 use crate::error::{Error, ErrorKind, Result};
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{AcquireReply, LockRequest};
+use crate::protocol::timing::Validity;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -131,9 +131,8 @@ impl Contest {
     fn verdict(&self, nodes: &Nodes) -> Option<Result<AcquireReply>> {
         let state = self.state();
         match state.place.standing(Instant::now()) {
-            Standing::Won(token, until) => {
-                Token::new(token).map(|token| Ok(AcquireReply::Granted(token, Term::Until(until))))
-            }
+            Standing::Won(token, until) => Token::new(token)
+                .map(|token| Ok(AcquireReply::Granted(token, Validity::Until(until)))),
             Standing::Queued => Some(Ok(AcquireReply::Queued(nodes.told_by_us()))),
             Standing::Busy => Some(Ok(AcquireReply::Busy)),
             Standing::Alone => Some(Err(nodes.out_of_reach(&state.errors))),

@@ -18,7 +18,7 @@ use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::error::Result;
 use crate::name::Name;
-use crate::runtime::clock::{Instant, within};
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The minimum wait for the other servers after a majority has answered.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -74,14 +74,15 @@ impl Nodes {
     /// next acquire would.
     async fn outage(&self) -> Guarantee {
         let troubles = self.nodes.iter().map(|node| async move {
-            let error = match within(self.request_timeout / 2, node.mark("guard", self.longest_ttl))
-                .await
-            {
-                Some(Ok((Service::Since(_), _))) => return None,
-                Some(Ok(_)) => node.out_of_service(),
-                Some(Err(error)) => error,
-                None => node.server.server.unavailable("does not answer"),
-            };
+            let error =
+                match with_timeout(self.request_timeout / 2, node.mark("guard", self.longest_ttl))
+                    .await
+                {
+                    Some(Ok((Service::Since(_), _))) => return None,
+                    Some(Ok(_)) => node.out_of_service(),
+                    Some(Err(error)) => error,
+                    None => node.server.server.unavailable("does not answer"),
+                };
             Some(format!(" {error}."))
         });
         let troubles: String = join_all(troubles).await.into_iter().flatten().collect();
@@ -96,8 +97,8 @@ impl Nodes {
         Guarantee::new("outage", safety, text)
     }
 
-    pub(super) async fn eviction(&self) -> Result<Option<Guarantee>> {
-        let of_nodes = self.ask_all(|node| node.server.eviction()).await?;
+    pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
+        let of_nodes = self.ask_all(|node| node.server.eviction_risk()).await?;
         Ok(of_nodes.into_iter().flatten().next())
     }
 
@@ -109,7 +110,9 @@ impl Nodes {
         let (start, mut end) = (Instant::now(), Instant::NEVER);
         let mut requests: FuturesUnordered<_> = self.nodes.iter().map(ask).collect();
         let (mut answers, mut errors) = (Vec::new(), Vec::new());
-        while let Some(Some(answer)) = within(Instant::now().until(end), requests.next()).await {
+        while let Some(Some(answer)) =
+            with_timeout(Instant::now().until(end), requests.next()).await
+        {
             match answer {
                 Ok(answer) => answers.push(answer),
                 Err(error) => errors.push(Some((error.kind(), error.to_string()))),

@@ -28,19 +28,19 @@ use super::transport::manager::Link;
 use super::transport::subscription::Subscription;
 use super::transport::tls::Tls;
 use super::{Route, Shared};
-use crate::backend::{
-    AcquireReply, Backend, Events, LockRequest, Mode, Queued, ReleaseReply, RenewReply, Renewal,
-    Request,
-};
+use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
+use crate::protocol::messages::{
+    AcquireMode, AcquireReply, LockRequest, Queued, ReleaseReply, RenewReply, Renewal,
+};
 use crate::protocol::owner::{ClientId, OwnerId};
-use crate::protocol::timing::{PollSchedule, Term};
-use crate::runtime::clock::{Instant, within};
+use crate::protocol::timing::{PollSchedule, Validity};
+use crate::runtime::clock::{Instant, with_timeout};
 use crate::token::Token;
 
 mod ballot;
@@ -63,7 +63,7 @@ struct Nodes {
     /// The name of the quorum in error messages.
     name: Server,
     clock: Clock,
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     longest_ttl: Duration,
     request_timeout: Duration,
     contests: Mutex<HashMap<OwnerId, Arc<Contest>>>,
@@ -72,9 +72,9 @@ struct Nodes {
 impl Quorum {
     /// Checks the settings, then asks all servers for their service state.
     pub(crate) async fn connect(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let quorum = Self::new(target, settings, events)?;
         // This is less than the connect timeout, so that the error can name the servers.
@@ -84,9 +84,9 @@ impl Quorum {
 
     /// Checks the settings without any I/O.
     pub(crate) fn new(
-        target: &Target,
+        target: &BackendUrl,
         settings: &Settings,
-        events: Arc<dyn Events>,
+        events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
         let deployment = Deployment::parse(target)?;
@@ -135,11 +135,11 @@ impl Quorum {
 
 impl Backend for Quorum {
     /// Creates an owner id that begins with the ticket, so that all servers see the same order.
-    fn owner(&self) -> OwnerId {
+    fn new_owner_id(&self) -> OwnerId {
         self.nodes.clock.at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
     }
 
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
         Box::pin(async move { nodes.acquire(waiter, mode).await })
     }
@@ -148,54 +148,54 @@ impl Backend for Quorum {
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
-    ) -> Request<ReleaseReply> {
+        tombstone: bool,
+    ) -> ReplyFuture<ReleaseReply> {
         let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
-        Box::pin(async move { nodes.release(&waiter, token, mark, None).await })
+        Box::pin(async move { nodes.release(&waiter, token, tombstone, None).await })
     }
 
     fn release_after(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
-        mark: bool,
+        tombstone: bool,
         left: Duration,
-    ) -> Request<ReleaseReply> {
+    ) -> ReplyFuture<ReleaseReply> {
         let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
-        Box::pin(async move { nodes.release(&waiter, Some(token), mark, Some(left)).await })
+        Box::pin(async move { nodes.release(&waiter, Some(token), tombstone, Some(left)).await })
     }
 
-    fn renew(&self, leases: Vec<Renewal>) -> Request<Vec<Result<RenewReply>>> {
+    fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let nodes = self.nodes.clone();
         Box::pin(async move { Ok(nodes.renew(leases.into()).await) })
     }
 
-    fn inspect(&self, name: &Name) -> Request<LockInfo> {
+    fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let (nodes, name) = (self.nodes.clone(), name.clone());
         Box::pin(async move { nodes.inspect(&name).await })
     }
 
-    fn list(&self) -> Request<Vec<LockInfo>> {
+    fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
         let nodes = self.nodes.clone();
         Box::pin(async move { nodes.list().await })
     }
 
-    fn force_release(&self, name: &Name) -> Request<bool> {
+    fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let (nodes, name) = (self.nodes.clone(), name.clone());
         Box::pin(async move { nodes.force_release(&name).await })
     }
 
-    fn guarantees(&self) -> Request<Vec<Guarantee>> {
+    fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let nodes = self.nodes.clone();
         Box::pin(async move { nodes.guarantees().await })
     }
 
-    fn eviction(&self) -> Request<Option<Guarantee>> {
+    fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
         let nodes = self.nodes.clone();
-        Box::pin(async move { nodes.eviction().await })
+        Box::pin(async move { nodes.eviction_risk().await })
     }
 
-    fn close(&self) -> Request<()> {
+    fn close(&self) -> ReplyFuture<()> {
         for node in &self.nodes.nodes {
             node.server.subscription.end();
             node.server.end();
@@ -230,7 +230,7 @@ impl Nodes {
         let mut services = vec![None; self.nodes.len()];
         let mut errors = vec![None; self.nodes.len()];
         loop {
-            match within(Instant::now().until(end), greetings.next()).await {
+            match with_timeout(Instant::now().until(end), greetings.next()).await {
                 Some(Some((node, Ok(service)))) => services[node] = Some(service),
                 Some(Some((node, Err(error)))) => {
                     errors[node] = Some((error.kind(), error.to_string()));
@@ -269,7 +269,7 @@ impl Nodes {
     async fn acquire(
         self: &Arc<Self>,
         waiter: Arc<LockRequest>,
-        mode: Mode,
+        mode: AcquireMode,
     ) -> Result<AcquireReply> {
         let owner = waiter.owner;
         let limit = self.request_limit(&waiter);
@@ -284,8 +284,8 @@ impl Nodes {
                 if ahead.is_none_or(|ahead| u128::from(ahead) > clock::TOLERANCE.as_micros()) {
                     return Ok(AcquireReply::Gone);
                 }
-                let jitter = owner.share_of(PollSchedule::FAST.poll_interval(waiter.ttl) / 10);
-                let (nodes, is_try) = (self.nodes.len(), mode == Mode::Try);
+                let jitter = owner.jitter(PollSchedule::FAST.poll_interval(waiter.ttl) / 10);
+                let (nodes, is_try) = (self.nodes.len(), mode == AcquireMode::Try);
                 let place = Place::new(nodes, waiter.ttl, jitter, is_try, now);
                 let contest = Arc::new(Contest::new(waiter.clone(), place, nodes));
                 self.contests().insert(owner, contest.clone());
@@ -306,14 +306,14 @@ impl Nodes {
         self: &Arc<Self>,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        mark: bool,
+        tombstone: bool,
         rest: Option<Duration>,
     ) -> Result<ReleaseReply> {
         let contest = self.contests().remove(&waiter.owner);
         let traces = match contest {
             Some(contest) => contest.end(),
             // An earlier release removed the contest, but got no answer from a majority.
-            None => (0..self.nodes.len()).map(|node| (node, mark)).collect(),
+            None => (0..self.nodes.len()).map(|node| (node, tombstone)).collect(),
         };
         let mut open = self.nodes.len();
         let releases = traces.into_iter().map(|(node, may_arrive)| {
@@ -352,7 +352,9 @@ impl Nodes {
         let mut renewals: FuturesUnordered<_> = renewals.collect();
         let mut votes = vec![Votes::default(); leases.len()];
         let (mut answers, mut end) = (0, Instant::NEVER);
-        while let Some(Some(results)) = within(Instant::now().until(end), renewals.next()).await {
+        while let Some(Some(results)) =
+            with_timeout(Instant::now().until(end), renewals.next()).await
+        {
             for (votes, result) in votes.iter_mut().zip(results) {
                 votes.add(result);
             }
@@ -371,7 +373,7 @@ impl Nodes {
         finish(renewals);
         let judge = |votes: Votes| match votes.until {
             Some(until) if votes.ours >= self.majority() => {
-                Ok(RenewReply::Renewed(Term::Until(until)))
+                Ok(RenewReply::Renewed(Validity::Until(until)))
             }
             _ if votes.others > self.minority() => Ok(RenewReply::Lost),
             _ => Err(Error::unavailable(format!(
@@ -427,10 +429,10 @@ impl Nodes {
         let sent = Instant::now();
         let mut request = std::pin::pin!(node.ask(waiter, ask, self.longest_ttl));
         let patience = PollSchedule::FAST.poll_interval(waiter.ttl) / 4;
-        let mut answer = within(patience, request.as_mut()).await;
+        let mut answer = with_timeout(patience, request.as_mut()).await;
         if answer.is_none() {
             node.is_silent(true);
-            answer = within(limit.saturating_sub(patience), request).await;
+            answer = with_timeout(limit.saturating_sub(patience), request).await;
         }
         let Some(answer) = answer else {
             return Err(node.server.server.unavailable("does not answer"));
@@ -467,7 +469,7 @@ impl Nodes {
     /// Returns the state of a queued waiter. An event tells the core about each change, so the
     /// core rarely looks by itself.
     fn told_by_us(&self) -> Queued {
-        Queued { remaining: None, floor: u64::MAX, first: false, foreign: false }
+        Queued { remaining: None, min_token: u64::MAX, first: false, foreign: false }
     }
 
     /// Changes the place of this owner, if there is one.

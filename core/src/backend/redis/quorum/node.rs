@@ -14,8 +14,8 @@ use crate::backend::redis::replies::{bytes, newer_layout, remaining_time, unsign
 use crate::backend::redis::scripts::{Script, vote};
 use crate::backend::redis::transport::subscription::{Listener, owner};
 use crate::backend::redis::{Shared, millis};
-use crate::backend::{LockRequest, Renewal};
 use crate::error::{Error, Result};
+use crate::protocol::messages::{LockRequest, Renewal};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -125,11 +125,11 @@ impl Node {
         &self,
         waiter: &LockRequest,
         token: Option<Token>,
-        mark: bool,
+        tombstone: bool,
         rest: Option<Duration>,
     ) -> Result<bool> {
         let mut call = self.call(&vote::RELEASE, waiter);
-        call.arg(&self.server.channels).arg(token.map_or(0, Token::get)).arg(u8::from(mark));
+        call.arg(&self.server.channels).arg(token.map_or(0, Token::get)).arg(u8::from(tombstone));
         if let Some(rest) = rest {
             call.arg(millis(rest).max(1));
         }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ErrorKind;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 
 #[tokio::test]
 async fn g1_a_free_lock_is_taken_with_a_limit_on_every_key() {
@@ -64,7 +64,7 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
     let look = queued(scene.intro(&second).await);
     assert!(look.first && !look.foreign);
     assert_just_below(look.remaining.unwrap().as_millis() as i64, TTL);
-    assert!(look.floor > token.get() && look.floor >= before);
+    assert!(look.min_token > token.get() && look.min_token >= before);
     let look = queued(scene.intro(&third).await);
     assert!(!look.first && !look.foreign);
     let names = keys("n");
@@ -83,10 +83,10 @@ async fn g8_an_intro_sent_again_is_granted_the_same_lease_for_a_full_ttl() {
     let (waiter, token) = scene.hold(TTL).await;
     let lock = keys("n").lock;
     let () = scene.command(&["PEXPIRE", &lock, "20000"]);
-    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
         assert_eq!(
             scene.redis.acquire(&waiter, mode).await.unwrap(),
-            AcquireReply::Granted(token, Term::FullTtl)
+            AcquireReply::Granted(token, Validity::FullTtl)
         );
         assert_just_below(scene.pttl(&lock), TTL);
     }
@@ -219,7 +219,7 @@ async fn g1_a_newer_layout_is_unsupported_and_left_untouched() {
     let mut scene = Scene::new().await;
     let lock = keys("n").lock;
     scene.set(&lock, "fl2:whatever");
-    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
         let error = scene.redis.acquire(&waiter("n", TTL), mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unsupported);
     }
@@ -232,10 +232,10 @@ async fn g1_a_key_of_another_type_is_a_conflict_before_anything_is_written() {
     let lock = keys("n").lock;
     let () = scene.command(&["HSET", &lock, "a", "b"]);
     let waiter = waiter("n", TTL);
-    for mode in [Mode::Enqueue, Mode::Try, Mode::Poll] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Try, AcquireMode::Poll] {
         let error = scene.redis.acquire(&waiter, mode).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Conflict);
-        assert!(!error.is_passing());
+        assert!(!error.is_transient());
     }
     let error = scene.redis.release(&waiter, Token::new(1), true).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Conflict);
@@ -271,7 +271,7 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     let (holder, token) = scene.hold(TTL).await;
     assert_eq!(token.get(), ahead + 1);
     let waiting = waiter("n", TTL);
-    assert_eq!(queued(scene.intro(&waiting).await).floor, ahead + 2);
+    assert_eq!(queued(scene.intro(&waiting).await).min_token, ahead + 2);
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(granted(scene.again(&waiting).await).get(), ahead + 2);
 }
@@ -287,7 +287,7 @@ async fn g3_tokens_beyond_32_bits_come_back_to_the_digit() {
     assert_eq!(scene.record(), Some((last + 1, "H".to_owned(), 1)));
     assert_eq!(
         scene.redis.release(&waiter, Some(token), false).await.unwrap(),
-        crate::backend::ReleaseReply::Released
+        crate::protocol::messages::ReleaseReply::Released
     );
     assert_eq!(scene.record(), Some((last + 1, "R".to_owned(), 1)));
 }

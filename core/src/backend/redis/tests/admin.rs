@@ -1,8 +1,8 @@
 //! Tests of inspect, list and force_release.
 
 use super::*;
-use crate::backend::{ReleaseReply, RenewReply, Renewal};
 use crate::diagnostics::info::{LockInfo, LockState};
+use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
 use crate::{ErrorKind, Result};
 
 impl Scene {
@@ -78,7 +78,7 @@ async fn list_shows_what_is_held_or_waited_for_and_nothing_else() {
         expected.push(format!("orders/{n}"));
     }
     expected.extend(["*".to_owned(), "{a}b".to_owned(), "é\n".to_owned()]);
-    let looks = expected.iter().map(|n| scene.redis.acquire(&waiter(n, TTL), Mode::Enqueue));
+    let looks = expected.iter().map(|n| scene.redis.acquire(&waiter(n, TTL), AcquireMode::Enqueue));
     for look in futures_util::future::join_all(looks).await {
         granted(look.unwrap());
     }
@@ -121,7 +121,7 @@ async fn list_takes_the_prefix_literally() {
     let mut scene = Scene::new().await;
     for (prefix, other) in [("a*b?", "axxbxn"), ("[a-c]:", "b:n"), ("\\d", "dn"), ("^]-", "^n")] {
         let redis = connect_with_prefix(&scene.server.url(), prefix).await;
-        granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+        granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         scene.set(other, "x");
         let names: Vec<_> = redis.list().await.unwrap().into_iter().map(|i| i.name).collect();
         assert_eq!(names, ["n"], "{prefix}");

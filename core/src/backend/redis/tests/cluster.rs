@@ -3,8 +3,8 @@
 
 use super::super::keys::slot;
 use super::*;
-use crate::backend::{ReleaseReply, RenewReply, Renewal};
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
+use crate::protocol::timing::Validity;
 use crate::{ErrorKind, LockState};
 
 /// The number of slots per node. The last node has slightly fewer.
@@ -41,7 +41,7 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
     let nodes = start_cluster();
     for node in &nodes {
         let mut raw = raw(node.port());
-        until("the cluster", || {
+        wait_until("the cluster", || {
             let info: String = redis::cmd("CLUSTER").arg("INFO").query(&mut raw).unwrap();
             std::future::ready(info.contains("cluster_state:ok"))
         })
@@ -51,7 +51,7 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
     let clients = clients(&nodes, PREFIX);
     let waiter = waiter("n", TTL);
     let node = usize::from(slot(keys("n").lock.as_bytes()) / SHARE);
-    let error = clients[(node + 1) % 3].acquire(&waiter, Mode::Enqueue).await.unwrap_err();
+    let error = clients[(node + 1) % 3].acquire(&waiter, AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
 
     for prefix in ["", "fencelock:", "app{7}:"] {
@@ -68,18 +68,18 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
 /// Runs every script once, with keys of every kind.
 async fn drive(redis: &Redis, name: &str) {
     let [holder, waiting, late] = [waiter(name, TTL), waiter(name, TTL), waiter(name, TTL)];
-    let token = granted(redis.acquire(&holder, Mode::Enqueue).await.unwrap());
-    queued(redis.acquire(&waiting, Mode::Enqueue).await.unwrap());
-    queued(redis.acquire(&waiting, Mode::Poll).await.unwrap());
+    let token = granted(redis.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    queued(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
     redis.release(&late, None, true).await.unwrap();
-    assert_eq!(redis.acquire(&late, Mode::Enqueue).await.unwrap(), AcquireReply::Gone);
+    assert_eq!(redis.acquire(&late, AcquireMode::Enqueue).await.unwrap(), AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
     let renewed = redis.renew(vec![lease]).await.unwrap().remove(0).unwrap();
-    assert_eq!(renewed, RenewReply::Renewed(Term::FullTtl), "{name:?}");
+    assert_eq!(renewed, RenewReply::Renewed(Validity::FullTtl), "{name:?}");
     let info = redis.inspect(&holder.name).await.unwrap();
     assert_eq!((info.state, info.queue.len()), (LockState::Held, 1), "{name:?}");
     let verdict = redis.release(&holder, Some(token), true).await.unwrap();
     assert_eq!(verdict, ReleaseReply::Released, "{name:?}");
-    granted(redis.acquire(&waiting, Mode::Poll).await.unwrap());
+    granted(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
     assert!(redis.force_release(&holder.name).await.unwrap(), "{name:?}");
 }

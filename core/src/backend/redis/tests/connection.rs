@@ -9,7 +9,7 @@ use super::*;
 
 /// Tries to get the lock within `limit`, as the core does.
 async fn attempt(redis: &Redis, limit: Duration) -> Option<crate::Result<AcquireReply>> {
-    timeout(limit, redis.acquire(&waiter("n", TTL), Mode::Try)).await.ok()
+    timeout(limit, redis.acquire(&waiter("n", TTL), AcquireMode::Try)).await.ok()
 }
 
 #[tokio::test]
@@ -27,11 +27,11 @@ async fn g4_a_connection_that_was_closed_while_idle_costs_no_request_slow() {
 async fn g4_requests_go_on_after_a_restart_of_the_server() {
     let mut scene = Scene::new().await;
     scene.server.kill();
-    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
-    assert!(error.is_passing());
+    let error = scene.redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
+    assert!(error.is_transient());
     scene.server.restart();
-    until("a grant", || async {
-        matches!(attempt(&scene.redis, PATIENCE).await, Some(Ok(AcquireReply::Granted(..))))
+    wait_until("a grant", || async {
+        matches!(attempt(&scene.redis, HANG_TIMEOUT).await, Some(Ok(AcquireReply::Granted(..))))
     })
     .await;
 }
@@ -73,7 +73,7 @@ async fn g4_requests_given_up_on_a_connection_that_works_do_not_replace_it_slow(
     for _ in 0..20 {
         // The request is sent, and given up before its answer can arrive.
         let waiter = waiter("n", TTL);
-        let mut request = redis.acquire(&waiter, Mode::Try);
+        let mut request = redis.acquire(&waiter, AcquireMode::Try);
         assert!(futures_util::poll!(request.as_mut()).is_pending());
         drop(request);
         tokio::time::sleep(ms(20)).await;
@@ -87,11 +87,11 @@ async fn g4_an_answer_that_came_while_the_runtime_was_blocked_counts() {
     let scene = Scene::new().await;
     scene.attempt(&waiter("n", TTL)).await;
     let waiter = waiter("n", TTL);
-    let mut request = scene.redis.acquire(&waiter, Mode::Try);
+    let mut request = scene.redis.acquire(&waiter, AcquireMode::Try);
     let start = Instant::now();
     // Meanwhile, no other task of this runtime runs.
     while futures_util::poll!(request.as_mut()).is_pending() {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < HANG_TIMEOUT);
         std::thread::sleep(ms(10));
     }
 }
@@ -101,7 +101,7 @@ async fn g4_a_server_that_stops_for_a_while_answers_when_it_goes_on() {
     let scene = Scene::new().await;
     scene.server.freeze();
     assert!(attempt(&scene.redis, ms(300)).await.is_none());
-    let waiting = attempt(&scene.redis, PATIENCE);
+    let waiting = attempt(&scene.redis, HANG_TIMEOUT);
     let thaw = async {
         tokio::time::sleep(ms(300)).await;
         scene.server.thaw();
@@ -126,7 +126,7 @@ async fn g4_waiting_requests_share_one_attempt_to_connect_and_its_error_slow() {
     let attempts = || attempts.load(std::sync::atomic::Ordering::SeqCst);
     let all = (0..50).map(|_| attempt(&redis, ms(5_000)));
     for result in futures_util::future::join_all(all).await {
-        assert!(result.unwrap().unwrap_err().is_passing());
+        assert!(result.unwrap().unwrap_err().is_transient());
     }
     assert_eq!(attempts(), 1);
     // The attempts come one after the other, with pauses of 20 ms, 40 ms, 80 ms …
@@ -148,7 +148,7 @@ async fn g4_giving_up_does_not_stop_an_attempt_to_connect() {
         assert!(attempt(&redis, ms(30)).await.is_none());
     }
     server.thaw();
-    assert!(attempt(&redis, PATIENCE).await.is_some_and(|look| look.is_ok()));
+    assert!(attempt(&redis, HANG_TIMEOUT).await.is_some_and(|look| look.is_ok()));
     let clients: String = redis::cmd("CLIENT").arg("LIST").query(&mut raw(server.port())).unwrap();
     assert_eq!(clients.lines().count(), 2, "one connection of ours:\n{clients}");
 }
@@ -159,9 +159,9 @@ async fn g8_a_closed_client_sends_nothing_more() {
     scene.hold(TTL).await;
     scene.intro(&waiter("n", TTL)).await;
     scene.redis.close().await.unwrap();
-    let error = scene.redis.acquire(&waiter("n", TTL), Mode::Try).await.unwrap_err();
+    let error = scene.redis.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
     assert_eq!(error.kind(), crate::ErrorKind::Closed);
-    until("the end of both connections", || {
+    wait_until("the end of both connections", || {
         let clients: String = scene.command(&["CLIENT", "LIST"]);
         std::future::ready(clients.lines().count() == 1)
     })
@@ -174,7 +174,7 @@ fn g8_a_backend_outlives_the_runtime_it_connected_in() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (redis, _) = runtime().block_on(connect(&server.url()));
     for _ in 0..3 {
-        let look = runtime().block_on(attempt(&redis, PATIENCE));
+        let look = runtime().block_on(attempt(&redis, HANG_TIMEOUT));
         look.unwrap().unwrap();
     }
 }
@@ -193,7 +193,7 @@ async fn idle_clients_send_nothing() {
         let line = stats.lines().find_map(|l| l.strip_prefix("total_commands_processed:"));
         line.unwrap().trim().parse::<u64>().unwrap()
     };
-    until("the subscription", || {
+    wait_until("the subscription", || {
         let clients: String = scene.command(&["CLIENT", "LIST", "TYPE", "pubsub"]);
         std::future::ready(!clients.is_empty())
     })

@@ -2,7 +2,7 @@
 //! script.
 
 use super::*;
-use crate::backend::ReleaseReply;
+use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test]
 async fn g5_a_release_hands_the_lock_to_the_first_in_line_and_tells_its_client() {
@@ -16,15 +16,15 @@ async fn g5_a_release_hands_the_lock_to_the_first_in_line_and_tells_its_client()
 
     let (holder, token) = scene.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let floor = queued(scene.intro(&first).await).floor;
-    other.acquire(&second, Mode::Enqueue).await.unwrap();
+    let min_token = queued(scene.intro(&first).await).min_token;
+    other.acquire(&second, AcquireMode::Enqueue).await.unwrap();
     let verdict = scene.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(verdict, ReleaseReply::Released);
 
     let member = owner_value(&first, &scene.redis);
     assert_eq!(scene.get(&keys("n").lock), Some(member.clone()));
     let (next, flag, lost) = scene.record().unwrap();
-    assert!(next >= floor && next > token.get() && flag == "H" && lost == token.get() - 1);
+    assert!(next >= min_token && next > token.get() && flag == "H" && lost == token.get() - 1);
     let message: String = inbox.get_message().unwrap().get_payload().unwrap();
     assert_eq!(message, format!("{member} {next}"));
     assert_eq!(scene.queue(), [owner_value(&second, &other)]);
@@ -104,7 +104,7 @@ async fn g5_a_newcomer_that_finds_the_lock_free_does_not_pass_those_who_wait_slo
     // The lease that ran out counts as lost.
     let (handed, _, lost) = scene.record().unwrap();
     assert_eq!(lost, token.get());
-    assert!(look.floor > handed);
+    assert!(look.min_token > handed);
     assert_eq!(scene.queue(), [owner_value(&newcomer, &scene.redis)]);
 }
 
@@ -122,7 +122,7 @@ async fn g5_a_try_does_not_pass_those_who_wait() {
 
 #[tokio::test]
 async fn g4_newcomers_and_tries_do_not_wait_behind_the_dead() {
-    for mode in [Mode::Enqueue, Mode::Try] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Try] {
         let mut scene = Scene::new().await;
         let redis = scene.client().await;
         for ago in [60_000, 50_000, 40_000] {
@@ -138,7 +138,7 @@ async fn g4_newcomers_and_tries_do_not_wait_behind_the_dead() {
 
 #[tokio::test]
 async fn g4_the_first_in_line_takes_a_free_lock_when_it_looks() {
-    for mode in [Mode::Enqueue, Mode::Poll] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Poll] {
         let mut scene = Scene::new().await;
         scene.hold(TTL).await;
         let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
@@ -166,7 +166,7 @@ async fn g4_a_look_by_anybody_hands_a_free_lock_to_the_first_in_line() {
     let look = queued(scene.again(&third).await);
     assert!(!look.first);
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&first, &scene.redis)));
-    assert!(look.floor > scene.record().unwrap().0);
+    assert!(look.min_token > scene.record().unwrap().0);
     scene.expire_lock();
     assert!(queued(scene.again(&third).await).first, "the second has the lock by now");
     scene.expire_lock();
@@ -175,7 +175,7 @@ async fn g4_a_look_by_anybody_hands_a_free_lock_to_the_first_in_line() {
 
 #[tokio::test]
 async fn g5_a_waiter_that_is_late_but_not_yet_passed_over_keeps_its_place() {
-    for mode in [Mode::Enqueue, Mode::Poll] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Poll] {
         let mut scene = Scene::new().await;
         let redis = scene.client().await;
         let [dead, late, next] = [waiter("n", TTL), waiter("n", TTL), waiter("n", TTL)];
@@ -193,7 +193,7 @@ async fn g5_a_waiter_that_is_late_but_not_yet_passed_over_keeps_its_place() {
     let late = waiter("n", TTL);
     let redis = scene.client().await;
     scene.enqueue(&late, &redis, ms(50_000));
-    assert!(queued(redis.acquire(&late, Mode::Poll).await.unwrap()).first);
+    assert!(queued(redis.acquire(&late, AcquireMode::Poll).await.unwrap()).first);
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(scene.get(&keys("n").lock), Some(owner_value(&late, &redis)));
 }
@@ -207,7 +207,7 @@ async fn g4_a_place_that_was_passed_over_is_gone() {
     scene.enqueue(&dead, &redis, ms(7_000));
     scene.enqueue(&alive, &redis, ms(10));
     scene.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(redis.acquire(&dead, Mode::Poll).await.unwrap(), AcquireReply::Gone);
+    assert_eq!(redis.acquire(&dead, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test]

@@ -5,8 +5,8 @@ use std::net::TcpListener;
 
 use super::*;
 use crate::ErrorKind;
-use crate::backend::{ReleaseReply, RenewReply, Renewal};
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
+use crate::protocol::timing::Validity;
 
 /// Returns the minimum permissions, as the page for users lists them.
 fn rights() -> Vec<&'static str> {
@@ -42,8 +42,8 @@ async fn the_smallest_rights_are_enough_for_everything() {
     let inbox = scene.registry.add_waiter(first.owner);
     queued(scene.intro(&first).await);
     queued(scene.intro(&first).await);
-    until("the subscription", || async {
-        matches!(inbox.next().await, crate::protocol::waiter::Notice::Changed)
+    wait_until("the subscription", || async {
+        matches!(inbox.next().await, crate::protocol::waiter::Notification::Changed)
     })
     .await;
     queued(scene.again(&first).await);
@@ -54,7 +54,7 @@ async fn the_smallest_rights_are_enough_for_everything() {
     let () = scene.command(&["DEL", &keys("n").record]);
     for _ in 0..2 {
         let renewed = scene.redis.renew(vec![lease.clone()]).await.unwrap().remove(0).unwrap();
-        assert_eq!(renewed, RenewReply::Renewed(Term::FullTtl));
+        assert_eq!(renewed, RenewReply::Renewed(Validity::FullTtl));
     }
     assert_eq!(scene.redis.inspect(&holder.name).await.unwrap().queue.len(), 2);
     assert_eq!(scene.redis.list().await.unwrap().len(), 1);
@@ -84,7 +84,7 @@ async fn g10_a_missing_right_shows_when_the_client_connects() {
         assert!(!text.contains("p@ss"), "{error}");
     }
     let (redis, _) = connect(&add_user(&server, "weak", &rights_without("+evalsha"))).await;
-    let error = redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap_err();
+    let error = redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AuthFailed);
 }
 
@@ -122,7 +122,7 @@ async fn g10_another_database_needs_the_right_to_select_it() {
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
     add_user(&server, "locker", &[&rights()[..], &["+select"]].concat());
     let (redis, _) = connect(&format!("{url}3")).await;
-    granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+    granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
 }
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn g10_the_smallest_rights_with_another_prefix() {
     let theirs: Vec<_> = theirs.iter().map(String::as_str).collect();
     let url = add_user(&server, "shop", &theirs);
     let redis = connect_with_prefix(&url, "shop:").await;
-    granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+    granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
     let error = connect_error(&url).await;
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "locks of another prefix: {error}");
 }
@@ -161,8 +161,8 @@ async fn g10_credentials_are_checked_at_once_and_never_shown() {
         format!("redis://:s3cret%26%25@localhost:{port}/?protocol=resp3"),
     ] {
         let (redis, _) = connect(&url).await;
-        granted(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
-        queued(redis.acquire(&waiter("n", TTL), Mode::Enqueue).await.unwrap());
+        granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        queued(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         assert_eq!(redis.list().await.unwrap().len(), 1);
         redis.force_release(&Name::new("n").unwrap()).await.unwrap();
         redis::cmd("FLUSHALL")
@@ -273,7 +273,7 @@ async fn g10_what_is_not_redis_is_named_as_such() {
 async fn g10_a_server_that_does_not_answer_is_given_up_after_the_connect_timeout_slow() {
     let options = ClientOptions::new()
         .connect_timeout(ms(200))
-        .settled(crate::config::settings::BackendKind::Redis)
+        .into_settings(crate::config::settings::BackendKind::Redis)
         .unwrap();
     let start = Instant::now();
     let connected =

@@ -38,7 +38,7 @@ async fn check_late_intro(wait: Duration, expected: Option<crate::ErrorKind>) {
         }
         Err(error) => assert_eq!(Some(error.kind()), expected),
     }
-    until("the tombstone", || {
+    wait_until("the tombstone", || {
         let keys: Vec<String> = ask(&mut raw, &["KEYS", "*~fl1:q:*"]);
         async move { !keys.is_empty() }
     })
@@ -47,7 +47,7 @@ async fn check_late_intro(wait: Duration, expected: Option<crate::ErrorKind>) {
 
     let before = script_calls(&mut raw);
     proxy.deliver_late();
-    until("the late request", || {
+    wait_until("the late request", || {
         let calls = script_calls(&mut raw);
         async move { calls > before }
     })

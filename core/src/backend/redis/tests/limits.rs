@@ -4,11 +4,10 @@ use std::collections::VecDeque;
 
 use super::*;
 use crate::LockState;
-use crate::backend::{ReleaseReply, RenewReply, Renewal};
 use crate::diagnostics::info::LockInfo;
-use crate::options::NO_LIMIT;
+use crate::protocol::messages::{NO_LIMIT, ReleaseReply, RenewReply, Renewal};
 use crate::protocol::owner::ClientId;
-use crate::protocol::table::{Entry, Owner, TableEnv};
+use crate::protocol::table::{LockRecord, Owner, TableEnv};
 use crate::runtime::clock;
 
 impl Scene {
@@ -183,13 +182,13 @@ async fn g8_a_repeated_request_of_a_lease_next_to_others_is_granted_the_same_one
     let scene = Scene::new().await;
     let (reader, token) = scene.hold_limited(NO_LIMIT).await;
     scene.hold_limited(NO_LIMIT).await;
-    for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
         assert_eq!(granted(scene.redis.acquire(&reader, mode).await.unwrap()), token);
     }
     assert_eq!(scene.holders().await.len(), 2);
     // An owner id that has ended never comes back.
     scene.redis.release(&reader, Some(token), true).await.unwrap();
-    for mode in [Mode::Enqueue, Mode::Poll, Mode::Try] {
+    for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
         assert_eq!(scene.redis.acquire(&reader, mode).await.unwrap(), AcquireReply::Gone);
     }
 }
@@ -268,12 +267,12 @@ impl TableEnv for Still {
         clock::Instant::from_nanos(1)
     }
 
-    fn mint(&mut self) -> Token {
+    fn next_token(&mut self) -> Token {
         self.last_token += 1;
         Token::at_least(self.last_token)
     }
 
-    fn floor(&self) -> u64 {
+    fn min_token(&self) -> u64 {
         self.last_token + 1
     }
 
@@ -303,15 +302,20 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
     // The name changes often, because a waiter that doesn't look for 6 s counts as dead.
     for round in 0..60 {
         let name = Name::new(&format!("n{round}")).unwrap();
-        let (mut table, mut around) = (Entry::default(), Still { last_token: 0 });
+        let (mut table, mut around) = (LockRecord::default(), Still { last_token: 0 });
         let mut known: VecDeque<Arc<LockRequest>> = VecDeque::new();
         for step in 0..100 {
             let what = format!("seed {seed}, round {round}, step {step}");
             let kind = if known.is_empty() { 0 } else { pick(10) };
             if kind < 5 {
-                let mode =
-                    [Mode::Enqueue, Mode::Enqueue, Mode::Enqueue, Mode::Try, Mode::Poll][kind];
-                let waiter = if mode == Mode::Poll {
+                let mode = [
+                    AcquireMode::Enqueue,
+                    AcquireMode::Enqueue,
+                    AcquireMode::Enqueue,
+                    AcquireMode::Try,
+                    AcquireMode::Poll,
+                ][kind];
+                let waiter = if mode == AcquireMode::Poll {
                     known[pick(known.len())].clone()
                 } else {
                     limited(name.as_str(), TTL, LIMITS[pick(LIMITS.len())])
@@ -359,7 +363,9 @@ async fn g1_no_late_request_shortens_a_lease() {
     for limit in [1, 2, NO_LIMIT] {
         let mut scene = Scene::new().await;
         let (holder, token) = scene.hold_limited(limit).await;
-        for late in [None, Some(Mode::Enqueue), Some(Mode::Poll), Some(Mode::Try)] {
+        for late in
+            [None, Some(AcquireMode::Enqueue), Some(AcquireMode::Poll), Some(AcquireMode::Try)]
+        {
             let long = Renewal { ttl: HOUR, ..Renewal::new(holder.clone(), token) };
             scene.redis.renew(vec![long]).await.unwrap();
             match late {

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use redis::{Connection, FromRedisValue, ToRedisArgs};
 
 use super::{Redis, owner_value, scripts};
-use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
-use crate::backend::{AcquireReply, Backend, LockRequest, Mode};
+use crate::backend::Backend;
+use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
 use crate::config::settings::{BackendKind, Settings};
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
@@ -143,15 +144,15 @@ impl Scene {
     }
 
     async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.redis.acquire(waiter, Mode::Enqueue).await.unwrap()
+        self.redis.acquire(waiter, AcquireMode::Enqueue).await.unwrap()
     }
 
     async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.redis.acquire(waiter, Mode::Poll).await.unwrap()
+        self.redis.acquire(waiter, AcquireMode::Poll).await.unwrap()
     }
 
     async fn attempt(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        self.redis.acquire(waiter, Mode::Try).await.unwrap()
+        self.redis.acquire(waiter, AcquireMode::Try).await.unwrap()
     }
 
     /// Acquires the lock with a new waiter.
@@ -164,14 +165,14 @@ impl Scene {
 
 fn settings(prefix: &str) -> Settings {
     ClientOptions::new()
-        .connect_timeout(PATIENCE)
+        .connect_timeout(HANG_TIMEOUT)
         .prefix(prefix)
-        .settled(BackendKind::Redis)
+        .into_settings(BackendKind::Redis)
         .unwrap()
 }
 
-fn target(url: &str) -> Target {
-    Target::parse(url).unwrap().0
+fn target(url: &str) -> BackendUrl {
+    BackendUrl::parse(url).unwrap().0
 }
 
 async fn connect(url: &str) -> (Redis, Arc<Registry>) {
@@ -193,7 +194,7 @@ async fn connect_error(url: &str) -> crate::Error {
 fn raw(port: u16) -> Connection {
     let raw = redis::Client::open(("127.0.0.1", port)).unwrap().get_connection().unwrap();
     // If a message never comes, its test fails and doesn't hang.
-    raw.set_read_timeout(Some(PATIENCE)).unwrap();
+    raw.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     raw
 }
 
@@ -208,7 +209,7 @@ fn limited(name: &str, ttl: Duration, limit: u32) -> Arc<LockRequest> {
         name: Name::new(name).unwrap(),
         ttl,
         limit,
-        about: "host=test pid=1 lang=rust".into(),
+        metadata: "host=test pid=1 lang=rust".into(),
     })
 }
 

@@ -202,19 +202,19 @@ fn g4_who_came_later_hears_of_an_earlier_waiter() {
 async fn g7_a_request_that_arrives_after_the_end_of_its_place_gets_no_vote_slow() {
     let servers = [0; 3].map(|_| RedisServer::start());
     let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port())).join(",");
-    let settings = ClientOptions::new().settled(BackendKind::Quorum).unwrap();
+    let settings = ClientOptions::new().into_settings(BackendKind::Quorum).unwrap();
     let target = target(&format!("redis-quorum://{hosts}/"));
     let quorum = Quorum::connect(&target, &settings, Arc::<Registry>::default()).await.unwrap();
     let place = || {
-        let LockRequest { name, ttl, limit, about, .. } =
+        let LockRequest { name, ttl, limit, metadata, .. } =
             Arc::into_inner(waiter("n", TTL)).unwrap();
-        Arc::new(LockRequest { owner: quorum.owner(), name, ttl, limit, about })
+        Arc::new(LockRequest { owner: quorum.new_owner_id(), name, ttl, limit, metadata })
     };
     let (ended, live) = (place(), place());
     quorum.release(&ended, None, true).await.unwrap();
-    let look = quorum.acquire(&ended, Mode::Enqueue).await;
+    let look = quorum.acquire(&ended, AcquireMode::Enqueue).await;
     assert!(!matches!(look, Ok(AcquireReply::Granted(..))), "{look:?}");
-    granted(quorum.acquire(&live, Mode::Enqueue).await.unwrap());
+    granted(quorum.acquire(&live, AcquireMode::Enqueue).await.unwrap());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! past.
 
 use super::*;
-use crate::backend::ReleaseReply::{self, Lost, Released, Unknown};
+use crate::protocol::messages::ReleaseReply::{self, Lost, Released, Unknown};
 
 impl Scene {
     async fn release(
@@ -115,7 +115,7 @@ async fn g8_a_lease_that_ran_out_is_lost_also_after_the_next_grant() {
     let mut scene = Scene::new().await;
     let (waiter, token) = scene.hold(ms(100)).await;
     let lock = keys("n").lock;
-    until("the end of the lease", || std::future::ready(scene.pttl(&lock) == -2)).await;
+    wait_until("the end of the lease", || std::future::ready(scene.pttl(&lock) == -2)).await;
     assert_eq!(scene.release(&waiter, token).await, Lost);
     let (_, next) = scene.hold(TTL).await;
     assert_eq!(scene.release(&waiter, token).await, Lost);

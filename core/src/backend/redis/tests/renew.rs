@@ -1,8 +1,8 @@
 //! Tests of every branch of `renew.lua`, and of the separate results in a batch.
 
 use super::*;
-use crate::backend::{RenewReply, Renewal};
-use crate::protocol::timing::Term;
+use crate::protocol::messages::{RenewReply, Renewal};
+use crate::protocol::timing::Validity;
 use crate::{ErrorKind, Result};
 
 impl Scene {
@@ -19,7 +19,7 @@ impl Scene {
     /// Acquires many locks at once.
     async fn hold_many(&self, count: usize) -> Vec<Renewal> {
         let places: Vec<_> = (0..count).map(|n| waiter(&format!("n{n}"), TTL)).collect();
-        let looks = places.iter().map(|waiter| self.redis.acquire(waiter, Mode::Enqueue));
+        let looks = places.iter().map(|waiter| self.redis.acquire(waiter, AcquireMode::Enqueue));
         let looks = futures_util::future::join_all(looks).await;
         let renewal = |(waiter, look): (Arc<LockRequest>, Result<AcquireReply>)| {
             Renewal::new(waiter, granted(look.unwrap()))
@@ -37,7 +37,7 @@ async fn g6_a_renewal_sets_lease_and_record_to_their_full_time() {
     for key in [&names.lock, &names.record] {
         let () = scene.command(&["PEXPIRE", key, "20000"]);
     }
-    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Renewed(Term::FullTtl));
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Renewed(Validity::FullTtl));
     assert_just_below(scene.pttl(&names.lock), TTL);
     assert_just_below(scene.pttl(&names.record), ms(600_000) + TTL);
     assert_eq!(scene.record(), record);
@@ -72,7 +72,7 @@ async fn g3_a_renewal_restores_a_record_that_was_lost() {
     let mut scene = Scene::new().await;
     let (waiter, token) = scene.hold(TTL).await;
     let () = scene.command(&["DEL", &keys("n").record]);
-    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Renewed(Term::FullTtl));
+    assert_eq!(scene.renew(&waiter, token).await, RenewReply::Renewed(Validity::FullTtl));
     assert_eq!(scene.record(), Some((token.get(), "H".to_owned(), token.get() - 1)));
     assert_just_below(scene.pttl(&keys("n").record), ms(600_000) + TTL);
 }
@@ -95,7 +95,7 @@ async fn g6_each_lease_of_a_batch_is_judged_alone() {
         match n {
             0 | 499 | 500 | 1099 => assert_eq!(result.unwrap(), RenewReply::Lost, "{n}"),
             7 | 1000 => assert_eq!(result.unwrap_err().kind(), ErrorKind::Conflict, "{n}"),
-            _ => assert_eq!(result.unwrap(), RenewReply::Renewed(Term::FullTtl), "{n}"),
+            _ => assert_eq!(result.unwrap(), RenewReply::Renewed(Validity::FullTtl), "{n}"),
         }
     }
 }
@@ -108,7 +108,9 @@ async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
         let () = scene.command(&["SCRIPT", "FLUSH"]);
         let results = scene.renew_all(leases.clone()).await;
         assert!(
-            results.into_iter().all(|result| result.unwrap() == RenewReply::Renewed(Term::FullTtl))
+            results
+                .into_iter()
+                .all(|result| result.unwrap() == RenewReply::Renewed(Validity::FullTtl))
         );
     }
     let () = scene.command(&["SCRIPT", "FLUSH"]);
@@ -116,7 +118,7 @@ async fn g6_a_server_that_forgot_the_scripts_gets_them_again() {
     let () = scene.command(&["SCRIPT", "FLUSH"]);
     assert_eq!(
         scene.redis.release(&held, Some(token), false).await.unwrap(),
-        crate::backend::ReleaseReply::Released
+        crate::protocol::messages::ReleaseReply::Released
     );
     // The server knows the script from here on, so one call is one command.
     let calls = |scene: &mut Scene| {
@@ -144,6 +146,6 @@ async fn g6_a_batch_without_an_answer_fails_lease_by_lease() {
     assert_eq!(results.len(), 3);
     for result in results {
         let error = result.unwrap_err();
-        assert!(error.is_passing(), "{error}");
+        assert!(error.is_transient(), "{error}");
     }
 }

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 use super::proxy::Proxy;
 use super::*;
 use crate::leases::registry::Inbox;
-use crate::protocol::waiter::Notice;
+use crate::protocol::waiter::Notification;
 
 /// Returns the number of clients that listen on this client's channel.
 fn listeners(scene: &mut Scene) -> u64 {
@@ -15,16 +15,16 @@ fn listeners(scene: &mut Scene) -> u64 {
 }
 
 /// Returns the next message that is not a bare wake-up.
-async fn next_mail(inbox: &Inbox) -> Notice {
+async fn next_mail(inbox: &Inbox) -> Notification {
     let mail = async {
         loop {
             match inbox.next().await {
-                Notice::Woken => {}
+                Notification::Woken => {}
                 mail => return mail,
             }
         }
     };
-    soon("mail", mail).await
+    expect_soon("mail", mail).await
 }
 
 #[tokio::test]
@@ -38,12 +38,12 @@ async fn g4_the_first_queued_answer_subscribes_and_then_everybody_looks() {
     let [first_mail, second_mail] =
         [&first, &second].map(|waiter| scene.registry.add_waiter(waiter.owner));
     queued(scene.intro(&first).await);
-    assert_eq!(next_mail(&first_mail).await, Notice::Changed);
-    assert_eq!(next_mail(&second_mail).await, Notice::Changed);
+    assert_eq!(next_mail(&first_mail).await, Notification::Changed);
+    assert_eq!(next_mail(&second_mail).await, Notification::Changed);
     queued(scene.intro(&second).await);
     assert_eq!(listeners(&mut scene), 1, "one per client");
     scene.redis.release(&place_held, Some(token), false).await.unwrap();
-    let Notice::Granted(token) = next_mail(&first_mail).await else { panic!("no grant") };
+    let Notification::Granted(token) = next_mail(&first_mail).await else { panic!("no grant") };
     assert_eq!(scene.record().unwrap().0, token);
     let no_more = timeout(ms(50), next_mail(&second_mail)).await;
     assert!(no_more.is_err(), "{no_more:?}");
@@ -57,12 +57,12 @@ async fn g4_a_broken_subscription_is_made_again_and_then_everybody_looks() {
     let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
     for _ in 0..3 {
-        assert_eq!(next_mail(&inbox).await, Notice::Changed);
+        assert_eq!(next_mail(&inbox).await, Notification::Changed);
         assert_eq!(listeners(&mut scene), 1);
         let () = scene.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     }
     scene.server.restart();
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
 }
 
 #[tokio::test]
@@ -74,15 +74,15 @@ async fn g4_a_subscription_that_died_without_a_word_is_found_by_the_first_lost_m
     let (holder, token) = scene.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
-    queued(redis.acquire(&waiting, Mode::Enqueue).await.unwrap());
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
     proxy.black_hole();
     scene.redis.release(&holder, Some(token), false).await.unwrap();
     // The first look finds that its own connection is dead. The next look finds the grant.
-    assert!(timeout(ms(300), redis.acquire(&waiting, Mode::Poll)).await.is_err());
-    let look = soon("an answer", redis.acquire(&waiting, Mode::Poll)).await;
+    assert!(timeout(ms(300), redis.acquire(&waiting, AcquireMode::Poll)).await.is_err());
+    let look = expect_soon("an answer", redis.acquire(&waiting, AcquireMode::Poll)).await;
     granted(look.unwrap());
-    assert_eq!(next_mail(&inbox).await, Notice::Changed, "subscribed again");
+    assert_eq!(next_mail(&inbox).await, Notification::Changed, "subscribed again");
 }
 
 #[tokio::test]
@@ -92,13 +92,13 @@ async fn g4_malformed_messages_are_ignored() {
     let waiting = waiter("n", TTL);
     let inbox = scene.registry.add_waiter(waiting.owner);
     scene.intro(&waiting).await;
-    assert_eq!(next_mail(&inbox).await, Notice::Changed);
+    assert_eq!(next_mail(&inbox).await, Notification::Changed);
     let channel = scene.redis.shared.prefix.channel(scene.redis.shared.client);
     let member = owner_value(&waiting, &scene.redis);
     for message in ["", "x", " 1", &member, &format!("{member} x"), &format!("lost {member}")] {
         let () = scene.command(&["PUBLISH", &channel, message]);
     }
     scene.redis.release(&holder, Some(token), false).await.unwrap();
-    let Notice::Granted(token) = next_mail(&inbox).await else { panic!("no grant") };
+    let Notification::Granted(token) = next_mail(&inbox).await else { panic!("no grant") };
     assert_eq!(scene.record().unwrap().0, token);
 }

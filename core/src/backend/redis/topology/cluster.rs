@@ -78,7 +78,7 @@ impl Cluster {
             dialer,
             map: Mutex::new(map),
             // Each client begins at a random node.
-            turn: AtomicUsize::new(OwnerId::random().share_of(SPREAD).as_nanos() as usize),
+            turn: AtomicUsize::new(OwnerId::random().jitter(SPREAD).as_nanos() as usize),
             doubtful: AtomicBool::new(false),
         }
     }

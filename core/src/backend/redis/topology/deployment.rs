@@ -3,8 +3,8 @@
 use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
-use crate::config::settings::SentinelUser;
-use crate::config::url::Target;
+use crate::config::settings::SentinelCredentials;
+use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
 const REDIS_PORT: u16 = 6379;
@@ -84,7 +84,7 @@ pub(crate) enum Kind {
 
 impl Deployment {
     /// Parses the URL. Errors never show a part of the URL, because it may hold a password.
-    pub(crate) fn parse(target: &Target) -> Result<Self> {
+    pub(crate) fn parse(target: &BackendUrl) -> Result<Self> {
         let scheme = target.scheme.as_str();
         let tls = scheme.starts_with("rediss");
         if tls && target.url.contains('#') {
@@ -137,7 +137,7 @@ impl Deployment {
 }
 
 /// Returns the settings to connect to the sentinels.
-pub(crate) fn sentinel_settings(user: &SentinelUser) -> Result<RedisConnectionInfo> {
+pub(crate) fn sentinel_settings(user: &SentinelCredentials) -> Result<RedisConnectionInfo> {
     let settings = RedisConnectionInfo::default();
     let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
     Ok(match (&user.user, &user.password) {
@@ -156,7 +156,10 @@ fn refused(why: &str) -> Error {
 
 /// Adds the options after the question mark. A database there overrides the one in the path, as in
 /// redis-py. Credentials before the host take precedence.
-fn with_options(mut settings: RedisConnectionInfo, target: &Target) -> Result<RedisConnectionInfo> {
+fn with_options(
+    mut settings: RedisConnectionInfo,
+    target: &BackendUrl,
+) -> Result<RedisConnectionInfo> {
     let mut unused = Vec::new();
     for (name, value) in target.options() {
         match name.to_ascii_lowercase().as_str() {
@@ -272,7 +275,7 @@ mod tests {
     use super::*;
 
     fn parse(url: &str) -> Result<Deployment> {
-        Deployment::parse(&Target::parse(url)?.0)
+        Deployment::parse(&BackendUrl::parse(url)?.0)
     }
 
     fn shown(deployment: &Deployment) -> Vec<String> {

@@ -18,7 +18,7 @@ use super::endpoint::Endpoint;
 use crate::backend::redis::error::Fault;
 use crate::backend::redis::transport::dialer::Dialer;
 use crate::backend::redis::transport::manager::Link;
-use crate::runtime::clock::{Instant, within};
+use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::engine::Engine;
 
 /// The time limit for the answer of one sentinel.
@@ -146,7 +146,7 @@ impl Sentinel {
         limit: Duration,
     ) -> JoinHandle<Option<Result<ConnectionAddr, Fault>>> {
         engine.spawn(async move {
-            let answer = within(limit, self.ask()).await;
+            let answer = with_timeout(limit, self.ask()).await;
             let has_failed = !matches!(answer, Some(Ok(_)));
             let until = if has_failed { Instant::now().plus(ANSWER).as_nanos() } else { 0 };
             self.skipped_until.store(until, Ordering::Relaxed);

@@ -19,7 +19,7 @@ use crate::backend::redis::error::Fault;
 use crate::backend::redis::replies;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::Sentinels;
-use crate::runtime::clock::{Instant, within};
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The maximum number of requests in the write queue. Further requests wait for room, in order.
 const BUFFERED_REQUESTS: usize = 4096;
@@ -197,7 +197,7 @@ impl Connection {
             if let Ok(named) = sentinels.primary_without_delay().await {
                 return named == self.address;
             }
-            if let Some(role) = within(limit, role.as_mut()).await {
+            if let Some(role) = with_timeout(limit, role.as_mut()).await {
                 return role.is_ok_and(|replicas| replicas >= needed);
             }
         }

@@ -12,7 +12,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::dialer::Dialer;
-use crate::backend::Events;
+use crate::backend::EventSink;
 use crate::backend::redis::error::{Fault, Server};
 use crate::backend::redis::owner_value::Value;
 use crate::backend::redis::topology::endpoint::Endpoint;
@@ -209,14 +209,14 @@ impl Shared {
 
 /// Passes the messages of one server, or of a cluster, to the waiters of a client.
 pub(crate) struct Wakeups {
-    events: Arc<dyn Events>,
+    events: Arc<dyn EventSink>,
     trust: Trust,
     /// A message has come since the last check for a missing one.
     has_heard: AtomicBool,
 }
 
 impl Wakeups {
-    pub(crate) fn new(events: Arc<dyn Events>, trust: Trust) -> Self {
+    pub(crate) fn new(events: Arc<dyn EventSink>, trust: Trust) -> Self {
         Wakeups { events, trust, has_heard: AtomicBool::new(false) }
     }
 }

@@ -18,7 +18,7 @@ use crate::backend::redis::error::Fault;
 use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
-use crate::runtime::fork::Constant;
+use crate::runtime::fork::ForkSafeLazy;
 
 /// The TLS settings of a client. fencelock always checks the server's certificate and its name, and
 /// you can't turn this off. Without the check, an attacker on the network could break every lock.
@@ -107,7 +107,7 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore> {
         return Ok(roots);
     }
     // Cached, because reading them takes about ten milliseconds.
-    static SYSTEM: Constant<RootCertStore> = Constant::new(|| {
+    static SYSTEM: ForkSafeLazy<RootCertStore> = ForkSafeLazy::new(|| {
         let found = rustls_native_certs::load_native_certs();
         for error in &found.errors {
             tracing::debug!(%error, "a certificate of the system cannot be read");

@@ -2,7 +2,7 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::ReleaseReply;
+use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g5_the_list_is_asked_for_after_the_node_is_created() {
@@ -12,18 +12,18 @@ async fn g5_the_list_is_asked_for_after_the_node_is_created() {
     scene.proxy.log();
     scene.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
     let waiter = waiter(TTL);
-    let asked = tokio::spawn(scene.acquire(&waiter, Mode::Enqueue));
+    let asked = tokio::spawn(scene.acquire(&waiter, AcquireMode::Enqueue));
     scene.proxy.holds().await;
     // The client sends both requests at once, without waiting for an answer in between.
     let mut requests = scene.proxy.requests();
-    until("the list", || {
+    wait_until("the list", || {
         requests.extend(scene.proxy.requests());
         std::future::ready(requests.contains(&Op::List))
     })
     .await;
     assert_eq!(requests, [Op::Create, Op::List]);
     scene.proxy.open();
-    granted(soon("a grant", asked).await.unwrap().unwrap());
+    granted(expect_soon("a grant", asked).await.unwrap().unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,13 +48,14 @@ async fn g1_children_of_other_libraries_count_by_their_number() {
         let theirs = scene.foreign(prefix).await;
         let waiting = scene.queue(TTL).await;
         let attempt = waiter(TTL);
-        let look = soon("an answer", scene.acquire(&attempt, Mode::Try)).await.unwrap();
+        let look =
+            expect_soon("an answer", scene.acquire(&attempt, AcquireMode::Try)).await.unwrap();
         assert_eq!(look, AcquireReply::Busy, "{prefix}");
         scene.raw.delete(&theirs, None).await.unwrap();
         scene.turn(&waiting).await;
         assert_eq!(scene.release(&waiting).await, ReleaseReply::Released);
     }
-    until("nothing left", || async { scene.nodes().await.is_empty() }).await;
+    wait_until("nothing left", || async { scene.nodes().await.is_empty() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,7 +78,8 @@ async fn g7_a_try_that_is_not_served_leaves_no_node() {
     let (holder, _) = scene.hold(TTL).await;
     for _ in 0..10 {
         let attempt = waiter(TTL);
-        let look = soon("an answer", scene.acquire(&attempt, Mode::Try)).await.unwrap();
+        let look =
+            expect_soon("an answer", scene.acquire(&attempt, AcquireMode::Try)).await.unwrap();
         assert_eq!(look, AcquireReply::Busy);
         assert_eq!(scene.node(&attempt).await, None);
     }
@@ -96,7 +98,7 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
         });
         let places: Vec<_> = (0..20).map(|_| waiter(TTL)).collect();
         for waiter in &places {
-            drop(scene.acquire(waiter, Mode::Enqueue));
+            drop(scene.acquire(waiter, AcquireMode::Enqueue));
         }
         scene.proxy.holds().await;
         let releases: Vec<_> =
@@ -104,7 +106,7 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
         scene.proxy.pass();
         scene.proxy.open();
         for release in releases {
-            soon("the withdrawal", release).await.unwrap();
+            expect_soon("the withdrawal", release).await.unwrap();
         }
         assert_eq!(scene.nodes().await.len(), 1, "{layout}");
         scene.release(&holder).await;
@@ -118,8 +120,8 @@ async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_live
     let count = std::env::var("FENCELOCK_TEST_CANCELS").map_or(60, |count| count.parse().unwrap());
     let scene = Scene::new().await;
     let url = scene.proxy.url(&format!("?fl.root={}", scene.root));
-    let patient = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
-    let client = soon("a client", crate::Client::connect_with(&url, patient)).await.unwrap();
+    let patient = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
+    let client = expect_soon("a client", crate::Client::connect_with(&url, patient)).await.unwrap();
     // With this delay, some acquires are cancelled while a request or its answer is on its way.
     scene.proxy.delay(ms(5));
     for _ in 0..count / 20 {
@@ -136,9 +138,9 @@ async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_live
         futures_util::future::join_all(attempts).await;
     }
     // This waiter comes after all cancelled ones, even those that don't have a node yet.
-    let lease = soon("the turn", client.lock("n").unwrap().acquire()).await.unwrap();
+    let lease = expect_soon("the turn", client.lock("n").unwrap().acquire()).await.unwrap();
     lease.release().await.unwrap();
-    until("the end of all nodes", || async { scene.nodes().await.is_empty() }).await;
+    wait_until("the end of all nodes", || async { scene.nodes().await.is_empty() }).await;
     client.close().await;
 }
 
@@ -165,7 +167,7 @@ async fn g7_a_lock_whose_node_vanishes_again_and_again_is_made_anew() {
         _ => Fate::Pass,
     });
     let waiter = waiter(TTL);
-    let asked = tokio::spawn(scene.acquire(&waiter, Mode::Enqueue));
+    let asked = tokio::spawn(scene.acquire(&waiter, AcquireMode::Enqueue));
     while vanished < 3 {
         scene.proxy.holds().await;
         if vanished > 0 {
@@ -174,7 +176,7 @@ async fn g7_a_lock_whose_node_vanishes_again_and_again_is_made_anew() {
         vanished += 1;
         scene.proxy.open();
     }
-    let next = granted(soon("a grant", asked).await.unwrap().unwrap());
+    let next = granted(expect_soon("a grant", asked).await.unwrap().unwrap());
     assert!(next > token, "the number restarts, the token does not");
 }
 
@@ -185,6 +187,8 @@ async fn g10_an_ephemeral_node_in_the_place_of_the_lock_is_a_conflict() {
     scene.raw.create(&scene.root, b"", &zk::CreateMode::Container.with_acls(acls)).await.unwrap();
     let ephemeral = zk::CreateMode::Ephemeral.with_acls(acls);
     scene.raw.create(&scene.directory(), b"", &ephemeral).await.unwrap();
-    let error = soon("an answer", scene.acquire(&waiter(TTL), Mode::Enqueue)).await.unwrap_err();
+    let error = expect_soon("an answer", scene.acquire(&waiter(TTL), AcquireMode::Enqueue))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind().code(), "CONFLICT", "{error}");
 }

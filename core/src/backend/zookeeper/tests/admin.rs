@@ -11,7 +11,7 @@ async fn g6_inspect_shows_foreign_holders_and_waiters() {
     let theirs = scene.foreign("lock-").await;
     let waiting = scene.queue(TTL).await;
     let behind = scene.foreign("x__lock__").await;
-    let info = soon("an answer", scene.zookeeper.inspect(&name)).await.unwrap();
+    let info = expect_soon("an answer", scene.zookeeper.inspect(&name)).await.unwrap();
     let node = |path: &str| path.rsplit('/').next().unwrap().to_owned();
     assert_eq!((info.state, info.owner), (LockState::Foreign, Some(node(&theirs))));
     assert_eq!((info.token, info.held, info.ttl_left), (None, None, None));
@@ -29,7 +29,7 @@ async fn g6_list_leaves_out_what_is_no_lock() {
         let path = format!("{}/{name}", scene.root);
         scene.raw.create(&path, b"", &zk::CreateMode::Persistent.with_acls(acls)).await.unwrap();
     }
-    let listed = soon("an answer", scene.zookeeper.list()).await.unwrap();
+    let listed = expect_soon("an answer", scene.zookeeper.list()).await.unwrap();
     let names: Vec<_> = listed.into_iter().map(|info| info.name).collect();
     assert_eq!(names, ["n"]);
     scene.release(&holder).await;
@@ -39,7 +39,8 @@ async fn g6_list_leaves_out_what_is_no_lock() {
 async fn g6_a_forced_release_ends_the_holder_whoever_it_is() {
     let scene = Scene::new().await;
     let name = Name::new("n").unwrap();
-    let force = async || soon("an answer", scene.zookeeper.force_release(&name)).await.unwrap();
+    let force =
+        async || expect_soon("an answer", scene.zookeeper.force_release(&name)).await.unwrap();
     assert!(!force().await);
     scene.foreign("lock-").await;
     let waiting = scene.queue(TTL).await;
@@ -54,11 +55,11 @@ async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
     let scene = Scene::new().await;
     let closed = scene.other().await;
     let holder = waiter(TTL);
-    granted(closed.acquire(&holder, Mode::Enqueue).await.unwrap());
+    granted(closed.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = scene.queue(TTL).await;
-    soon("the end", closed.close()).await.unwrap();
+    expect_soon("the end", closed.close()).await.unwrap();
     scene.turn(&waiting).await;
-    assert_eq!(closed.acquire(&holder, Mode::Poll).await.unwrap(), AcquireReply::Gone);
+    assert_eq!(closed.acquire(&holder, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +67,7 @@ async fn g7_a_client_that_is_dropped_ends_its_sessions() {
     let scene = Scene::new().await;
     let dropped = scene.other().await;
     let holder = waiter(TTL);
-    granted(dropped.acquire(&holder, Mode::Enqueue).await.unwrap());
+    granted(dropped.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = scene.queue(TTL).await;
     drop(dropped);
     scene.turn(&waiting).await;
@@ -79,7 +80,7 @@ async fn g10_connecting_says_what_is_wrong_slow() {
         ("zookeeper://127.0.0.1:1/".to_owned(), "UNAVAILABLE", "127.0.0.1:1"),
         (format!("zookeeper://{}/no/such/node", server()), "INVALID_ARGUMENT", "/no/such/node"),
     ] {
-        let error = soon("an answer", try_connect(&url)).await.err().expect("an error");
+        let error = expect_soon("an answer", try_connect(&url)).await.err().expect("an error");
         assert_eq!(error.kind().code(), code, "{url}: {error}");
         assert!(error.to_string().contains(says), "{url}: {error}");
     }

@@ -2,7 +2,7 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::{RenewReply, Renewal};
+use crate::protocol::messages::{RenewReply, Renewal};
 use crate::runtime::clock;
 
 /// Loses all writes of a session. The server answers everything else.
@@ -81,7 +81,7 @@ async fn g1_a_turn_that_comes_after_the_deadline_is_no_grant_before_a_write_is_a
     scene.proxy.pass();
     scene.proxy.cut();
     let look = scene.again(&waiting).await;
-    let AcquireReply::Granted(_, Term::Until(until)) = look else { panic!("{look:?}") };
+    let AcquireReply::Granted(_, Validity::Until(until)) = look else { panic!("{look:?}") };
     assert!(clock::Instant::now() < until);
 }
 
@@ -91,11 +91,12 @@ async fn g2_renew_is_one_write_now_and_tells_of_a_node_that_is_gone() {
     let (kept, token) = scene.hold(TTL).await;
     let renew = async |waiter: &Arc<LockRequest>| {
         let lease = Renewal::new(waiter.clone(), token);
-        let mut renewed = soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
+        let mut renewed =
+            expect_soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
         renewed.pop().unwrap().unwrap()
     };
     scene.proxy.log();
-    assert!(matches!(renew(&kept).await, RenewReply::Renewed(Term::Until(_))));
+    assert!(matches!(renew(&kept).await, RenewReply::Renewed(Validity::Until(_))));
     assert_eq!(scene.proxy.requests(), [Op::Multi]);
     scene.delete_node_of(&kept).await;
     assert_eq!(renew(&kept).await, RenewReply::Lost);
@@ -111,7 +112,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
                 name: Name::new(&format!("n{number}")).unwrap(),
                 ttl: TTL,
                 limit: 1,
-                about: "".into(),
+                metadata: "".into(),
             })
         })
         .collect();
@@ -125,7 +126,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
         let [node] = scene.raw.list_children(&directory).await.unwrap().try_into().unwrap();
         scene.raw.delete(&format!("{directory}/{node}"), None).await.unwrap();
     }
-    let renewed = soon("the renewals", scene.zookeeper.renew(leases)).await.unwrap();
+    let renewed = expect_soon("the renewals", scene.zookeeper.renew(leases)).await.unwrap();
     for (number, renewed) in renewed.into_iter().enumerate() {
         let is_lost = renewed.unwrap() == RenewReply::Lost;
         assert_eq!(is_lost, [7, 299].contains(&number), "{number}");
@@ -140,7 +141,7 @@ async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
         name: Name::new("other").unwrap(),
         ttl: ms(20_000),
         limit: 1,
-        about: "".into(),
+        metadata: "".into(),
     });
     let (first, _) = scene.hold(ms(20_000)).await;
     granted(scene.intro(&other_name).await);

@@ -3,7 +3,7 @@
 use super::proxy::{Frame, Op};
 use super::*;
 use crate::LockState;
-use crate::options::NO_LIMIT;
+use crate::protocol::messages::NO_LIMIT;
 
 impl Scene {
     /// Adds a waiting waiter with this limit.
@@ -27,8 +27,8 @@ async fn g1_g5_readers_share_a_writer_excludes_them_and_a_later_reader_does_not_
     assert!(second.1 > first.1);
     let writer = scene.queue(TTL).await;
     let readers = [scene.queue_limited(NO_LIMIT).await, scene.queue_limited(NO_LIMIT).await];
-    let attempt = scene.acquire(&limited(NO_LIMIT, TTL), Mode::Try);
-    assert_eq!(soon("an answer", attempt).await.unwrap(), AcquireReply::Busy);
+    let attempt = scene.acquire(&limited(NO_LIMIT, TTL), AcquireMode::Try);
+    assert_eq!(expect_soon("an answer", attempt).await.unwrap(), AcquireReply::Busy);
     // The readers can leave in any order.
     scene.release(&second.0).await;
     queued(scene.again(&writer).await);
@@ -79,21 +79,21 @@ async fn g4_a_semaphore_watches_each_node_once() {
     let mut before = Vec::new();
     for _ in 0..6 {
         let waiter = limited(3, TTL);
-        soon("an answer", other.acquire(&waiter, Mode::Enqueue)).await.unwrap();
+        expect_soon("an answer", other.acquire(&waiter, AcquireMode::Enqueue)).await.unwrap();
         before.push(waiter);
     }
     let last = scene.queue_limited(3).await;
     let mut watched = 0;
     for (leaving, expected) in [(5, 3), (4, 4), (3, 5)] {
-        until("the watches", || {
+        wait_until("the watches", || {
             let log = scene.proxy.log();
             watched += log.iter().filter(|frame| **frame == Frame::Answer(Op::Exists)).count();
             std::future::ready(watched == expected)
         })
         .await;
-        soon("a release", other.release(&before[leaving], None, false)).await.unwrap();
+        expect_soon("a release", other.release(&before[leaving], None, false)).await.unwrap();
     }
-    soon("a release", other.release(&before[0], None, false)).await.unwrap();
+    expect_soon("a release", other.release(&before[0], None, false)).await.unwrap();
     scene.turn(&last).await;
 }
 
@@ -103,7 +103,7 @@ async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
     let name = Name::new("n").unwrap();
     let holders = [scene.hold_limited(NO_LIMIT).await, scene.hold_limited(5).await];
     let waiting = [scene.queue(TTL).await, scene.queue_limited(NO_LIMIT).await];
-    let info = soon("an answer", scene.zookeeper.inspect(&name)).await.unwrap();
+    let info = expect_soon("an answer", scene.zookeeper.inspect(&name)).await.unwrap();
     assert_eq!((info.state, info.token), (LockState::Held, Some(holders[0].1)));
     let shown: Vec<_> =
         info.holders.iter().map(|h| (h.owner.clone(), h.token.unwrap(), h.limit)).collect();
@@ -112,12 +112,14 @@ async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
         expected.map(|((holder, token), limit)| (holder.owner.to_string(), *token, limit));
     assert_eq!(shown, expected);
     assert_eq!(info.queue.len(), 2);
-    assert!(soon("an answer", scene.zookeeper.force_release(&name)).await.unwrap());
+    assert!(expect_soon("an answer", scene.zookeeper.force_release(&name)).await.unwrap());
     scene.turn(&waiting[0]).await;
     queued(scene.again(&waiting[1]).await);
     for (holder, _) in &holders {
-        until("the end of the lease", || async { scene.again(holder).await == AcquireReply::Gone })
-            .await;
+        wait_until("the end of the lease", || async {
+            scene.again(holder).await == AcquireReply::Gone
+        })
+        .await;
     }
 }
 

@@ -3,10 +3,10 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::ReleaseReply;
-use crate::leases::held::Held;
-use crate::leases::registry::Renewals;
+use crate::leases::held_lease::HeldLease;
+use crate::leases::registry::RenewPolicy;
 use crate::options::LockOptions;
+use crate::protocol::messages::ReleaseReply;
 use crate::protocol::waiter::Grant;
 use crate::runtime::clock;
 
@@ -44,11 +44,11 @@ async fn g7_a_cancelled_create_whose_reply_is_lost_leaves_no_node() {
         scene.release(&first).await;
         scene.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
         let waiter = waiter(TTL);
-        drop(scene.acquire(&waiter, Mode::Enqueue));
+        drop(scene.acquire(&waiter, AcquireMode::Enqueue));
         scene.proxy.holds().await;
         let release = scene.zookeeper.release(&waiter, None, true);
         scene.proxy.cut();
-        soon("the withdrawal", release).await.unwrap();
+        expect_soon("the withdrawal", release).await.unwrap();
         assert!(scene.nodes().await.is_empty(), "{layout}");
     }
 }
@@ -91,8 +91,10 @@ async fn g1_an_owner_id_is_not_carried_over_to_another_session() {
     let waiting = scene.queue(ttl).await;
     let session = scene.keeper(&waiting).session.id();
     end_session(&scene, &waiting).await;
-    until("the end of the place", || async { scene.again(&waiting).await == AcquireReply::Gone })
-        .await;
+    wait_until("the end of the place", || async {
+        scene.again(&waiting).await == AcquireReply::Gone
+    })
+    .await;
     assert_eq!(scene.again(&waiting).await, AcquireReply::Gone);
     assert_eq!(scene.node(&waiting).await, None);
     // The next waiter gets a new session.
@@ -107,8 +109,10 @@ async fn g2_a_session_that_was_ended_from_outside_loses_its_leases() {
     let scene = Scene::new().await;
     let (holder, _) = scene.hold(TTL).await;
     end_session(&scene, &holder).await;
-    until("the end of the lease", || async { scene.again(&holder).await == AcquireReply::Gone })
-        .await;
+    wait_until("the end of the lease", || async {
+        scene.again(&holder).await == AcquireReply::Gone
+    })
+    .await;
     let (_, token) = scene.hold(TTL).await;
     assert!(token.get() > 0);
 }
@@ -122,7 +126,7 @@ async fn g2_the_end_of_a_session_is_told_to_its_holders_at_once() {
     let now = clock::Instant::now();
     let deadline = now.plus(10 * TTL);
     let grant = Grant { token, sent: now, deadline, handed_over: false };
-    let held = Arc::new(Held::new(
+    let held = Arc::new(HeldLease::new(
         waiter.clone(),
         grant,
         &LockOptions::new(),
@@ -131,15 +135,15 @@ async fn g2_the_end_of_a_session_is_told_to_its_holders_at_once() {
         now,
         Arc::default(),
     ));
-    scene.registry.add_lease(&held, Renewals::Never, false);
+    scene.registry.add_lease(&held, RenewPolicy::Never, false);
     end_session(&scene, &waiter).await;
-    until("the loss of the lease", || std::future::ready(!held.is_held())).await;
+    wait_until("the loss of the lease", || std::future::ready(!held.is_held())).await;
 }
 
 /// Ends the session like any program that knows its password: connects to it and closes it.
 async fn end_session(scene: &Scene, waiter: &LockRequest) {
     let info = scene.keeper(waiter).session.info();
-    let client = soon("a connection", async {
+    let client = expect_soon("a connection", async {
         loop {
             // The session's own client reconnects at once, and the server then drops this
             // connection.
@@ -153,6 +157,8 @@ async fn end_session(scene: &Scene, waiter: &LockRequest) {
     .await;
     let mut states = client.state_watcher();
     drop(client);
-    soon("the end of the session", async { while !states.changed().await.is_terminated() {} })
-        .await;
+    expect_soon("the end of the session", async {
+        while !states.changed().await.is_terminated() {}
+    })
+    .await;
 }

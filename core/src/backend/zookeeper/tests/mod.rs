@@ -13,15 +13,16 @@ use zookeeper_client as zk;
 use self::proxy::Proxy;
 use super::ZooKeeper;
 use super::heartbeat::Keeper;
-use crate::backend::testing::{self, PATIENCE, ms, queued, soon, until};
-use crate::backend::{AcquireReply, Backend, LockRequest, Mode, Request};
+use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
+use crate::backend::{Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
-use crate::config::url::Target;
+use crate::config::url::BackendUrl;
 use crate::leases::registry::Registry;
 use crate::name::Name;
 use crate::options::ClientOptions;
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerId;
-use crate::protocol::timing::Term;
+use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 mod acquire;
@@ -60,7 +61,7 @@ impl Scene {
         let (target, settings) = parsed(&proxy.url(&options));
         let registry = Arc::<Registry>::default();
         let connecting = ZooKeeper::connect(&target, &settings, registry.clone());
-        let zookeeper = soon("a session", connecting).await.unwrap();
+        let zookeeper = expect_soon("a session", connecting).await.unwrap();
         let raw =
             zk::Client::connector().with_session_timeout(TTL).connect(&server()).await.unwrap();
         Scene { proxy, zookeeper, registry, raw, root }
@@ -112,16 +113,16 @@ impl Scene {
         format!("{prefix}{sequence}")
     }
 
-    fn acquire(&self, waiter: &Arc<LockRequest>, mode: Mode) -> Request<AcquireReply> {
+    fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         self.zookeeper.acquire(waiter, mode)
     }
 
     async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        soon("an answer", self.acquire(waiter, Mode::Enqueue)).await.unwrap()
+        expect_soon("an answer", self.acquire(waiter, AcquireMode::Enqueue)).await.unwrap()
     }
 
     async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        soon("an answer", self.acquire(waiter, Mode::Poll)).await.unwrap()
+        expect_soon("an answer", self.acquire(waiter, AcquireMode::Poll)).await.unwrap()
     }
 
     /// Acquires the lock with a new waiter.
@@ -144,7 +145,7 @@ impl Scene {
         loop {
             match self.again(waiter).await {
                 AcquireReply::Granted(token, _) => return token,
-                AcquireReply::Queued(_) if start.elapsed() < PATIENCE => {
+                AcquireReply::Queued(_) if start.elapsed() < HANG_TIMEOUT => {
                     tokio::time::sleep(ms(2)).await
                 }
                 look => panic!("no turn: {look:?}"),
@@ -158,8 +159,8 @@ impl Scene {
         seats[&waiter.owner].keeper().expect("a session")
     }
 
-    async fn release(&self, waiter: &Arc<LockRequest>) -> crate::backend::ReleaseReply {
-        soon("a release", self.zookeeper.release(waiter, None, false)).await.unwrap()
+    async fn release(&self, waiter: &Arc<LockRequest>) -> crate::protocol::messages::ReleaseReply {
+        expect_soon("a release", self.zookeeper.release(waiter, None, false)).await.unwrap()
     }
 }
 
@@ -171,10 +172,10 @@ fn server() -> String {
     hosts.split(',').next().unwrap().to_owned()
 }
 
-fn parsed(url: &str) -> (Target, Settings) {
-    let (target, options) = Target::parse(url).unwrap();
-    let patient = ClientOptions::new().connect_timeout(PATIENCE).request_timeout(PATIENCE);
-    (target, options.or(patient).settled(BackendKind::ZooKeeper).unwrap())
+fn parsed(url: &str) -> (BackendUrl, Settings) {
+    let (target, options) = BackendUrl::parse(url).unwrap();
+    let patient = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
+    (target, options.or(patient).into_settings(BackendKind::ZooKeeper).unwrap())
 }
 
 async fn try_connect(url: &str) -> crate::Result<ZooKeeper> {
@@ -183,7 +184,7 @@ async fn try_connect(url: &str) -> crate::Result<ZooKeeper> {
 }
 
 async fn connect(url: &str) -> ZooKeeper {
-    soon("a session", try_connect(url)).await.unwrap()
+    expect_soon("a session", try_connect(url)).await.unwrap()
 }
 
 fn waiter(ttl: Duration) -> Arc<LockRequest> {
@@ -197,13 +198,13 @@ fn limited(limit: u32, ttl: Duration) -> Arc<LockRequest> {
         name: Name::new("n").unwrap(),
         ttl,
         limit,
-        about: "host=test pid=1 lang=rust".into(),
+        metadata: "host=test pid=1 lang=rust".into(),
     })
 }
 
 #[track_caller]
 fn granted(look: AcquireReply) -> Token {
     let (token, term) = testing::granted(look);
-    assert!(matches!(term, Term::Until(_)), "{term:?}");
+    assert!(matches!(term, Validity::Until(_)), "{term:?}");
     token
 }

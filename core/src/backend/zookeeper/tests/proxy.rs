@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::until;
+use super::wait_until;
 
 /// The requests of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -170,7 +170,7 @@ impl Proxy {
 
     /// Waits until the proxy holds a frame.
     pub(super) async fn holds(&self) {
-        until("something held", || async {
+        wait_until("something held", || async {
             *self.shared.held.borrow() > *self.shared.gate.borrow()
         })
         .await;

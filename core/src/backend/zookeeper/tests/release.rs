@@ -2,7 +2,7 @@
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
-use crate::backend::ReleaseReply;
+use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_release_that_did_not_arrive_is_sent_again() {
@@ -36,5 +36,5 @@ async fn g7_a_release_that_nobody_waits_for_is_done_all_the_same() {
     let (waiter, _) = scene.hold(TTL).await;
     scene.proxy.once(Frame::Request(Op::Delete), Fate::Cut);
     drop(scene.zookeeper.release(&waiter, None, false));
-    until("the release", || async { scene.nodes().await.is_empty() }).await;
+    wait_until("the release", || async { scene.nodes().await.is_empty() }).await;
 }

@@ -17,7 +17,7 @@ async fn g2_a_session_counts_from_before_it_was_asked_for() {
     let asked = clock::Instant::now();
     tokio::time::sleep(ms(100)).await;
     proxy.open();
-    let zookeeper = soon("a session", connecting).await.unwrap();
+    let zookeeper = expect_soon("a session", connecting).await.unwrap();
     let session = zookeeper.shared.sessions.take(LockOptions::default().ttl);
     let keeper = session.keeper().await.unwrap();
     assert!(keeper.session.opened() <= asked);
@@ -47,12 +47,14 @@ async fn g1_a_session_without_our_nodes_after_a_reconnect_is_given_up() {
         _ => Fate::Pass,
     });
     scene.proxy.cut();
-    until("the end of the line", || async { !keeper.is_connected() }).await;
+    wait_until("the end of the line", || async { !keeper.is_connected() }).await;
     scene.delete_node_of(&waiter).await;
     scene.proxy.pass();
-    soon("the end of the session", keeper.over()).await;
-    until("the end of the place", || async { scene.again(&waiter).await == AcquireReply::Gone })
-        .await;
+    expect_soon("the end of the session", keeper.over()).await;
+    wait_until("the end of the place", || async {
+        scene.again(&waiter).await == AcquireReply::Gone
+    })
+    .await;
     assert!(scene.nodes().await.is_empty());
 }
 
@@ -66,5 +68,5 @@ async fn g1_a_created_node_of_another_session_is_no_grant() {
     scene.release(&first).await;
     scene.proxy.once(Frame::Answer(Op::Create), Fate::Disown);
     assert_eq!(scene.intro(&waiter(TTL)).await, AcquireReply::Gone);
-    soon("the end of the session", keeper.over()).await;
+    expect_soon("the end of the session", keeper.over()).await;
 }

@@ -7,7 +7,7 @@ use tracing::span;
 
 use super::proxy::{Frame, Op};
 use super::*;
-use crate::backend::{RenewReply, Renewal};
+use crate::protocol::messages::{RenewReply, Renewal};
 
 /// Collects the messages of this thread at WARN and above.
 #[derive(Clone, Default)]
@@ -90,10 +90,10 @@ async fn g1_another_session_after_a_reconnect_is_none_of_ours() {
         }
     });
     scene.proxy.cut();
-    soon("the end of the session", keeper.over()).await;
+    expect_soon("the end of the session", keeper.over()).await;
     assert_eq!(scene.again(&holder).await, AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
-    let mut renewed = soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
+    let mut renewed = expect_soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
     assert_eq!(renewed.pop().unwrap().unwrap(), RenewReply::Lost);
     scene.proxy.edit(|_, _| {});
     // The old session ends by itself, and its node comes first until then. A waiter that still
@@ -115,16 +115,16 @@ async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not_slow() {
         name: Name::new("other").unwrap(),
         ttl: ms(4_000),
         limit: 1,
-        about: "".into(),
+        metadata: "".into(),
     });
     granted(scene.intro(&unused).await);
     let (kept, idle) = (scene.keeper(&used), scene.keeper(&unused));
     let (session, lines) = (idle.session.id(), idle.session.lines());
     let start = Instant::now();
     scene.release(&unused).await;
-    soon("the end of the upkeep", idle.over()).await;
+    expect_soon("the end of the upkeep", idle.over()).await;
     drop(idle);
-    soon("the end of the session", lines.ended()).await;
+    expect_soon("the end of the session", lines.ended()).await;
     assert!(start.elapsed() >= ms(10_000), "{:?}", start.elapsed());
     assert!(kept.is_connected() && crate::runtime::clock::Instant::now() < kept.deadline());
     let again = scene.queue(ms(4_000)).await;

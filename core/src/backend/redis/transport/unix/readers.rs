@@ -17,9 +17,9 @@ use tokio::time::sleep;
 
 use super::shared_socket::UNWATCHED;
 use crate::backend::redis::transport::connection::Connection;
-use crate::runtime::engine::{Place, PlaceId, caller_place};
-use crate::runtime::unix::blocked::{Reading, Source};
-use crate::runtime::unix::event_loop::Watching;
+use crate::runtime::engine::{Executor, ExecutorId, caller_executor};
+use crate::runtime::unix::blocked::{DirectRead, ReadSource};
+use crate::runtime::unix::event_loop::SocketRegistration;
 
 /// A reader ends after this many wake-ups in a row that only brought answers for others.
 const NEEDLESS: u32 = 16;
@@ -35,7 +35,7 @@ pub(crate) struct Readers {
 
 struct Reader {
     /// The place of the callers that this reader serves.
-    place: PlaceId,
+    place: ExecutorId,
     /// The number of callers that wait for an answer.
     waiting: usize,
     /// The number of wake-ups in a row that only brought answers for others.
@@ -45,7 +45,7 @@ struct Reader {
 
 enum Work {
     Task(AbortHandle),
-    Watched(Watching),
+    Watched(SocketRegistration),
 }
 
 impl Work {
@@ -73,8 +73,8 @@ pub(crate) struct Waiting<'a> {
 }
 
 enum By {
-    Place(PlaceId),
-    Thread(Reading),
+    Executor(ExecutorId),
+    Thread(DirectRead),
 }
 
 impl Readers {
@@ -93,15 +93,15 @@ impl Readers {
         }
         if waiting.is_none()
             && !self.has_thread.load(Ordering::Relaxed)
-            && let Some(reading) = Reading::begin(|| connection.clone())
+            && let Some(reading) = DirectRead::begin(|| connection.clone())
             && !self.has_thread.swap(true, Ordering::AcqRel)
         {
             *waiting = Some(Waiting { readers: self, by: By::Thread(reading) });
             return;
         }
-        let place = caller_place();
+        let place = caller_executor();
         let id = place.id();
-        if matches!(waiting, Some(Waiting { by: By::Place(known), .. }) if *known == id) {
+        if matches!(waiting, Some(Waiting { by: By::Executor(known), .. }) if *known == id) {
             return;
         }
         let mut readers = self.lock();
@@ -114,11 +114,11 @@ impl Readers {
             }
         }
         drop(readers);
-        *waiting = Some(Waiting { readers: self, by: By::Place(id) });
+        *waiting = Some(Waiting { readers: self, by: By::Executor(id) });
     }
 
     /// Returns true if the reader is still needed. If not, this removes it.
-    fn needs(&self, place: PlaceId) -> bool {
+    fn needs(&self, place: ExecutorId) -> bool {
         let mut readers = self.lock();
         let Some(at) = readers.iter().position(|reader| reader.place == place) else {
             return false;
@@ -141,7 +141,7 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         match &self.by {
             By::Thread(_) => self.readers.has_thread.store(false, Ordering::Release),
-            By::Place(place) => {
+            By::Executor(place) => {
                 let mut readers = self.readers.lock();
                 if let Some(reader) = readers.iter_mut().find(|reader| reader.place == *place) {
                     reader.waiting = reader.waiting.saturating_sub(1);
@@ -151,7 +151,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Source for Connection {
+impl ReadSource for Connection {
     fn socket(&self) -> BorrowedFd<'_> {
         self.wire().socket()
     }
@@ -161,11 +161,11 @@ impl Source for Connection {
     }
 }
 
-fn start(place: Place, connection: &Arc<Connection>) -> Work {
+fn start(place: Executor, connection: &Arc<Connection>) -> Work {
     let id = place.id();
     let runtime = match place {
-        Place::Runtime(runtime) => runtime,
-        Place::Loop(event_loop) => {
+        Executor::Runtime(runtime) => runtime,
+        Executor::Loop(event_loop) => {
             let connection_of = Arc::downgrade(connection);
             let read =
                 move || connection_of.upgrade().is_some_and(|connection| read(&connection, id));
@@ -188,7 +188,7 @@ fn start(place: Place, connection: &Arc<Connection>) -> Work {
 }
 
 /// Reads the answers that have arrived. Returns false if this place has no more use for a reader.
-fn read(connection: &Arc<Connection>, place: PlaceId) -> bool {
+fn read(connection: &Arc<Connection>, place: ExecutorId) -> bool {
     connection.drive(true) && connection.readers.needs(place)
 }
 
@@ -197,7 +197,7 @@ fn read(connection: &Arc<Connection>, place: PlaceId) -> bool {
 async fn keep_reading(
     socket: Option<AsyncFd<OwnedFd>>,
     connection: Weak<Connection>,
-    place: PlaceId,
+    place: ExecutorId,
 ) {
     loop {
         match &socket {

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
-use crate::backend::{LockRequest, ReleaseReply, Renewal};
 use crate::diagnostics::stats::{Counters, Loss};
 use crate::options::LockOptions;
-use crate::protocol::timing::{Term, deadline, margin};
+use crate::protocol::messages::{LockRequest, ReleaseReply, Renewal};
+use crate::protocol::timing::{Validity, deadline, margin};
 use crate::protocol::waiter::Grant;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
@@ -36,7 +36,7 @@ pub(crate) enum State {
 }
 
 /// A held lease.
-pub(crate) struct Held {
+pub(crate) struct HeldLease {
     pub(crate) waiter: Arc<LockRequest>,
     pub(crate) token: Token,
     /// The time limit of one request for this lease.
@@ -66,7 +66,7 @@ pub(crate) struct Held {
     pub(super) turn: Mutex<()>,
 }
 
-impl Held {
+impl HeldLease {
     pub(crate) fn new(
         waiter: Arc<LockRequest>,
         grant: Grant,
@@ -79,7 +79,7 @@ impl Held {
         let limit = options.max_hold.map_or(Instant::NEVER, |max| now.plus(max));
         let fixed_end =
             if options.renew { Instant::NEVER } else { deadline(grant.sent, options.ttl) };
-        Held {
+        HeldLease {
             waiter,
             token: grant.token,
             request_limit,
@@ -127,7 +127,7 @@ impl Held {
         let grant = Grant { token: self.token, sent: now, deadline, handed_over: true };
         let waiter = self.waiter.clone();
         let numbers = self.numbers.clone();
-        Held::new(waiter, grant, options, self.request_limit, self.unanswered, now, numbers)
+        HeldLease::new(waiter, grant, options, self.request_limit, self.unanswered, now, numbers)
     }
 
     /// Returns true if a renewal can still move the deadline.
@@ -150,7 +150,7 @@ impl Held {
 
     /// Moves the deadline after a successful renewal that was sent at `sent`. A lease that has
     /// ended stays ended.
-    pub(crate) fn extend(&self, ttl: Duration, sent: Instant, term: Term, now: Instant) {
+    pub(crate) fn extend(&self, ttl: Duration, sent: Instant, term: Validity, now: Instant) {
         let wanted = deadline(sent, ttl);
         self.fixed_end.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
         // The request may have asked for more. If that counted, each renewal would add a margin.
