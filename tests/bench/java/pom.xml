@@ -39,7 +39,6 @@
 
   <build>
     <finalName>peers</finalName>
-    <sourceDirectory>src</sourceDirectory>
     <plugins>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
