@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use crate::diagnostics::stats::Loss;
 use crate::error::{Error, ErrorKind, Result};
-use crate::leases::held_lease::{Held, LeaseEnd, State};
+use crate::leases::held_lease::{HeldLease, LeaseEnd, State};
 use crate::leases::parts::Parts;
 use crate::leases::release::{WITHDRAWAL, release, release_in_background};
 use crate::leases::{Shared, SharedRef};

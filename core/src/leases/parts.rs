@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 
-use super::held_lease::{Held, LeaseEnd, State};
+use super::held_lease::{HeldLease, LeaseEnd, State};
 use super::release::release_in_background;
 use super::{Shared, SharedRef};
 use crate::runtime::clock::Instant;
