@@ -81,7 +81,7 @@ tools-%:
 # name.
 demo: export FENCELOCK_URL := $(or $(URL),$(FENCELOCK_URL))
 demo: tools-rust ## three flash sales: no lock, a plain lock, a transaction. make demo URL=redis://127.0.0.1/
-	cargo run $(LOCKED) -p flash_sale \
+	cargo run $(LOCKED) -p fencelock-examples --bin flash_sale --no-default-features \
 		$(foreach feature,redis mongodb zookeeper,$(if $(filter $(feature)%,$(FENCELOCK_URL)),--features fencelock/$(feature)))
 
 test: ## the quick tier, with real servers; the last line is the total
@@ -164,7 +164,7 @@ test-java: $(call dev,java) ## the Java tests and examples, with real servers, o
 # without it.
 C_TESTS := bindings/c/tests/run.sh $(DEV_OUT) $(DEV_PREFIX)
 C_HOOKS := $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
-C_WATCHED := --without package. --without examples. --without memory_is_flat \
+C_WATCHED := --without package. --without memory_is_flat \
 	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
 test-c: tools-rust tools-c $(call tier,,tools-packages $(call dev,c)) ## the C tests, with real servers; again with AddressSanitizer
 	@mkdir -p $(LOGS)
@@ -206,15 +206,9 @@ test-packages: tools-c tools-packages $(call dev,python node java c cli uniffi) 
 	FENCELOCK_TEST_DIST=target/packages-debug tests/services/run redis $(PYTEST) \
 		tests/e2e/packages --junitxml=$(LOGS)/test-packages.xml
 
-test-examples: $(call dev,python node) ## the examples over each backend, and their own tests
-	@mkdir -p $(LOGS)
+test-examples: tools-c tools-packages $(call dev,python node java c) interop ## each example, on each backend
 	cargo build $(LOCKED) $(RUST_TESTED) --bin flash_sale --bin order_code
-	$(WITH_SERVERS) $(MAKE) examples-with-servers
-
-examples-with-servers:
-	examples/on-each-backend "$(DEV_OUT)/flash_sale --stock 50" $(DEV_OUT)/order_code
-	$(PYTEST) examples --junitxml=$(LOGS)/test-examples-python.xml
-	node --test $(call NODE_FLAGS,test-examples-node) examples/*_node/*.test.mjs
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/examples --junitxml=$(LOGS)/test-examples.xml
 
 # The quick tier only runs the code of the first page.
 test-docs: $(call dev,python java) $(call tier,,tools-docs $(call dev,node c cli)) ## the code blocks and links of the pages, with real servers
@@ -320,8 +314,7 @@ lint-python: .venv/.ready
 	MYPYPATH=bindings/python/python:tests/e2e/docs $(VENV)/mypy --strict tests/e2e/packages
 	MYPYPATH=tests/e2e/interop $(VENV)/mypy --strict --disable-error-code=import-untyped tests/e2e/interop
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/scripts/draw_top.py
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict examples/flash_sale_python
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict examples/order_code_python
+	MYPYPATH=bindings/python/python $(VENV)/mypy --strict examples/python tests/e2e/examples
 	cd bindings/python && $(VENV)/mypy
 
 # Biome runs from the root, because it also checks the examples and the benchmark. Its settings

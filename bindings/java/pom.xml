@@ -130,7 +130,8 @@
     <profile>
       <id>examples</id>
       <modules>
-        <module>../../examples/spring-flash-sale</module>
+        <module>../../examples/java</module>
+        <module>../../examples/spring</module>
       </modules>
     </profile>
     <profile>

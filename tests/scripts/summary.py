@@ -27,6 +27,7 @@ JUNIT = {
     "kotlin": "Kotlin",
     "languages": "together",
     "sales": "sales",
+    "examples": "examples",
     "docs": "pages",
     "packages": "packages",
 }

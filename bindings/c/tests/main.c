@@ -18,7 +18,6 @@ int main(int argc, char **argv) {
     add_hostility_tests();
     add_process_tests();
     add_package_tests();
-    add_example_tests();
     add_conformance_tests();
     __lsan_enable();
     return tests_main(argc, argv);

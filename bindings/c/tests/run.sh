@@ -4,7 +4,7 @@
 # usage: bindings/c/tests/run.sh BUILT PREFIX plain|asan|valgrind [OPTION OF THE TESTS]...
 #
 # BUILT has libfencelock_c.so, built with the feature test-hooks. `make c` installs into PREFIX. The
-# package tests and the examples use those files, as a user's program does.
+# package tests use those files, as a user's program does.
 #
 # FENCELOCK_TEST_TIER=quick leaves out the slow tests, and needs nothing in PREFIX.
 set -euo pipefail
@@ -18,7 +18,7 @@ shift 3
 
 # Parts of the names of slow tests. All other tests must pass even if a process stalls for seconds.
 slow=(
-    '[file]' '[mongodb]' '[zookeeper]' package. examples. processes.
+    '[file]' '[mongodb]' '[zookeeper]' package. processes.
     hostility.signals_ hostility.memory_is_flat during_calls_of_20_threads
     async.g7_300_cancels async.a_busy_callback
     leases.g2_the_lost_fd leases.waiting_for_the_loss leases.objects_may_be_freed
@@ -31,8 +31,7 @@ else
 fi
 
 work=$built/c-tests-$how
-export EXAMPLES=$work/examples
-mkdir -p "$EXAMPLES"
+mkdir -p "$work"
 # The library gets its package name, so that the loader finds it by its SONAME. Don't overwrite a
 # library that the tests of another run have mapped.
 soname=$(readelf -d "$built/libfencelock_c.so" | sed -n 's/.*SONAME.*\[\(.*\)\]/\1/p')
@@ -41,14 +40,6 @@ cp "$built/libfencelock_c.so" "$work/$soname"
 ln -sf "$soname" "$work/libfencelock.so"
 
 strict=(-Wall -Wextra -Wpedantic -Werror)
-if [[ $how == plain && $tier != quick ]]; then
-    read -ra installed <<<"$(PKG_CONFIG_PATH=$PREFIX/lib/pkgconfig pkg-config --cflags --libs fencelock)"
-    for example in flash_sale_c order_code_c; do
-        cc -std=c11 -D_GNU_SOURCE -g -O1 "${strict[@]}" "$root/examples/$example"/*.c "${installed[@]}" \
-            "-Wl,-rpath,$PREFIX/lib" -pthread -o "$EXAMPLES/$example"
-    done
-fi
-
 flags=(-std=c11 -D_GNU_SOURCE -g -O1 "${strict[@]}")
 [[ $how == asan ]] && flags+=(-fsanitize=address)
 read -ra jansson <<<"$(pkg-config --cflags --libs jansson) -Wl,-rpath,$(pkg-config --variable=libdir jansson)"

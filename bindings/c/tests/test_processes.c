@@ -1,5 +1,6 @@
 /* A hostile host with several processes: it forks at any moment, and exits during any call. */
 #include <pthread.h>
+#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -122,6 +123,29 @@ static void g9_a_new_client_in_a_child_works(const void *backend) {
     }
     check_ends_well(child);
     CHECK(fencelock_lease_is_held(lease));
+    OK(fencelock_release(lease, &err));
+    fencelock_lease_free(lease);
+    fencelock_lock_free(lock);
+    OK(fencelock_client_close(client, &err));
+    fencelock_client_free(client);
+    space_end(&space);
+}
+
+static void g4_a_killed_holder_blocks_for_its_ttl_at_most(const void *backend) {
+    struct space space;
+    space_start(&space, backend);
+    pid_t holder = fork();
+    if (holder == 0) {
+        acquired(lock_with(connected(space.url), "a", 500, true));
+        raise(SIGKILL);
+    }
+    int status;
+    CHECK_IS(waitpid(holder, &status, 0), holder);
+    CHECK(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
+    fencelock_client *client = connected(space.url);
+    fencelock_lock *lock = lock_of(client, "a");
+    fencelock_lease *lease;
+    OK(fencelock_acquire(lock, 5000, &lease, &err));
     OK(fencelock_release(lease, &err));
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
@@ -308,6 +332,8 @@ static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
 }
 
 void add_process_tests(void) {
+    test_on_each_backend("processes.g4_a_killed_holder_blocks_for_its_ttl_at_most",
+                         g4_a_killed_holder_blocks_for_its_ttl_at_most, CLEAN);
     test_on_each_backend("processes.g9_a_child_touches_nothing_of_its_parent",
                          g9_a_child_touches_nothing_of_its_parent, CLEAN);
     test_on_each_backend("processes.g9_a_new_client_in_a_child_works", g9_a_new_client_in_a_child_works,

@@ -145,6 +145,19 @@ process.stdin.once('data', () => process.exit())
   })
 })
 
+onEach(SHARED, 'g4 a killed holder blocks for its ttl at most', async (t, url, name) => {
+  const code = `
+const [url, name] = process.argv.slice(1)
+const client = await fencelock.connect(url)
+await client.lock(name, { ttl: 500 }).acquire()
+process.kill(process.pid, 'SIGKILL')
+`
+  const client = await connect(url)
+  assert.equal((await new Program(t, code, url, name).ended).signal, 'SIGKILL')
+  await client.lock(name).using(() => {}, { timeout: 500 + 1000 + LATE })
+  await client.close()
+})
+
 onEach(SHARED, 'g4 Ctrl-C ends a wait and a blocking wait at once', async (t, url, name) => {
   const client = await connect(url)
   for (const wait of ['await lock.acquire()', 'lock.acquireSync()']) {

@@ -97,7 +97,7 @@ CLONE = [
     Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Installation"),
     Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Testing"),
     Claim("bindings/uniffi/README.md", ["sh"], "Makefile", "uniffi-generator:", "Generating Swift"),
-    Claim("examples/README.md", ["sh"], "examples/on-each-backend", "URL"),
+    Claim("examples/README.md", ["sh"], "tests/e2e/examples/test_examples.py", "FENCELOCK_URL"),
 ]
 
 

@@ -3,15 +3,16 @@
          xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>dev.fencelock.fleets</groupId>
-  <artifactId>java-peers</artifactId>
-  <version>1</version>
-  <description>Locks of others in Java, as peers in tests.</description>
 
-  <properties>
-    <maven.compiler.release>17</maven.compiler.release>
-    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-  </properties>
+  <parent>
+    <groupId>dev.fencelock</groupId>
+    <artifactId>fencelock-parent</artifactId>
+    <version>0.1.0</version>
+    <relativePath>../../../../bindings/java</relativePath>
+  </parent>
+
+  <artifactId>interop-peers</artifactId>
+  <description>Other Java lock libraries, which the tests run next to fencelock.</description>
 
   <dependencies>
     <dependency>
@@ -69,16 +70,21 @@
       <artifactId>h2</artifactId>
       <version>2.3.232</version>
     </dependency>
-    <!-- Database drivers for the buyers of tests/e2e/transactions. -->
+    <!-- Database drivers for the buyers of tests/e2e/transactions, and for examples/java. -->
     <dependency>
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
-      <version>42.7.8</version>
+      <version>${postgresql.version}</version>
     </dependency>
     <dependency>
       <groupId>org.mariadb.jdbc</groupId>
       <artifactId>mariadb-java-client</artifactId>
-      <version>3.5.7</version>
+      <version>${mariadb.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.xerial</groupId>
+      <artifactId>sqlite-jdbc</artifactId>
+      <version>3.49.1.0</version>
     </dependency>
     <!-- No logs, because the tests read the output of the peer. -->
     <dependency>
@@ -91,26 +97,6 @@
   <build>
     <directory>${project.basedir}/../../../../target/interop</directory>
     <plugins>
-      <plugin>
-        <groupId>org.apache.maven.plugins</groupId>
-        <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
-      </plugin>
-      <plugin>
-        <groupId>org.apache.maven.plugins</groupId>
-        <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
-      </plugin>
-      <plugin>
-        <groupId>org.apache.maven.plugins</groupId>
-        <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.5.2</version>
-      </plugin>
-      <plugin>
-        <groupId>org.apache.maven.plugins</groupId>
-        <artifactId>maven-jar-plugin</artifactId>
-        <version>3.4.2</version>
-      </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>

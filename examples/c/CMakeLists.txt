@@ -1,0 +1,8 @@
+cmake_minimum_required(VERSION 3.16)
+project(flash_sale C)
+
+find_package(fencelock REQUIRED)
+find_package(Threads REQUIRED)
+
+add_executable(flash_sale flash_sale.c)
+target_link_libraries(flash_sale PRIVATE fencelock::fencelock Threads::Threads)

@@ -1,0 +1,29 @@
+//! Runs the flash sale like a user, and checks its output.
+
+use std::process::Command;
+
+#[test]
+fn only_the_transaction_sells_every_unit_once() {
+    let output = Command::new(env!("CARGO_BIN_EXE_flash_sale"))
+        .env_remove("FENCELOCK_URL")
+        .output()
+        .expect("the flash sale starts");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+    let sold: Vec<u64> = printed
+        .lines()
+        .filter_map(|line| line.split_once(" sold: ")?.0.split_whitespace().last()?.parse().ok())
+        .collect();
+    let [no_lock, plain_lock, transaction] = sold[..] else { panic!("{printed}") };
+    assert!(no_lock > 200 && plain_lock > 200, "{printed}");
+    assert_eq!(transaction, 200);
+    assert!(printed.ends_with("every unit once, 0 left in stock\n"), "{printed}");
+}
+
+#[test]
+fn an_unknown_option_is_an_error() {
+    let mut sale = Command::new(env!("CARGO_BIN_EXE_flash_sale"));
+    let output = sale.arg("--no-lock").output().expect("the flash sale starts");
+    assert!(!output.status.success());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("--no-lock"));
+}
