@@ -307,6 +307,8 @@ lint-python: .venv/.ready
 	$(VENV)/ruff format --check .
 	$(VENV)/mypy --strict tests/scripts/summary.py tests/conformance/cases.py tests/services/servers.py \
 		tests/scripts/publish.py tests/scripts/build_site.py
+	$(VENV)/mypy --strict tests/chaos/mutate.py
+	tests/chaos/mutate.py --check applies
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/bench/peers.py
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/languages
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/transactions
@@ -357,6 +359,9 @@ chaos: tools-chaos tools-c $(call dev,c python node java) interop ## faults at r
 	cargo rustc $(C_HOOKS)
 	tests/services/run redis $(C_TESTS) valgrind --jobs 2 $(C_WATCHED) \
 		--without conformance --without '20_threads[redis]' --without 'threads_exclude_each_other[redis]'
+
+mutants: tools-rust ## break one rule of core at a time; a test must catch each. K selects by name
+	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')
 
 # On Linux, zig links with the C library of 2012, so the packages run on systems as old as RHEL 7.
 OLD_LINUX := $(if $(filter Linux,$(shell uname -s)),$(shell uname -m)-unknown-linux-gnu)

@@ -1,39 +1,52 @@
 #!/usr/bin/env python3
-"""Breaks one rule of the protocol at a time and shows which named tests fail.
+"""Breaks one rule of a protocol at a time, and shows which test fails.
 
-    tests/chaos/mutate.py [--list] [NAME ...]      (a backend, "mongodb:" say, is a part of a name)
-
-Each mutant in `mutants/` changes the text of a script or of the core, in a copy of the work tree.
-The copy is built and tested like the real one until a test fails. The script fails if no test sees
-a mutant, or if a mutant no longer applies. A full run takes about an hour. The tests of MongoDB and
-ZooKeeper need their servers (tests/services/run).
+Each mutant in `mutants/` replaces text in core, in a copy of the work tree. The script tests that
+copy, and fails if no test catches a mutant. `make mutants` runs it with the servers that the tests
+need. A full run takes about an hour.
 """
 
 import argparse
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from mutants import client, mongodb, quorum, redis, zookeeper
 
 ROOT = Path(__file__).resolve().parents[2]
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "mutants"
-TREE = TARGET / "tree"
-# A mutant may make a test wait forever. The tests that still run then count as failed.
-LIMIT = 120
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+COPY = TARGET / "mutants" / "tree"
+ENVIRONMENT = os.environ | {
+    # The copy shares the target folder with the real tree, to reuse the compiled dependencies.
+    "CARGO_TARGET_DIR": str(TARGET),
+    # Cargo hashes this wrapper into the file names of the workspace's crates. Without the wrapper,
+    # a mutated build would replace the real one, and look up to date afterwards.
+    "RUSTC_WORKSPACE_WRAPPER": "/usr/bin/env",
+    "CARGO_INCREMENTAL": "1",
+    "RUST_BACKTRACE": "0",
+    # Tests mostly wait, so several can run at once.
+    "RUST_TEST_THREADS": "4",
+}
+PACKAGE = ["-p", "fencelock", "--all-features"]
+# A mutant may make a test hang, which counts as a failure after this many seconds or more.
+MIN_TIMEOUT = 120
+BASELINE_TIMEOUT = 1800
 # The first word of a mutant's name is its backend, which selects the tests. The selections run in
 # this order until one fails, so the quick tests of the protocol come first.
 SELECTIONS = {
     "mongodb": [
         ["--lib", "mongodb::"],
         ["--test", "contract", "::mongodb::"],
-        # These tests start their own servers, because they stop members and change answers.
+        # These tests start their own servers, because they stop members and change replies.
         ["--test", "mongodb_deployments", "g1_what_only_the_primary_has_is_no_grant"],
         ["--test", "mongodb_deployments", "g8_a_first_step_that_met_another_is_sent_again"],
     ],
@@ -51,7 +64,7 @@ SELECTIONS = {
     "client": [["--lib", "--", "waiter::", "leases::"], ["--lib"], ["--test", "contract"]],
 }
 # Tests for mutants without a backend in their name. They change Redis scripts and connections.
-OF_REDIS = [
+REDIS_SELECTIONS = [
     ["--lib", "redis::"],
     ["--test", "contract", "redis"],
     ["--test", "redis_deployments", "g4_a_client_leaves_a_primary_that_became_a_replica"],
@@ -61,146 +74,179 @@ OF_REDIS = [
 @dataclass
 class Mutant:
     name: str
+    # Each edit is a file, its old text and its new text.
     edits: list[tuple[str, str, str]]
+
+    def selections(self) -> list[list[str]]:
+        return SELECTIONS.get(self.name.split(":")[0], REDIS_SELECTIONS)
+
+    def mutated_files(self, root: Path) -> dict[Path, str]:
+        """Returns the new text of each file. Raises LookupError if an edit doesn't apply."""
+        files: dict[Path, str] = {}
+        for name, old, new in self.edits:
+            path = root / name
+            text = files.get(path) or (path.read_text() if path.exists() else "")
+            if text.count(old) != 1:
+                raise LookupError(f"{name} has this text {text.count(old)} times, not once:\n{old}")
+            files[path] = text.replace(old, new)
+        return files
 
 
 MUTANTS = [
-    Mutant(name, [tuple(edits[i : i + 3]) for i in range(0, len(edits), 3)])
-    for part in (redis, quorum, mongodb, zookeeper, client)
-    for name, *edits in part.MUTANTS
+    Mutant(name, list(zip(edits[0::3], edits[1::3], edits[2::3], strict=True)))
+    for module in (redis, quorum, mongodb, zookeeper, client)
+    for name, *edits in module.MUTANTS
 ]
 
 
-def sync() -> None:
-    """Copies the work tree. Unchanged files keep their time, so that builds are short."""
-    listed = subprocess.run(
-        ["git", "ls-files", "-coz", "--exclude-standard"], cwd=ROOT, capture_output=True, check=True
-    )
-    wanted = {name for name in listed.stdout.decode().split("\0") if name}
-    wanted = {name for name in wanted if (ROOT / name).is_file()}
-    for name in wanted:
-        source, copy = ROOT / name, TREE / name
+def copy_work_tree() -> None:
+    """Updates the copy. Unchanged files keep their modification time, so that builds are short."""
+    git = ["git", "ls-files", "-coz", "--exclude-standard"]
+    listed = subprocess.run(git, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    names = {name for name in listed.split("\0") if (ROOT / name).is_file()}
+    for name in names:
+        source, copy = ROOT / name, COPY / name
         if not copy.exists() or copy.read_bytes() != source.read_bytes():
             copy.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(source, copy)
-    for path in [p for p in TREE.rglob("*") if p.is_file()]:
-        if str(path.relative_to(TREE)) not in wanted:
+            shutil.copy(source, copy)
+    for path in list(COPY.rglob("*")):
+        if path.is_file() and str(path.relative_to(COPY)) not in names:
             path.unlink()
 
 
-def apply(edits: list[tuple[str, str, str]]) -> dict[Path, str]:
-    """Changes the copy and returns the original texts."""
-    before: dict[Path, str] = {}
-    for name, old, new in edits:
-        path = TREE / name
-        text = path.read_text()
-        before.setdefault(path, text)
-        if text.count(old) != 1:
-            restore(before)
-            raise SystemExit(f"{name} has {text.count(old)} times, not once:\n{old}")
-        path.write_text(text.replace(old, new))
-    return before
-
-
-def restore(before: dict[Path, str]) -> None:
-    for path, text in before.items():
-        path.write_text(text)
-
-
-def run_tests(selection: list[str], limit: float = 1800) -> tuple[bool, list[str]]:
-    """Returns true if the build succeeded, and the name of the first test that failed."""
-    cargo = ["cargo", "test", "-p", "fencelock", "--all-features"]
-    environment = os.environ | {
-        # Reuses the libraries that the other tests have built.
-        "CARGO_TARGET_DIR": str(TARGET.parent),
-        "CARGO_INCREMENTAL": "1",
-        "RUST_BACKTRACE": "0",
-        # Tests mostly wait, so several can run at once.
-        "RUST_TEST_THREADS": "4",
-    }
-    build = subprocess.run(
-        [*cargo, "--no-run", *selection], cwd=TREE, env=environment, capture_output=True, text=True
-    )
-    if build.returncode != 0:
-        print(build.stderr[-3000:], file=sys.stderr)
-        return False, []
-    process = subprocess.Popen(
-        [*cargo, *selection], cwd=TREE, env=environment, text=True, start_new_session=True,
-        stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-    )
-    timer = threading.Timer(limit, os.killpg, [process.pid, 9])
-    timer.start()
+@contextmanager
+def applied(mutant: Mutant) -> Iterator[None]:
+    mutated = mutant.mutated_files(COPY)
+    originals = {path: path.read_text() for path in mutated}
     try:
-        for line in process.stdout:
-            if failed := re.match(r"test (.+?) \.\.\. FAILED", line):
-                os.killpg(process.pid, 9)
-                return True, [failed[1]]
+        for path, text in mutated.items():
+            path.write_text(text)
+        yield
     finally:
-        timer.cancel()
-        process.communicate()
-    return True, [] if process.returncode == 0 else ["(did not end)"]
+        for path, text in originals.items():
+            path.write_text(text)
 
 
-def misfits(chosen: list[Mutant]) -> list[str]:
-    """Returns the mutants that no longer apply, because their rule has moved or is gone."""
-    found = []
-    for m in chosen:
+def cargo(command: str, *arguments: str) -> str:
+    """Runs cargo in the copy, and returns its output. Raises CalledProcessError if cargo fails."""
+    words = ["cargo", command, *PACKAGE, *arguments]
+    return subprocess.run(
+        words, cwd=COPY, env=ENVIRONMENT, capture_output=True, text=True, check=True
+    ).stdout
+
+
+def first_failure(selection: list[str], timeout: float) -> str | None:
+    """Runs tests until one fails, and returns its name."""
+    cargo("test", "--no-run", *selection)
+    with subprocess.Popen(
+        ["cargo", "test", *PACKAGE, *selection],
+        cwd=COPY,
+        env=ENVIRONMENT,
+        text=True,
+        start_new_session=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+    ) as process:
+        timer = threading.Timer(timeout, os.killpg, [process.pid, signal.SIGKILL])
+        timer.start()
         try:
-            restore(apply(m.edits))
-        except SystemExit as error:
-            found.append(f"{m.name}: {error}")
-    return found
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--list", action="store_true", help="only name the mutants")
-    parser.add_argument("name", nargs="*", help="only those whose name contains one of these")
-    options = parser.parse_args()
-    chosen = [m for m in MUTANTS if not options.name or any(n in m.name for n in options.name)]
-    if options.list:
-        print("\n".join(m.name for m in chosen))
-        return 0
-    sync()
-    if found := misfits(chosen):
-        print("\n".join(found))
-        return 1
-    limits: dict[tuple[str, ...], float] = {}
-    for selection in [s for m in chosen for s in SELECTIONS.get(m.name.split(":")[0], OF_REDIS)]:
-        if tuple(selection) in limits:
-            continue
-        start = time.monotonic()
-        built, failed = run_tests(selection)
-        if not built or failed:
-            print(f"the tests fail without any mutant: {failed}")
-            return 1
-        # This includes the time to build, so that the limit also suits a busy machine.
-        limits[tuple(selection)] = max(LIMIT, 2 * (time.monotonic() - start))
-    survivors = []
-    for number, m in enumerate(chosen, 1):
-        start = time.monotonic()
-        before = apply(m.edits)
-        try:
-            for selection in SELECTIONS.get(m.name.split(":")[0], OF_REDIS):
-                built, failed = run_tests(selection, limits[tuple(selection)])
-                if not built or failed:
-                    break
+            for line in process.stdout or ():
+                if line.startswith("running 0 tests"):
+                    sys.exit(f"no test matches {selection}")
+                if failed := re.match(r"test (.+?) \.\.\. FAILED", line):
+                    os.killpg(process.pid, signal.SIGKILL)
+                    return failed[1].rsplit("::", 1)[-1]
+            return "(the tests hang or crash)" if process.wait() else None
         finally:
-            restore(before)
-        if not built:
-            result = "DOES NOT BUILD"
-        elif not failed:
-            result = "SURVIVED"
-        else:
-            result = failed[0].rsplit("::", 1)[-1]
-        if not failed:
-            survivors.append(m.name)
-        seconds = time.monotonic() - start
-        print(f"{number}/{len(chosen)} {m.name} -> {result} ({seconds:.0f} s)", flush=True)
-    if survivors:
-        print("\nno test fails on: " + "; ".join(survivors))
-    return bool(survivors)
+            timer.cancel()
+
+
+def for_each(mutants: list[Mutant], problem: Callable[[Mutant], str | None]) -> list[str]:
+    """Applies each mutant to the copy in turn, and returns the problems."""
+    problems = []
+    for number, mutant in enumerate(mutants, 1):
+        print(f"{number}/{len(mutants)} {mutant.name}", flush=True)
+        with applied(mutant):
+            try:
+                message = problem(mutant)
+            except subprocess.CalledProcessError as error:
+                message = f"DOES NOT COMPILE\n{error.stderr[-3000:]}"
+        if message:
+            print(f"    {message}", flush=True)
+            problems.append(f"{mutant.name}: {message.splitlines()[0]}")
+    return problems
+
+
+def check_applies(mutants: list[Mutant]) -> list[str]:
+    problems = []
+    for mutant in mutants:
+        try:
+            mutant.mutated_files(ROOT)
+        except LookupError as error:
+            problems.append(f"{mutant.name}: {error}")
+    return problems
+
+
+def check_compiles(mutants: list[Mutant]) -> list[str]:
+    def check(_: Mutant | None = None) -> None:
+        # With `--examples`, the dependencies have the same features as in tests, and are reused.
+        cargo("check", "--lib", "--examples")
+
+    copy_work_tree()
+    check()
+    in_rust = [m for m in mutants if any(file.endswith(".rs") for file, _, _ in m.edits)]
+    return for_each(in_rust, check)
+
+
+def check_caught(mutants: list[Mutant]) -> list[str]:
+    copy_work_tree()
+    timeouts: dict[tuple[str, ...], float] = {}
+    for selection in [selection for mutant in mutants for selection in mutant.selections()]:
+        if tuple(selection) not in timeouts:
+            start = time.monotonic()
+            if failure := first_failure(selection, BASELINE_TIMEOUT):
+                return [f"a test fails without any mutant: {failure}"]
+            # This includes the time to build, so that the timeout also suits a busy machine.
+            timeouts[tuple(selection)] = max(MIN_TIMEOUT, 2 * (time.monotonic() - start))
+
+    def survival(mutant: Mutant) -> str | None:
+        for selection in mutant.selections():
+            if failure := first_failure(selection, timeouts[tuple(selection)]):
+                print(f"    caught by {failure}", flush=True)
+                return None
+        return "SURVIVED"
+
+    return for_each(mutants, survival)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("words", nargs="*", help="select the mutants with one of these in the name")
+    parser.add_argument("--list", action="store_true", help="only print the names")
+    parser.add_argument(
+        "--check",
+        choices=["applies", "compiles", "caught"],
+        default="caught",
+        help="only check that each mutant applies, or also compiles; neither needs a server",
+    )
+    options = parser.parse_args()
+    mutants = [m for m in MUTANTS if any(word in m.name for word in options.words or [""])]
+    if not mutants:
+        sys.exit(f"no mutant matches {options.words}")
+    if options.list:
+        print("\n".join(mutant.name for mutant in mutants))
+        return
+    problems = check_applies(mutants)
+    try:
+        if not problems and options.check == "compiles":
+            problems = check_compiles(mutants)
+        if not problems and options.check == "caught":
+            problems = check_caught(mutants)
+    except subprocess.CalledProcessError as error:
+        sys.exit(f"the build fails without any mutant:\n{error.stderr}")
+    print("\n".join([*problems, f"{len(mutants)} mutants, {len(problems)} problems"]))
+    sys.exit(bool(problems))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()
