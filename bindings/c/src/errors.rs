@@ -96,7 +96,7 @@ impl From<Error> for Failure {
             code: codes::number(error.kind()),
             message: text::owned(&error.to_string()),
             cause: (!causes.is_empty()).then(|| text::owned(&causes.join(": "))),
-            info: error.info().cloned().map(Info::new),
+            info: error.info().map(Info::new),
             ahead: error.ahead().map_or(-1, |ahead| ahead as i64),
         }
     }

@@ -1,16 +1,17 @@
 //! Snapshots of locks, as the backend knows them.
 
+use std::collections::BTreeMap;
 use std::ffi::{CString, c_char};
 use std::ptr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use fencelock::{Error, ErrorKind, HolderInfo, LockInfo, LockState, Result};
-use fencelock_shared::duration;
+use fencelock::{Error, ErrorKind};
 use fencelock_shared::handles::Handled;
+use fencelock_shared::model::{LockInfo, LockState, ToModel};
 use fencelock_shared::operation::wait;
+use serde_json::Value;
 
-use crate::call::{call, catch, free, value};
+use crate::call::{call, free, value};
 use crate::client::fencelock_client;
 use crate::errors::{fencelock_code, fencelock_error};
 use crate::place::{self, Opaque, Place};
@@ -61,53 +62,28 @@ impl Handled for List {
 }
 
 pub(crate) struct Info {
-    info: LockInfo,
-    name: CString,
-    owner: Option<CString>,
-    metadata: Option<CString>,
-    holders: Vec<Holder>,
-    queue: Vec<Waiter>,
-}
-
-struct Holder {
-    owner: CString,
-    metadata: Option<CString>,
-    task_id: Option<CString>,
-    trace: Option<CString>,
-}
-
-struct Waiter {
-    owner: CString,
-    waiting: Duration,
-    metadata: Option<CString>,
-    task_id: Option<CString>,
-    trace: Option<CString>,
+    lock: LockInfo,
+    /// A NUL-terminated copy of each string in `lock`. The getters return pointers to the copies.
+    c_strings: BTreeMap<String, CString>,
 }
 
 impl Info {
-    pub(crate) fn new(info: LockInfo) -> Arc<Self> {
-        let optional = |text: &Option<String>| text.as_deref().map(text::owned);
-        let holders = info.holders.iter().map(|holder| Holder {
-            owner: text::owned(&holder.owner),
-            metadata: optional(&holder.metadata),
-            task_id: optional(&holder.task_id),
-            trace: optional(&holder.trace),
-        });
-        let queue = info.queue.iter().map(|waiter| Waiter {
-            owner: text::owned(&waiter.owner),
-            waiting: waiter.waiting,
-            metadata: optional(&waiter.metadata),
-            task_id: optional(&waiter.task_id),
-            trace: optional(&waiter.trace),
-        });
-        Arc::new(Info {
-            name: text::owned(&info.name),
-            owner: optional(&info.owner),
-            metadata: optional(&info.metadata),
-            holders: holders.collect(),
-            queue: queue.collect(),
-            info,
-        })
+    pub(crate) fn new(info: &fencelock::LockInfo) -> Arc<Self> {
+        let lock = info.to_model();
+        let mut c_strings = BTreeMap::new();
+        let mut unvisited = vec![serde_json::to_value(&lock).unwrap_or_default()];
+        while let Some(value) = unvisited.pop() {
+            match value {
+                Value::Object(fields) => unvisited.extend(fields.into_values()),
+                Value::Array(items) => unvisited.extend(items),
+                Value::String(string) => {
+                    let copy = text::owned(&string);
+                    c_strings.insert(string, copy);
+                }
+                _ => {}
+            }
+        }
+        Arc::new(Info { lock, c_strings })
     }
 }
 
@@ -132,7 +108,7 @@ pub unsafe extern "C" fn fencelock_inspect(
         let info = info.required("info", ptr::null_mut())?;
         let client = place::get(client.cast_const())?;
         let found = wait(client.inspect(name.required("name")?.to_owned()))?;
-        info.give(Shared(Info::new(found)))
+        info.give(Shared(Info::new(&found)))
     })
 }
 
@@ -155,7 +131,7 @@ pub unsafe extern "C" fn fencelock_list(
         let list = list.required("list", ptr::null_mut())?;
         let client = place::get(client.cast_const())?;
         let found = wait(client.list())?;
-        list.give(List(found.into_iter().map(Info::new).collect()))
+        list.give(List(found.iter().map(Info::new).collect()))
     })
 }
 
@@ -219,14 +195,14 @@ pub extern "C" fn fencelock_info_list_free(list: *mut fencelock_info_list) {
 /// @return UTF-8, valid until the info is freed; NULL for no info.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_name(info: *const fencelock_info) -> *const c_char {
-    of(info, ptr::null(), |info| info.name.as_ptr())
+    string_field(info, |lock| Some(&lock.name))
 }
 
 /// Returns the state of the lock. If there are several leases, this function and the next ones
 /// describe the first lease.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_state(info: *const fencelock_info) -> fencelock_state {
-    of(info, FENCELOCK_STATE_FREE, |info| state(info.info.state))
+    field(info, |lock| Some(lock.state)).map_or(FENCELOCK_STATE_FREE, state)
 }
 
 fn state(state: LockState) -> fencelock_state {
@@ -234,8 +210,7 @@ fn state(state: LockState) -> fencelock_state {
         LockState::Free => FENCELOCK_STATE_FREE,
         LockState::Held => FENCELOCK_STATE_HELD,
         LockState::Cooldown => FENCELOCK_STATE_COOLDOWN,
-        // A state that this table doesn't know yet is not free.
-        _ => FENCELOCK_STATE_FOREIGN,
+        LockState::Foreign => FENCELOCK_STATE_FOREIGN,
     }
 }
 
@@ -244,7 +219,7 @@ fn state(state: LockState) -> fencelock_state {
 /// @return UTF-8, valid until the info is freed; NULL if the lock is free.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_owner(info: *const fencelock_info) -> *const c_char {
-    of(info, ptr::null(), |info| borrowed(info.owner.as_ref()))
+    string_field(info, |lock| lock.owner.as_deref())
 }
 
 /// Returns the fencing token of the lease.
@@ -252,7 +227,7 @@ pub extern "C" fn fencelock_info_owner(info: *const fencelock_info) -> *const c_
 /// @return 0 if there is none, as for a foreign holder.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_token(info: *const fencelock_info) -> u64 {
-    of(info, 0, |info| info.info.token.map_or(0, |token| token.get()))
+    field(info, |lock| lock.token).unwrap_or(0)
 }
 
 /// Returns how long the lock has been held.
@@ -260,7 +235,7 @@ pub extern "C" fn fencelock_info_token(info: *const fencelock_info) -> u64 {
 /// @return Milliseconds; -1 if the lock is free or the backend does not know (ZooKeeper).
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_held_ms(info: *const fencelock_info) -> i64 {
-    of(info, -1, |info| info.info.held.map_or(-1, duration::to_millis))
+    field(info, |lock| lock.held_ms).unwrap_or(-1)
 }
 
 /// Returns the time that the holder has left.
@@ -269,7 +244,7 @@ pub extern "C" fn fencelock_info_held_ms(info: *const fencelock_info) -> i64 {
 /// (ZooKeeper).
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_ttl_left_ms(info: *const fencelock_info) -> i64 {
-    of(info, -1, |info| info.info.ttl_left.map_or(-1, duration::to_millis))
+    field(info, |lock| lock.ttl_left_ms).unwrap_or(-1)
 }
 
 /// Returns the metadata of the holder.
@@ -277,13 +252,13 @@ pub extern "C" fn fencelock_info_ttl_left_ms(info: *const fencelock_info) -> i64
 /// @return UTF-8, valid until the info is freed; NULL if there is none.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_metadata(info: *const fencelock_info) -> *const c_char {
-    of(info, ptr::null(), |info| borrowed(info.metadata.as_ref()))
+    string_field(info, |lock| lock.metadata.as_deref())
 }
 
 /// Returns the number of leases of the name.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holders_len(info: *const fencelock_info) -> usize {
-    of(info, 0, |info| info.holders.len())
+    field(info, |lock| Some(lock.holders.len())).unwrap_or(0)
 }
 
 /// Returns the state of one lease.
@@ -296,7 +271,7 @@ pub extern "C" fn fencelock_info_holder_state(
     info: *const fencelock_info,
     index: usize,
 ) -> fencelock_state {
-    holder(info, index, FENCELOCK_STATE_FREE, |holder| state(holder.state))
+    field(info, |lock| Some(lock.holders.get(index)?.state)).map_or(FENCELOCK_STATE_FREE, state)
 }
 
 /// Returns the owner id of one lease, 32 hexadecimal digits; for a foreign holder, its value.
@@ -307,7 +282,7 @@ pub extern "C" fn fencelock_info_holder_owner(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| borrowed(info.holders.get(index).map(|holder| &holder.owner)))
+    string_field(info, |lock| Some(&lock.holders.get(index)?.owner))
 }
 
 /// Returns the fencing token of one lease.
@@ -315,7 +290,7 @@ pub extern "C" fn fencelock_info_holder_owner(
 /// @return 0 if there is none, as for a foreign holder.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_token(info: *const fencelock_info, index: usize) -> u64 {
-    holder(info, index, 0, |holder| holder.token.map_or(0, |token| token.get()))
+    field(info, |lock| lock.holders.get(index)?.token).unwrap_or(0)
 }
 
 /// Returns the time since one lease was granted.
@@ -323,7 +298,7 @@ pub extern "C" fn fencelock_info_holder_token(info: *const fencelock_info, index
 /// @return Milliseconds; -1 if there is no such lease or the backend does not know (ZooKeeper).
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_held_ms(info: *const fencelock_info, index: usize) -> i64 {
-    holder(info, index, -1, |holder| holder.held.map_or(-1, duration::to_millis))
+    field(info, |lock| lock.holders.get(index)?.held_ms).unwrap_or(-1)
 }
 
 /// Returns the time that one lease has left.
@@ -335,7 +310,7 @@ pub extern "C" fn fencelock_info_holder_ttl_left_ms(
     info: *const fencelock_info,
     index: usize,
 ) -> i64 {
-    holder(info, index, -1, |holder| holder.ttl_left.map_or(-1, duration::to_millis))
+    field(info, |lock| lock.holders.get(index)?.ttl_left_ms).unwrap_or(-1)
 }
 
 /// Returns the limit of one lease: the number of leases that may exist at the same time.
@@ -343,7 +318,7 @@ pub extern "C" fn fencelock_info_holder_ttl_left_ms(
 /// @return 0 if the lease is shared, or there is no such lease.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_limit(info: *const fencelock_info, index: usize) -> u32 {
-    holder(info, index, 0, |holder| holder.limit.unwrap_or(0))
+    field(info, |lock| lock.holders.get(index)?.limit).unwrap_or(0)
 }
 
 /// Returns the metadata of one lease.
@@ -354,9 +329,7 @@ pub extern "C" fn fencelock_info_holder_metadata(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| {
-        borrowed(info.holders.get(index).and_then(|holder| holder.metadata.as_ref()))
-    })
+    string_field(info, |lock| lock.holders.get(index)?.metadata.as_deref())
 }
 
 /// Returns the id of the thread or task that acquired one lease.
@@ -367,9 +340,7 @@ pub extern "C" fn fencelock_info_holder_task_id(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| {
-        borrowed(info.holders.get(index).and_then(|holder| holder.task_id.as_ref()))
-    })
+    string_field(info, |lock| lock.holders.get(index)?.task_id.as_deref())
 }
 
 /// Returns the trace in which one lease was acquired, in the format of the header traceparent.
@@ -380,15 +351,13 @@ pub extern "C" fn fencelock_info_holder_trace(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| {
-        borrowed(info.holders.get(index).and_then(|holder| holder.trace.as_ref()))
-    })
+    string_field(info, |lock| lock.holders.get(index)?.trace.as_deref())
 }
 
 /// Returns the number of waiters for the lock.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_queue_len(info: *const fencelock_info) -> usize {
-    of(info, 0, |info| info.queue.len())
+    field(info, |lock| Some(lock.queue.len())).unwrap_or(0)
 }
 
 /// Returns the owner id of a waiter, 32 hexadecimal digits.
@@ -401,7 +370,7 @@ pub extern "C" fn fencelock_info_waiter_owner(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| borrowed(info.queue.get(index).map(|waiter| &waiter.owner)))
+    string_field(info, |lock| Some(&lock.queue.get(index)?.owner))
 }
 
 /// Returns how long a waiter has been waiting.
@@ -414,9 +383,7 @@ pub extern "C" fn fencelock_info_waiter_waiting_ms(
     info: *const fencelock_info,
     index: usize,
 ) -> i64 {
-    of(info, -1, |info| {
-        info.queue.get(index).map_or(-1, |waiter| duration::to_millis(waiter.waiting))
-    })
+    field(info, |lock| Some(lock.queue.get(index)?.waiting_ms)).unwrap_or(-1)
 }
 
 /// Returns the metadata of a waiter.
@@ -429,9 +396,7 @@ pub extern "C" fn fencelock_info_waiter_metadata(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| {
-        borrowed(info.queue.get(index).and_then(|waiter| waiter.metadata.as_ref()))
-    })
+    string_field(info, |lock| lock.queue.get(index)?.metadata.as_deref())
 }
 
 /// Returns the id of the thread or task that waits.
@@ -442,9 +407,7 @@ pub extern "C" fn fencelock_info_waiter_task_id(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| {
-        borrowed(info.queue.get(index).and_then(|waiter| waiter.task_id.as_ref()))
-    })
+    string_field(info, |lock| lock.queue.get(index)?.task_id.as_deref())
 }
 
 /// Returns the trace in which a waiter waits, in the format of the header traceparent.
@@ -455,9 +418,7 @@ pub extern "C" fn fencelock_info_waiter_trace(
     info: *const fencelock_info,
     index: usize,
 ) -> *const c_char {
-    of(info, ptr::null(), |info| {
-        borrowed(info.queue.get(index).and_then(|waiter| waiter.trace.as_ref()))
-    })
+    string_field(info, |lock| lock.queue.get(index)?.trace.as_deref())
 }
 
 /// Frees an info. NULL and a freed info have no effect.
@@ -466,25 +427,20 @@ pub extern "C" fn fencelock_info_free(info: *mut fencelock_info) {
     free(info);
 }
 
-fn holder<T>(
-    info: *const fencelock_info,
-    index: usize,
-    otherwise: T,
-    get: impl FnOnce(&HolderInfo) -> T,
-) -> T {
-    let found: Result<_> = catch(|| place::get(info));
-    match found.as_ref().ok().and_then(|info| info.0.info.holders.get(index)) {
-        Some(holder) => get(holder),
-        None => otherwise,
-    }
+/// Returns a field of an info, or `None` if the pointer is invalid or the field has no value.
+fn field<T>(info: *const fencelock_info, get: impl FnOnce(&LockInfo) -> Option<T>) -> Option<T> {
+    value(None, || Ok(get(&place::get(info)?.0.lock)))
 }
 
-fn of<T>(info: *const fencelock_info, otherwise: T, get: impl FnOnce(&Info) -> T) -> T {
-    let found: Result<_> = catch(|| place::get(info));
-    match found {
-        Ok(info) => get(&info.0),
-        Err(_) => otherwise,
-    }
+/// Returns a string field like [`field`], with NULL for `None`.
+fn string_field(
+    info: *const fencelock_info,
+    get: impl FnOnce(&LockInfo) -> Option<&str>,
+) -> *const c_char {
+    value(ptr::null(), || {
+        let info = &place::get(info)?.0;
+        Ok(borrowed(get(&info.lock).and_then(|string| info.c_strings.get(string))))
+    })
 }
 
 fn none() -> Error {

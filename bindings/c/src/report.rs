@@ -4,7 +4,7 @@ use std::ffi::{CString, c_char};
 use std::ptr;
 
 use fencelock_shared::handles::Handled;
-use fencelock_shared::json;
+use fencelock_shared::model::ToModel;
 use fencelock_shared::operation::wait;
 
 use crate::call::{call, free, value};
@@ -50,7 +50,7 @@ pub unsafe extern "C" fn fencelock_stats(
     call(err, || {
         let place = json.required("json", ptr::null_mut())?;
         let client = place::get(client.cast_const())?;
-        place.give(Text(text::owned(&json::stats(&client.stats()))))
+        place.give(Text(text::owned(&client.stats().to_json())))
     })
 }
 
@@ -74,7 +74,7 @@ pub unsafe extern "C" fn fencelock_guarantees(
     call(err, || {
         let place = json.required("json", ptr::null_mut())?;
         let client = place::get(client.cast_const())?;
-        place.give(Text(text::owned(&json::guarantees(&wait(client.guarantees())?))))
+        place.give(Text(text::owned(&wait(client.guarantees())?.to_json())))
     })
 }
 

@@ -1,7 +1,7 @@
 //! `fencelock break NAME`.
 
 use fencelock::{Client, LockInfo, LockState};
-use fencelock_shared::json::Lock;
+use fencelock_shared::model::{self, ToModel};
 use serde::Serialize;
 
 use crate::exit::{CONFLICT, End, Failure, SUCCESS, USAGE};
@@ -11,9 +11,9 @@ use crate::{place, time};
 
 /// The state of the lock before the command, and the result.
 #[derive(Serialize)]
-struct Broken<'a> {
+struct Broken {
     #[serde(flatten)]
-    lock: Lock<'a>,
+    lock: model::LockInfo,
     broken: bool,
 }
 
@@ -49,7 +49,7 @@ async fn ask_and_break(client: &Client, options: &Break) -> Result<End, Failure>
     let broken =
         (lock.state != LockState::Free || options.yes) && client.force_release(name).await?;
     if options.form.json {
-        output::json(&Broken { lock: (&lock).into(), broken })?;
+        output::json(&Broken { lock: lock.to_model(), broken })?;
     } else if !broken {
         output::complain(&format!("lock {name:?} is free"));
     }

@@ -1,6 +1,6 @@
 //! `fencelock deadlocks`.
 
-use fencelock_shared::json;
+use fencelock_shared::model::ToModel;
 
 use crate::exit::{CONFLICT, End, Failure, SUCCESS};
 use crate::options::Form;
@@ -13,7 +13,7 @@ pub(crate) async fn deadlocks(url: &str, form: &Form) -> Result<End, Failure> {
     client.close().await;
     let found = found?;
     if form.json {
-        output::print(&format!("{}\n", json::deadlocks(&found)))?;
+        output::print(&format!("{}\n", found.to_json()))?;
     } else {
         let lines: String = found.iter().map(|found| plain(&found.to_string()) + "\n").collect();
         output::print(&lines)?;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use fencelock::{Guarantee, Safety};
-use fencelock_shared::json;
+use fencelock_shared::model::ToModel;
 
 use crate::exit::{CONFLICT, End, Failure, SUCCESS};
 use crate::options::Form;
@@ -15,7 +15,7 @@ pub(crate) async fn doctor(url: &str, form: &Form) -> Result<End, Failure> {
     client.close().await;
     let found = found?;
     if form.json {
-        output::print(&format!("{}\n", json::guarantees(&found)))?;
+        output::print(&format!("{}\n", found.to_json()))?;
     } else {
         output::print(&text(&found))?;
     }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use fencelock::LockInfo;
-use fencelock_shared::json::Lock;
+use fencelock_shared::model::ToModel;
 
 use crate::exit::{End, Failure, SUCCESS};
 use crate::options::Inspect;
@@ -16,7 +16,7 @@ pub(crate) async fn inspect(url: &str, options: &Inspect) -> Result<End, Failure
     client.close().await;
     let lock = inspected?;
     if options.form.json {
-        output::json(&Lock::from(&lock))?;
+        output::json(&lock.to_model())?;
     } else {
         output::print(&text(&lock))?;
     }

@@ -2,7 +2,7 @@
 
 use comfy_table::{Table, presets};
 use fencelock::LockInfo;
-use fencelock_shared::json;
+use fencelock_shared::model::ToModel;
 use glob::{Pattern, PatternError};
 
 use crate::exit::{End, Failure, SUCCESS, USAGE};
@@ -22,7 +22,7 @@ pub(crate) async fn ls(url: &str, options: &Ls) -> Result<End, Failure> {
     // A name is not a path, so * also matches /.
     locks.retain(|lock| pattern.as_ref().is_none_or(|pattern| pattern.matches(&lock.name)));
     if options.form.json {
-        output::print(&format!("{}\n", json::locks(&locks)))?;
+        output::print(&format!("{}\n", locks.to_json()))?;
     } else if !locks.is_empty() {
         output::print(&format!("{}\n", table(&locks)))?;
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, LockInfo, Result};
-use fencelock_shared::json;
+use fencelock_shared::model::ToModel;
 use fencelock_shared::{Runtime, runtime};
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use ratatui::layout::{Constraint, Layout};
@@ -27,8 +27,7 @@ pub(crate) fn top(url: &str, options: &Top) -> Result<End, Failure> {
     if options.once {
         let mut locks = runtime.block_on(client.list())?;
         sort(&mut locks);
-        let text =
-            if options.form.json { format!("{}\n", json::locks(&locks)) } else { once(&locks) };
+        let text = if options.form.json { format!("{}\n", locks.to_json()) } else { once(&locks) };
         output::print(&text)?;
         return Ok(End::Code(SUCCESS));
     }

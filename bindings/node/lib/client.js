@@ -4,6 +4,7 @@ const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync, closeAtExit } = require('./calls.js')
 const { Closed } = require('./errors.js')
+const { fromJson } = require('./json.js')
 const { Lock } = require('./lock.js')
 
 const CLIENT = {
@@ -53,14 +54,6 @@ function arguments_(url, options) {
   return [to, { connectTimeout, requestTimeout, texts: Object.fromEntries(texts) }]
 }
 
-/** Reads JSON of the native module and renames its fields in camel case. */
-function fromJson(text) {
-  const camel = (name) => name.replace(/_([a-z])/g, (_, letter) => letter.toUpperCase())
-  const named = (value) => Object.fromEntries(Object.entries(value).map(([k, v]) => [camel(k), v]))
-  const isPlain = (value) => value !== null && typeof value === 'object' && !Array.isArray(value)
-  return JSON.parse(text, (_, value) => (isPlain(value) ? named(value) : value))
-}
-
 /** Throws any error but `Closed`, because an ending process closes all clients by itself. */
 function refuseUnlessClosed(error) {
   if (!(error instanceof Closed)) throw error
@@ -93,11 +86,11 @@ class Client {
 
   async inspect(name) {
     check.text(name, 'name')
-    return call(() => this.#native.inspect(bridge, name))
+    return fromJson(await call(() => this.#native.inspect(bridge, name)))
   }
 
   async list() {
-    return call(() => this.#native.list(bridge))
+    return fromJson(await call(() => this.#native.list(bridge)))
   }
 
   stats() {

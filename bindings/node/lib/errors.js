@@ -1,5 +1,7 @@
 'use strict'
 
+const { fromJson } = require('./json.js')
+
 /** The base of all errors of this package. */
 class FencelockError extends Error {
   /** The stable code, the same in every language. */
@@ -40,7 +42,8 @@ function fromNative({ code, message, cause, holder = null, ahead = null }) {
   const Kind = byCode.get(code) ?? byName.Internal
   const of = cause === undefined || cause === null ? undefined : { cause: asError(cause) }
   const error = new Kind(message, of)
-  return error instanceof byName.LockTimeout ? Object.assign(error, { holder, ahead }) : error
+  if (code === 'TIMEOUT') Object.assign(error, { holder: holder && fromJson(holder), ahead })
+  return error
 }
 
 function asError(cause) {

@@ -14,7 +14,7 @@ use fencelock::engine::EventLoop;
 use fencelock_shared::operation::{self, Work};
 use fencelock_shared::{OpenClient, Runtime, Value, runtime};
 use futures_util::future::join_all;
-use napi::bindgen_prelude::{Either8, Function, FunctionRef, Unknown};
+use napi::bindgen_prelude::{Either6, Function, FunctionRef, Unknown};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi::{Env, Status, sys};
 use napi_derive::napi;
@@ -205,12 +205,12 @@ impl Bridge {
             // The error is returned, because a thrown one has no field for the holder of the lock.
             let outcome = operation::wait(call.work);
             return Ok(outcome.map_or_else(
-                |error| Some(Either8::H((&error).into())),
+                |error| Some(Either6::F((&error).into())),
                 |value| self.reply(value),
             ));
         }
         let number = self.begin(&env, call).map_err(|error| thrown(&error))?;
-        Ok(Some(Either8::A(number)))
+        Ok(Some(Either6::A(number)))
     }
 
     fn begin(&self, env: &Env, call: Call) -> Result<Number> {

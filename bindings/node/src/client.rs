@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use fencelock::{ClientOptions, LockOptions};
-use fencelock_shared::{OpenClient, duration, json, operation, panic};
+use fencelock_shared::model::ToModel;
+use fencelock_shared::{OpenClient, duration, operation, panic};
 use napi::Env;
 use napi_derive::napi;
 
@@ -128,7 +129,7 @@ impl Client {
     /// Returns the numbers of this client as JSON.
     #[napi(catch_unwind)]
     pub fn stats(&self) -> String {
-        json::stats(&self.0.stats())
+        self.0.stats().to_json()
     }
 
     /// Ends the leases that hold a name.

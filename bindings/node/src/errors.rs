@@ -4,9 +4,8 @@
 use std::error::Error as _;
 
 use fencelock::Error;
+use fencelock_shared::model::ToModel;
 use napi_derive::napi;
-
-use crate::value::HolderInfo;
 
 /// The error that a native function throws. It has a `code` of fencelock.
 pub(crate) type Thrown = napi::Error<&'static str>;
@@ -20,8 +19,8 @@ pub struct Failure {
     pub message: String,
     /// The message of the error's cause.
     pub cause: Option<String>,
-    /// The holder of the lock when a wait reached its time limit.
-    pub holder: Option<HolderInfo>,
+    /// The holder of the lock when a wait reached its time limit, as JSON.
+    pub holder: Option<String>,
     /// The number of waiters ahead of this one.
     pub ahead: Option<u32>,
 }
@@ -32,7 +31,7 @@ impl From<&Error> for Failure {
             code: error.kind().code(),
             message: error.to_string(),
             cause: error.source().map(ToString::to_string),
-            holder: error.holder().cloned().map(Into::into),
+            holder: error.holder().map(ToModel::to_json),
             ahead: error.ahead().map(|ahead| ahead as u32),
         }
     }

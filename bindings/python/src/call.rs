@@ -5,12 +5,11 @@ use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use fencelock::{Error, ErrorKind, HolderInfo, LockInfo, Result};
+use fencelock::{Error, ErrorKind, Result};
 use fencelock_shared::operation::{self, Started, Work};
-use fencelock_shared::{Cancel, Runtime, Value, json, log, runtime};
+use fencelock_shared::{Cancel, Runtime, Value, log, runtime};
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
 
 use crate::client::Client;
 use crate::completions::Completions;
@@ -31,68 +30,8 @@ fn to_python(py: Python<'_>, value: Value) -> PyResult<Py<PyAny>> {
         Value::Flag(flag) => flag.into_pyobject(py)?.to_owned().into_any().unbind(),
         Value::Client(client) => Py::new(py, Client(client))?.into_any(),
         Value::Lease(lease) => Py::new(py, Lease(lease))?.into_any(),
-        Value::Info(info) => info_tuple(py, info)?.into_any().unbind(),
-        Value::Guarantees(all) => json::guarantees(&all).into_pyobject(py)?.into_any().unbind(),
-        Value::Infos(infos) => infos
-            .into_iter()
-            .map(|info| info_tuple(py, info))
-            .collect::<PyResult<Vec<_>>>()?
-            .into_pyobject(py)?
-            .unbind(),
+        Value::Json(json) => json.into_pyobject(py)?.into_any().unbind(),
     })
-}
-
-/// The fields of `HolderInfo` in the order of the Python class.
-type Holder = (
-    &'static str,
-    String,
-    Option<u64>,
-    Option<u64>,
-    Option<u64>,
-    Option<u32>,
-    Option<String>,
-    Option<String>,
-    Option<String>,
-);
-
-pub(crate) fn holder_tuple(holder: HolderInfo) -> Holder {
-    (
-        holder.state.as_str(),
-        holder.owner,
-        holder.token.map(|token| token.get()),
-        holder.held.map(millis),
-        holder.ttl_left.map(millis),
-        holder.limit,
-        holder.metadata,
-        holder.task_id,
-        holder.trace,
-    )
-}
-
-/// The fields of `LockInfo` in the order of the Python class.
-fn info_tuple<'py>(py: Python<'py>, info: LockInfo) -> PyResult<Bound<'py, PyTuple>> {
-    let holders: Vec<_> = info.holders.into_iter().map(holder_tuple).collect();
-    let queue: Vec<_> = info
-        .queue
-        .into_iter()
-        .map(|w| (w.owner, millis(w.waiting), w.metadata, w.task_id, w.trace))
-        .collect();
-    (
-        info.name,
-        info.state.as_str(),
-        info.owner,
-        info.token.map(|token| token.get()),
-        info.held.map(millis),
-        info.ttl_left.map(millis),
-        info.metadata,
-        holders,
-        queue,
-    )
-        .into_pyobject(py)
-}
-
-fn millis(duration: Duration) -> u64 {
-    duration.as_millis() as u64
 }
 
 /// One operation; see the module.

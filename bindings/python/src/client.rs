@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use fencelock::{ClientOptions, LockOptions};
 use fencelock_shared::duration::{self, CLIENT_TIMEOUT, LONGEST_TTL};
-use fencelock_shared::{OpenClient, json, operation, panic};
+use fencelock_shared::model::ToModel;
+use fencelock_shared::{OpenClient, operation, panic};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -84,7 +85,7 @@ impl Client {
     }
 
     fn stats(&self) -> String {
-        json::stats(&self.0.stats())
+        self.0.stats().to_json()
     }
 
     fn force_release(&self, name: &Bound<'_, PyAny>) -> Result<Call, Failure> {

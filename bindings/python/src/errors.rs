@@ -5,9 +5,9 @@
 use std::error::Error as _;
 
 use fencelock::Error;
+use fencelock_shared::model::ToModel;
 use pyo3::prelude::*;
 
-use crate::call::holder_tuple;
 use crate::interpreter;
 
 /// An error on its way to Python, from fencelock or from Python itself. `?` converts both.
@@ -40,7 +40,7 @@ impl From<Failure> for PyErr {
 /// Returns the Python exception for an error.
 pub(crate) fn exception(py: Python<'_>, error: &Error) -> PyErr {
     let cause = error.source().map(ToString::to_string);
-    let holder = error.holder().cloned().map(holder_tuple);
+    let holder = error.holder().map(ToModel::to_json);
     let fields = (error.kind().code(), error.to_string(), cause, holder, error.ahead());
     match interpreter::call(py, "from_code", fields) {
         Ok(value) => PyErr::from_value(value),

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::handles::Handled;
+use crate::model::ToModel;
 use crate::{OpenClient, Runtime, panic};
 
 /// The result of an operation. The binding turns it into an object of the host, on a thread where
@@ -34,9 +35,8 @@ pub enum Value {
     Flag(bool),
     Client(Arc<OpenClient>),
     Lease(Lease),
-    Info(LockInfo),
-    Infos(Vec<LockInfo>),
-    Guarantees(Vec<Guarantee>),
+    /// A value of the [`model`](crate::model).
+    Json(String),
 }
 
 /// An operation that has not begun.
@@ -407,19 +407,19 @@ impl From<Option<Lease>> for Value {
 
 impl From<LockInfo> for Value {
     fn from(info: LockInfo) -> Self {
-        Value::Info(info)
+        Value::Json(info.to_json())
     }
 }
 
 impl From<Vec<Guarantee>> for Value {
     fn from(guarantees: Vec<Guarantee>) -> Self {
-        Value::Guarantees(guarantees)
+        Value::Json(guarantees.to_json())
     }
 }
 
 impl From<Vec<LockInfo>> for Value {
     fn from(infos: Vec<LockInfo>) -> Self {
-        Value::Infos(infos)
+        Value::Json(infos.to_json())
     }
 }
 

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use fencelock::Caller;
+use fencelock_shared::model::{ErrorInfo, HolderInfo, ToModel};
 use fencelock_shared::{Cancel, OpenClient, operation};
 
 use crate::call::run;
 use crate::client::Client;
 use crate::error::FencelockError;
 use crate::host::Language;
-use crate::info::Blocked;
 use crate::lease::Lease;
 
 /// Holds one result until the host takes it.
@@ -47,6 +47,15 @@ pub struct Attempt {
     blocked: Place<Blocked>,
 }
 
+/// The state of the lock when a wait timed out.
+#[derive(Debug, uniffi::Record)]
+pub struct Blocked {
+    /// The holder of the lock.
+    pub holder: Option<HolderInfo>,
+    /// The number of waiters ahead of this one.
+    pub ahead: Option<u32>,
+}
+
 /// The kind of an attempt: a single request, or a wait with an optional time limit.
 pub(crate) enum Wait {
     Once,
@@ -73,7 +82,8 @@ impl Attempt {
                 let waiting =
                     run(self.lock.acquire(caller, limit.into(), self.cancel.cancelled())).await;
                 if let Err(FencelockError::Timeout(error)) = &waiting {
-                    self.blocked.put(Some(error.into()));
+                    let ErrorInfo { holder, ahead, .. } = error.to_model();
+                    self.blocked.put(Some(Blocked { holder, ahead }));
                 }
                 Some(waiting?)
             }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use fencelock::Result;
 use fencelock_shared::OpenClient;
 use fencelock_shared::duration::{CLIENT_TIMEOUT, from_seconds};
+use fencelock_shared::model::{Guarantee, LockInfo, Stats, ToModel};
 
 use crate::call::{run, run_to_the_end};
 use crate::claim::Connecting;
 use crate::error::FencelockError;
 use crate::host::Language;
-use crate::info::{Guarantee, LockInfo, Stats};
 use crate::lock::{Lock, LockOptions};
 
 /// Options of a client. Each option that is missing has its default.
@@ -56,22 +56,22 @@ impl Client {
 
     /// Returns the state of one name in the backend.
     pub async fn inspect(&self, name: String) -> std::result::Result<LockInfo, FencelockError> {
-        Ok(run(self.client.inspect(name)).await?.into())
+        Ok(run(self.client.inspect(name)).await?.to_model())
     }
 
     /// Returns all locks that are held or waited for.
     pub async fn list(&self) -> std::result::Result<Vec<LockInfo>, FencelockError> {
-        Ok(run(self.client.list()).await?.into_iter().map(LockInfo::from).collect())
+        Ok(run(self.client.list()).await?.to_model())
     }
 
     /// Returns the guarantees of the deployment, as reported by its servers.
     pub async fn guarantees(&self) -> std::result::Result<Vec<Guarantee>, FencelockError> {
-        Ok(run(self.client.guarantees()).await?.into_iter().map(Guarantee::from).collect())
+        Ok(run(self.client.guarantees()).await?.to_model())
     }
 
     /// Returns the numbers of this client in this process.
     pub fn stats(&self) -> Vec<Stats> {
-        self.client.stats().into_iter().map(Stats::from).collect()
+        self.client.stats().to_model()
     }
 
     /// Ends all leases of a name. Returns false if there were none.

@@ -16,7 +16,6 @@ pub use claim::{Attempt, Connecting};
 pub use client::{Client, ClientOptions, connect};
 pub use error::{FencelockError, fail_for_test};
 pub use host::{Language, Logger, Severity, prepare, version};
-pub use info::{LockInfo, LockState, WaiterInfo};
 pub use lease::Lease;
 pub use lock::{Lock, LockOptions};
 

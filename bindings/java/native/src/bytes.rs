@@ -1,8 +1,8 @@
-//! Converts texts, times and numbers between Java and Rust.
+//! Converts texts, times and numbers from Java.
 
 use std::time::Duration;
 
-use fencelock::{Error, ErrorKind, Guarantee, Histogram, HolderInfo, LockInfo, Result, Stats};
+use fencelock::{Error, ErrorKind, Result};
 use fencelock_shared::duration;
 use jni::Env;
 use jni::objects::{JByteArray, JLongArray, JObjectArray};
@@ -71,115 +71,4 @@ pub(crate) fn times<const N: usize>(
 
 fn fault(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::new(ErrorKind::Internal, "arguments did not cross from Java").with_source(error)
-}
-
-/// Writes data for `Reader` in Java.
-#[derive(Default)]
-pub(crate) struct Writer(Vec<u8>);
-
-impl Writer {
-    pub(crate) fn infos(infos: Vec<LockInfo>) -> Vec<u8> {
-        let mut writer = Writer::default();
-        for info in infos {
-            writer.info(&info);
-        }
-        writer.finish()
-    }
-
-    /// Writes the fields in the order of the Java records.
-    fn info(&mut self, info: &LockInfo) {
-        self.text(&info.name);
-        self.text(info.state.as_str());
-        self.maybe_text(info.owner.as_deref());
-        self.maybe_number(info.token.map(|token| token.get() as i64));
-        self.maybe_number(info.held.map(duration::to_millis));
-        self.maybe_number(info.ttl_left.map(duration::to_millis));
-        self.maybe_text(info.metadata.as_deref());
-        self.list(&info.holders, Self::holder);
-        self.list(&info.queue, |writer, waiter| {
-            writer.text(&waiter.owner);
-            writer.number(duration::to_millis(waiter.waiting));
-            writer.maybe_text(waiter.metadata.as_deref());
-            writer.maybe_text(waiter.task_id.as_deref());
-            writer.maybe_text(waiter.trace.as_deref());
-        });
-    }
-
-    pub(crate) fn holder(&mut self, holder: &HolderInfo) {
-        self.text(holder.state.as_str());
-        self.text(&holder.owner);
-        self.maybe_number(holder.token.map(|token| token.get() as i64));
-        self.maybe_number(holder.held.map(duration::to_millis));
-        self.maybe_number(holder.ttl_left.map(duration::to_millis));
-        self.maybe_number(holder.limit.map(i64::from));
-        self.maybe_text(holder.metadata.as_deref());
-        self.maybe_text(holder.task_id.as_deref());
-        self.maybe_text(holder.trace.as_deref());
-    }
-
-    pub(crate) fn guarantees(all: &[Guarantee]) -> Vec<u8> {
-        let mut writer = Writer::default();
-        writer.list(all, |writer, guarantee| {
-            writer.text(guarantee.subject);
-            writer.text(guarantee.safety.as_str());
-            writer.text(&guarantee.text);
-            writer.maybe_text(guarantee.remedy.as_deref());
-        });
-        writer.finish()
-    }
-
-    pub(crate) fn stats(all: &[Stats]) -> Vec<u8> {
-        let mut writer = Writer::default();
-        writer.list(all, |writer, stats| {
-            writer.text(&stats.group);
-            for number in
-                [stats.waiting, stats.held, stats.expired, stats.revoked, stats.renewal_failures]
-            {
-                writer.number(number as i64);
-            }
-            writer.number(stats.wait_time.len() as i64);
-            for (outcome, time) in &stats.wait_time {
-                writer.text(outcome);
-                writer.histogram(time);
-            }
-            writer.histogram(&stats.use_time);
-        });
-        writer.finish()
-    }
-
-    fn histogram(&mut self, time: &Histogram) {
-        self.list(&time.buckets, |writer, bucket| {
-            writer.maybe_number(bucket.up_to.map(duration::to_millis));
-            writer.number(bucket.count as i64);
-            writer.number(bucket.sum.as_nanos() as i64);
-        });
-    }
-
-    fn list<T>(&mut self, values: &[T], write: impl Fn(&mut Self, &T)) {
-        self.number(values.len() as i64);
-        values.iter().for_each(|value| write(self, value));
-    }
-
-    fn number(&mut self, number: i64) {
-        self.0.extend(number.to_be_bytes());
-    }
-
-    pub(crate) fn maybe_number(&mut self, number: Option<i64>) {
-        self.0.push(number.is_some().into());
-        self.number(number.unwrap_or(0));
-    }
-
-    pub(crate) fn text(&mut self, text: &str) {
-        self.maybe_text(Some(text));
-    }
-
-    pub(crate) fn maybe_text(&mut self, text: Option<&str>) {
-        let length = text.map_or(-1, |text| text.len() as i32);
-        self.0.extend(length.to_be_bytes());
-        self.0.extend(text.unwrap_or_default().as_bytes());
-    }
-
-    pub(crate) fn finish(self) -> Vec<u8> {
-        self.0
-    }
 }

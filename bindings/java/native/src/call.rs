@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use fencelock::{Error, ErrorKind, Result};
 use fencelock_shared::handles::{self, Handled};
+use fencelock_shared::model::ToModel;
 use fencelock_shared::operation::{self, Work};
 use fencelock_shared::{Cancel, Runtime, Value, panic};
 use futures_util::future::{Either, select};
@@ -18,8 +19,7 @@ use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::jlong;
 use jni::{Env, EnvUnowned};
 
-use crate::bytes::Writer;
-use crate::{completions, explain};
+use crate::completions;
 
 /// The status of a call, which is the first of the two numbers of an answer.
 const LATER: jlong = -1;
@@ -44,21 +44,18 @@ impl From<Result<Value>> for Done {
 
 impl Done {
     fn of(value: Value) -> Result<Done> {
-        let infos = |infos: Vec<_>| (infos.len() as jlong, Some(Writer::infos(infos)));
         let (number, details) = match value {
             Value::Nothing => (0, None),
             Value::Flag(flag) => (flag.into(), None),
             Value::Client(client) => (handle(client)?, None),
             Value::Lease(lease) => (handle(Arc::new(lease))?, None),
-            Value::Info(info) => infos(vec![info]),
-            Value::Infos(all) => infos(all),
-            Value::Guarantees(all) => (0, Some(Writer::guarantees(&all))),
+            Value::Json(json) => (0, Some(json.into_bytes())),
         };
         Ok(Done { status: DONE, number, details })
     }
 
     fn failed(error: Error) -> Done {
-        Done { status: FAILED, number: 0, details: Some(explain(&error)) }
+        Done { status: FAILED, number: 0, details: Some(error.to_json().into_bytes()) }
     }
 }
 

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use fencelock::{ClientOptions, LockOptions};
 use fencelock_shared::duration::{CLIENT_TIMEOUT, MIN_HOLD, TTL};
+use fencelock_shared::model::ToModel;
 use fencelock_shared::{OpenClient, operation};
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray, JObjectArray};
 use jni::sys::{jint, jlong};
 
-use crate::bytes::{self, Writer};
+use crate::bytes;
 use crate::call::{at_once, begin, get, handle, unless};
 
 #[unsafe(no_mangle)]
@@ -130,7 +131,7 @@ extern "system" fn Java_dev_fencelock_Native_stats<'l>(
 ) -> JByteArray<'l> {
     env.with_env(|env| {
         let stats = get::<OpenClient>(handle).map(|client| client.stats()).unwrap_or_default();
-        env.byte_array_from_slice(&Writer::stats(&stats))
+        env.byte_array_from_slice(stats.to_json().as_bytes())
     })
     .resolve::<ThrowRuntimeExAndDefault>()
 }

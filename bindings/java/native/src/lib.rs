@@ -26,7 +26,6 @@ use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::jlong;
 
-use crate::bytes::Writer;
 use crate::call::begin;
 
 #[unsafe(no_mangle)]
@@ -88,18 +87,4 @@ extern "system" fn Java_dev_fencelock_Native_panicForTest<'l>(
             panic!("asked for by a test")
         })
     })
-}
-
-/// Writes an error with its cause, the holder and the queue. `Errors` in Java reads it.
-pub(crate) fn explain(error: &fencelock::Error) -> Vec<u8> {
-    let mut writer = Writer::default();
-    writer.text(error.kind().code());
-    writer.text(&error.to_string());
-    writer.maybe_text(std::error::Error::source(error).map(ToString::to_string).as_deref());
-    writer.maybe_number(error.ahead().map(|ahead| ahead as i64));
-    writer.maybe_text(error.holder().map(|_| ""));
-    if let Some(holder) = error.holder() {
-        writer.holder(holder);
-    }
-    writer.finish()
 }

@@ -8,14 +8,7 @@ from typing import Any, Self, TypedDict, Unpack
 
 from . import _native
 from ._aio import nothing, run, run_on
-from ._info import (
-    Guarantee,
-    LockInfo,
-    Stats,
-    from_raw,
-    guarantees_from_json,
-    stats_from_json,
-)
+from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lock import Lock
 from ._rlock import Holdings, RLock
 from ._wait import wait
@@ -164,29 +157,29 @@ class Client:
 
         Raises Unavailable and the other errors of ``acquire``.
         """
-        return from_raw(wait(self._native.inspect(name)))
+        return from_json(LockInfo, wait(self._native.inspect(name)))
 
     async def inspect_async(self, name: str) -> LockInfo:
         """``inspect`` for asyncio."""
-        return from_raw(await run(self._native.inspect(name)))
+        return from_json(LockInfo, await run(self._native.inspect(name)))
 
     def list(self) -> builtins.list[LockInfo]:
         """Returns all names of this backend and prefix that are held.
 
         It reads all keys, so use it only by hand.
         """
-        return [from_raw(raw) for raw in wait(self._native.list())]
+        return from_json(list[LockInfo], wait(self._native.list()))
 
     async def list_async(self) -> builtins.list[LockInfo]:
         """``list`` for asyncio."""
-        return [from_raw(raw) for raw in await run(self._native.list())]
+        return from_json(list[LockInfo], await run(self._native.list()))
 
     def stats(self) -> builtins.list[Stats]:
         """Returns the numbers of this client in this process, by group of locks. No I/O.
 
         ``fencelock.prometheus`` and ``fencelock.opentelemetry`` export them.
         """
-        return stats_from_json(self._native.stats())
+        return from_json(list[Stats], self._native.stats())
 
     def guarantees(self) -> builtins.list[Guarantee]:
         """Returns the deployment's guarantees, as reported by its servers.
@@ -194,11 +187,11 @@ class Client:
         Do locks survive a restart, a full memory, a failover? Some servers don't answer every
         question.
         """
-        return guarantees_from_json(wait(self._native.guarantees()))
+        return from_json(list[Guarantee], wait(self._native.guarantees()))
 
     async def guarantees_async(self) -> builtins.list[Guarantee]:
         """``guarantees`` for asyncio."""
-        return guarantees_from_json(await run(self._native.guarantees()))
+        return from_json(list[Guarantee], await run(self._native.guarantees()))
 
     def force_release(self, name: str) -> bool:
         """Ends all leases of the name, including those of other clients.

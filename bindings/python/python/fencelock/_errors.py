@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ._info import HolderInfo, RawHolder
+from ._info import HolderInfo, from_json
 
 
 class FencelockError(Exception):
@@ -112,12 +112,12 @@ BY_CODE: dict[str, type[FencelockError]] = {cls.code: cls for cls in _CLASSES}
 
 
 def from_code(
-    code: str, message: str, cause: str | None, holder: RawHolder | None, ahead: int | None
+    code: str, message: str, cause: str | None, holder: str | None, ahead: int | None
 ) -> FencelockError:
     """Returns the exception for an error of the core. The native module calls this."""
     error = BY_CODE.get(code, Internal)(message)
     if isinstance(error, LockTimeout):
-        error.holder = None if holder is None else HolderInfo(*holder)
+        error.holder = None if holder is None else from_json(HolderInfo, holder)
         error.ahead = ahead
     if cause is not None and cause not in message:
         error.add_note(f"cause: {cause}")

@@ -2,22 +2,9 @@
 
 import json
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal, TypeVar, cast, get_args, get_origin
 
-# The tuples of the native module.
-RawHolder: TypeAlias = tuple[Any, ...]
-RawWaiter: TypeAlias = tuple[Any, ...]
-RawInfo: TypeAlias = tuple[
-    str,
-    Any,
-    str | None,
-    int | None,
-    int | None,
-    int | None,
-    str | None,
-    list[RawHolder],
-    list[RawWaiter],
-]
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,16 +76,6 @@ class LockInfo:
     """All leases of the name, the oldest first."""
 
 
-def from_raw(raw: RawInfo) -> LockInfo:
-    """Names the fields of a tuple from the native module."""
-    name, state, owner, token, held_ms, ttl_left_ms, metadata, holders, queue = raw
-    return LockInfo(
-        *(name, state, owner, token, held_ms, ttl_left_ms, metadata),
-        queue=tuple(WaiterInfo(*waiter) for waiter in queue),
-        holders=tuple(HolderInfo(*holder) for holder in holders),
-    )
-
-
 @dataclass(frozen=True, slots=True)
 class Bucket:
     """Spans of time of about the same length."""
@@ -167,24 +144,19 @@ class Guarantee:
     """The command or setting that improves the guarantee."""
 
 
-def _histogram(buckets: Any) -> Histogram:
-    return Histogram(tuple(Bucket(**bucket) for bucket in buckets))
+def from_json(kind: type[T], text: str) -> T:
+    """Reads JSON of the native module as one of the classes above, or as a list of them."""
+    return cast(T, _convert(kind, json.loads(text)))
 
 
-def stats_from_json(text: str) -> list[Stats]:
-    """Reads the statistics from the JSON of the native module."""
-    return [
-        Stats(
-            wait_time={outcome: _histogram(time) for outcome, time in wait_time.items()},
-            use_time=_histogram(use_time),
-            **numbers,
-        )
-        for wait_time, use_time, numbers in (
-            (row.pop("wait_time"), row.pop("use_time"), row) for row in json.loads(text)
-        )
-    ]
-
-
-def guarantees_from_json(text: str) -> list[Guarantee]:
-    """Reads the guarantees from the JSON of the native module."""
-    return [Guarantee(**row) for row in json.loads(text)]
+def _convert(kind: Any, value: Any) -> Any:
+    if not isinstance(value, (list, dict)):
+        return value
+    if kind is Histogram:
+        return Histogram(_convert(tuple[Bucket, ...], value))
+    if isinstance(value, list):
+        return get_origin(kind)(_convert(get_args(kind)[0], item) for item in value)
+    if get_origin(kind) is dict:
+        return {key: _convert(get_args(kind)[1], item) for key, item in value.items()}
+    kinds = kind.__annotations__
+    return kind(**{name: _convert(kinds[name], field) for name, field in value.items()})

@@ -8,7 +8,7 @@ from ._aio import run, run_acquire, used_by_running_loop
 from ._block import DEFAULT, Block, Default
 from ._caller import caller, link
 from ._errors import InvalidArgument
-from ._info import from_raw
+from ._info import LockInfo, from_json
 from ._lease import Lease, received
 from ._transaction import OfLock, transaction
 from ._wait import wait
@@ -125,12 +125,14 @@ class Lock(Block):
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The answer may be out of date when you read it."""
-        infos = (from_raw(wait(self._client.inspect(name))) for name in self._native.names)
+        infos = (
+            from_json(LockInfo, wait(self._client.inspect(name))) for name in self._native.names
+        )
         return any(info.state != "free" for info in infos)
 
     async def locked_async(self) -> bool:
         """``locked`` for asyncio."""
         for name in self._native.names:
-            if from_raw(await run(self._client.inspect(name))).state != "free":
+            if from_json(LockInfo, await run(self._client.inspect(name))).state != "free":
                 return True
         return False

@@ -16,7 +16,7 @@ import java.util.TreeSet;
 record Claim(List<String> names, int limit) {
     private static final int NO_LIMIT = Integer.MAX_VALUE;
     private static final Comparator<String> BY_BYTES =
-            Comparator.comparing(name -> Reader.utf8(name, "name"), Arrays::compareUnsigned);
+            Comparator.comparing(name -> Arguments.utf8(name, "name"), Arrays::compareUnsigned);
 
     Claim(String name, LockOptions options) {
         this(List.of(Objects.requireNonNull(name, "name")), limit(options));

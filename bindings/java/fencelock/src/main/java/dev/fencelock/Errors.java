@@ -4,21 +4,18 @@ package dev.fencelock;
 final class Errors {
     private Errors() {}
 
+    /** An error as native code describes it. Only a timeout has a holder and waiters ahead. */
+    record ErrorInfo(String code, String message, String cause, LockInfo.Holder holder, Integer ahead) {}
+
     /** Returns the exception that native code describes. */
-    static FencelockException from(byte[] details) {
-        Reader reader = new Reader(details);
-        String code = reader.text();
-        String message = reader.text();
-        String cause = reader.text();
-        Long ahead = reader.maybeNumber();
-        LockInfo.Holder holder = reader.text() == null ? null : reader.holder();
+    static FencelockException from(byte[] json) {
+        ErrorInfo info = Json.read(json, ErrorInfo.class);
         FencelockException error =
-                code.equals("TIMEOUT")
-                        ? new LockTimeoutException(
-                                message, holder, ahead == null ? null : ahead.intValue())
-                        : of(code, message);
-        if (cause != null) {
-            error.initCause(new Cause(cause));
+                info.code().equals("TIMEOUT")
+                        ? new LockTimeoutException(info.message(), info.holder(), info.ahead())
+                        : of(info.code(), info.message());
+        if (info.cause() != null) {
+            error.initCause(new Cause(info.cause()));
         }
         return error;
     }

@@ -62,7 +62,7 @@ final class FenceTable {
 
     /** Returns the statement that creates the table. */
     static String create(String database) {
-        return text(out -> Native.fenceTable(Reader.utf8(database, "database"), out));
+        return text(out -> Native.fenceTable(Arguments.utf8(database, "database"), out));
     }
 
     String create() {
@@ -74,9 +74,9 @@ final class FenceTable {
      * forever.
      */
     void raise(String name, long token, Duration limit) throws SQLException {
-        byte[] kind = Reader.utf8(database, "database");
-        long seconds = Reader.seconds(limit);
-        int nanos = Reader.nanos(limit);
+        byte[] kind = Arguments.utf8(database, "database");
+        long seconds = Arguments.seconds(limit);
+        int nanos = Arguments.nanos(limit);
         String sql = text(out -> Native.fenceSql(kind, seconds, nanos, out));
         try (PreparedStatement statement = prepare(sql, name, token)) {
             statement.execute();

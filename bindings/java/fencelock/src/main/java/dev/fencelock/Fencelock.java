@@ -106,13 +106,13 @@ public final class Fencelock implements AutoCloseable {
     }
 
     private static Call.Start start(String url, ClientOptions options) {
-        byte[] text = Reader.utf8(url, "url");
-        long[] times = Reader.times(options.connectTimeout, options.requestTimeout);
+        byte[] text = Arguments.utf8(url, "url");
+        long[] times = Arguments.times(options.connectTimeout, options.requestTimeout);
         byte[][] texts = new byte[2 * options.texts.size()][];
         int next = 0;
         for (Map.Entry<String, String> option : options.texts.entrySet()) {
-            texts[next++] = Reader.utf8(option.getKey(), "option");
-            texts[next++] = Reader.utf8(option.getValue(), option.getKey());
+            texts[next++] = Arguments.utf8(option.getKey(), "option");
+            texts[next++] = Arguments.utf8(option.getValue(), option.getKey());
         }
         return (ticket, out) -> Native.connect(ticket, text, times, texts, out);
     }
@@ -205,9 +205,9 @@ public final class Fencelock implements AutoCloseable {
      * @throws CancelledException if the thread is interrupted
      */
     public LockInfo inspect(String name) {
-        byte[] text = Reader.utf8(Objects.requireNonNull(name, "name"), "name");
-        return new Reader(await((ticket, out) -> Native.inspect(ticket, handle, text, out)).details())
-                .info();
+        byte[] text = Arguments.utf8(Objects.requireNonNull(name, "name"), "name");
+        byte[] json = await((ticket, out) -> Native.inspect(ticket, handle, text, out)).details();
+        return Json.read(json, LockInfo.class);
     }
 
     /**
@@ -220,12 +220,7 @@ public final class Fencelock implements AutoCloseable {
      */
     public List<LockInfo> list() {
         Call.Answer answer = await((ticket, out) -> Native.list(ticket, handle, out));
-        Reader reader = new Reader(answer.details());
-        List<LockInfo> infos = new ArrayList<>();
-        for (long i = 0; i < answer.value(); i++) {
-            infos.add(reader.info());
-        }
-        return infos;
+        return new ArrayList<>(Json.readList(answer.details(), LockInfo.class));
     }
 
     /**
@@ -236,7 +231,7 @@ public final class Fencelock implements AutoCloseable {
      */
     public List<Stats> stats() {
         try {
-            return new Reader(Native.stats(handle)).stats();
+            return Json.readList(Native.stats(handle), Stats.class);
         } finally {
             Reference.reachabilityFence(this);
         }
@@ -253,7 +248,7 @@ public final class Fencelock implements AutoCloseable {
      */
     public List<Guarantee> guarantees() {
         Call.Answer answer = await((ticket, out) -> Native.guarantees(ticket, handle, out));
-        return new Reader(answer.details()).guarantees();
+        return Json.readList(answer.details(), Guarantee.class);
     }
 
     /**
@@ -267,7 +262,7 @@ public final class Fencelock implements AutoCloseable {
      * @throws CancelledException if the thread is interrupted
      */
     public boolean forceRelease(String name) {
-        byte[] text = Reader.utf8(Objects.requireNonNull(name, "name"), "name");
+        byte[] text = Arguments.utf8(Objects.requireNonNull(name, "name"), "name");
         return await((ticket, out) -> Native.forceRelease(ticket, handle, text, out)).value() != 0;
     }
 

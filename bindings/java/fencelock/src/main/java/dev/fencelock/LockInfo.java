@@ -43,16 +43,7 @@ public record LockInfo(
          */
         COOLDOWN,
         /** A client other than fencelock holds the lock. */
-        FOREIGN;
-
-        static State of(String word) {
-            return switch (word) {
-                case "free" -> FREE;
-                case "held" -> HELD;
-                case "cooldown" -> COOLDOWN;
-                default -> FOREIGN;
-            };
-        }
+        FOREIGN
     }
 
     /**

@@ -65,11 +65,11 @@ public final class NamedLock implements Lock {
         this.fixed = !options.renew;
         byte[][] names = new byte[claim.names().size()][];
         for (int i = 0; i < names.length; i++) {
-            names[i] = Reader.utf8(claim.names().get(i), "name");
+            names[i] = Arguments.utf8(claim.names().get(i), "name");
         }
-        byte[] metadata = Reader.utf8(options.metadata, "metadata");
-        byte[] group = Reader.utf8(options.group, "group");
-        long[] times = Reader.times(options.ttl, options.maxHold, options.minHold);
+        byte[] metadata = Arguments.utf8(options.metadata, "metadata");
+        byte[] group = Arguments.utf8(options.group, "group");
+        long[] times = Arguments.times(options.ttl, options.maxHold, options.minHold);
         int limit = options.limit == null ? NONE : options.limit;
         long made =
                 Call.now(
@@ -125,8 +125,8 @@ public final class NamedLock implements Lock {
      * @throws InvalidArgumentException if the timeout is negative or too long
      */
     public RustLock acquire(Duration timeout) {
-        long seconds = Reader.seconds(Objects.requireNonNull(timeout, "timeout"));
-        int nanos = Reader.nanos(timeout);
+        long seconds = Arguments.seconds(Objects.requireNonNull(timeout, "timeout"));
+        int nanos = Arguments.nanos(timeout);
         // An invalid timeout must also fail if this thread holds the lock already, so that the
         // backend isn't asked.
         Call.now((ticket, out) -> Native.checkTimeout(seconds, nanos, out));
@@ -525,8 +525,8 @@ public final class NamedLock implements Lock {
 
     private Call.Start waiting(Duration timeout, long thread) {
         byte[] trace = Traces.active();
-        long seconds = Reader.seconds(timeout);
-        int nanos = Reader.nanos(timeout);
+        long seconds = Arguments.seconds(timeout);
+        int nanos = Arguments.nanos(timeout);
         return (ticket, out) -> {
             try {
                 return Native.acquire(ticket, handle, thread, trace, seconds, nanos, out);

@@ -1,0 +1,59 @@
+package dev.fencelock;
+
+import static java.time.Duration.ofMillis;
+import static java.time.Duration.ofNanos;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.ObjectMapper;
+import dev.fencelock.LockInfo.Holder;
+import dev.fencelock.LockInfo.State;
+import dev.fencelock.LockInfo.Waiter;
+import dev.fencelock.Stats.Bucket;
+import dev.fencelock.Stats.Histogram;
+import java.io.File;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+/** Every field of the model that all bindings share reaches Java. */
+class JsonTest {
+    private static <T> T sample(String key, Class<T> type) throws IOException {
+        String json = new ObjectMapper().readTree(new File("../../shared/tests/model.json")).get(key).toString();
+        return Json.read(json.getBytes(StandardCharsets.UTF_8), type);
+    }
+
+    @Test
+    void lockInfoHasEveryField() throws IOException {
+        var expected =
+                new LockInfo(
+                        "größe/注文/🔒",
+                        State.HELD,
+                        "0123456789abcdef0123456789abcdef",
+                        9007199254740993L,
+                        ofMillis(1500),
+                        null,
+                        "{\"token\":7} \\ \n\t\0",
+                        List.of(
+                                new Holder(
+                                        State.COOLDOWN, "holder", 7L, ofMillis(0), ofMillis(5_000_000_000L), 3, null,
+                                        "task-1", "trace-1")),
+                        List.of(new Waiter("waiter", ofMillis(20), "", "task-2", "trace-2")));
+        assertEquals(expected, sample("lock", LockInfo.class));
+    }
+
+    @Test
+    void statsHaveEveryField() throws IOException {
+        var acquired = new Histogram(List.of(new Bucket(ofMillis(1), 6, ofNanos(1))));
+        var waitTime = Map.of("acquired", acquired, "timeout", new Histogram(List.of()));
+        var useTime = new Histogram(List.of(new Bucket(null, 7, ofNanos(2_500_000))));
+        assertEquals(new Stats("orders", 1, 2, 3, 4, 5, waitTime, useTime), sample("stats", Stats.class));
+    }
+
+    @Test
+    void aGuaranteeHasEveryField() throws IOException {
+        var expected = new Guarantee("restart", "risk", "Locks are lost.", "Turn on AOF.");
+        assertEquals(expected, sample("guarantee", Guarantee.class));
+    }
+}
