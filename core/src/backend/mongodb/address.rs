@@ -4,27 +4,27 @@ use std::time::Duration;
 
 use mongodb::options::{ClientOptions, ConnectionString};
 
-use super::error::Server;
+use super::error::Deployment;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
 /// The maximum number of connections of a client. With the driver's default of 10, a few dozen
 /// simultaneous acquires wait for each other.
-const CONNECTIONS: u32 = 100;
+const DEFAULT_MAX_POOL_SIZE: u32 = 100;
 /// The lowest `maxPoolSize` that a URL can set. The change stream occupies one connection, and the
 /// index occupies another while a member is down. Renewals must not wait for a slow acquire.
-const FEWEST_CONNECTIONS: u32 = 4;
+const LOWEST_MAX_POOL_SIZE: u32 = 4;
 /// The maximum number of connections that open at the same time. Each costs the server a password
 /// check.
-const CONNECTING: u32 = 4;
+const DEFAULT_MAX_CONNECTING: u32 = 4;
 /// The lowest `maxConnecting` that a URL can set, because one connection may hang.
-const FEWEST_CONNECTING: u32 = 2;
+const LOWEST_MAX_CONNECTING: u32 = 2;
 
 /// Options that pymongo and the Node and Java drivers accept, the Rust driver rejects, and locks
 /// don't need. An option that changes where or how safely a driver connects must not be here.
-const UNUSED_OPTIONS: &[&str] = &[
-    // Every request for a lock has its own time limit and write concern.
+const IGNORED_OPTIONS: &[&str] = &[
+    // Every request for a lock has its own timeout and write concern.
     "fsync",
     "j",
     "safe",
@@ -65,7 +65,7 @@ const UNUSED_OPTIONS: &[&str] = &[
     "useunifiedtopology",
 ];
 /// Option values that the Rust driver rejects. fencelock behaves like this anyway.
-const UNUSED_VALUES: &[(&str, &str)] = &[
+const IGNORED_VALUES: &[(&str, &str)] = &[
     ("authmechanism", "default"),
     // `direct` would restrict the driver to one server.
     ("connect", "false"),
@@ -85,25 +85,25 @@ pub(super) struct Namespace {
 
 impl Namespace {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let refused = |fault: &str| {
+        let invalid = |reason: &str| {
             Error::invalid(format!(
-                "collection is {text:?} and {fault}; expected `database.collection`, without `$` and NUL, the database without any of `/\\. \"`, the collection not beginning with `system.`, 200 bytes at most"
+                "collection is {text:?} and {reason}; expected `database.collection` of at most 200 bytes, without `$` or NUL. The database can't contain any of `/\\. \"`, and the collection can't begin with `system.`"
             ))
         };
         let (database, collection) =
-            text.split_once('.').ok_or_else(|| refused("has no dot between its two parts"))?;
+            text.split_once('.').ok_or_else(|| invalid("has no dot between its two parts"))?;
         if database.is_empty() || collection.is_empty() {
-            return Err(refused("has an empty part"));
+            return Err(invalid("has an empty part"));
         }
         if text.contains(['\0', '$']) || database.contains(['/', '\\', ' ', '"']) {
-            return Err(refused("contains a character that is not allowed"));
+            return Err(invalid("contains a character that is not allowed"));
         }
         if collection.starts_with("system.") || collection.starts_with('.') {
-            return Err(refused("is a name that the server keeps for itself"));
+            return Err(invalid("is reserved by the server"));
         }
         // The server's own limits: 63 bytes for a database, and 235 for both in a sharded setup.
         if database.len() > 63 || text.len() > 200 {
-            return Err(refused("is too long"));
+            return Err(invalid("is too long"));
         }
         Ok(Namespace { database: database.to_owned(), collection: collection.to_owned() })
     }
@@ -115,15 +115,16 @@ pub(super) async fn driver_options(
     target: &BackendUrl,
     settings: &Settings,
 ) -> Result<ClientOptions> {
-    let (url, unused) = without_unused_options(&target.url);
-    if !unused.is_empty() {
-        let options = unused.join(", ");
+    let (url, ignored) = without_ignored_options(&target.url);
+    if !ignored.is_empty() {
+        let options = ignored.join(", ");
         tracing::warn!(options, "locks ignore some options of the MongoDB URL");
     }
-    let mut options =
-        parse(&url).await.map_err(|error| Server::of_url().explain_url(&error, &target.url))?;
+    let mut options = parse(&url)
+        .await
+        .map_err(|error| Deployment::unnamed().explain_url(&error, &target.url))?;
     if options.load_balanced == Some(true) {
-        return Err(super::error::routers());
+        return Err(super::error::sharded_cluster_error());
     }
     options.retry_writes = Some(false);
     options.retry_reads = Some(false);
@@ -131,10 +132,10 @@ pub(super) async fn driver_options(
     options.read_concern = None;
     options.selection_criteria = None;
     options.app_name.get_or_insert_with(|| "fencelock".to_owned());
-    let connections = options.max_pool_size.unwrap_or(CONNECTIONS);
-    options.max_pool_size = Some(connections.max(FEWEST_CONNECTIONS));
-    let connecting = options.max_connecting.unwrap_or(CONNECTING);
-    options.max_connecting = Some(connecting.max(FEWEST_CONNECTING));
+    let connections = options.max_pool_size.unwrap_or(DEFAULT_MAX_POOL_SIZE);
+    options.max_pool_size = Some(connections.max(LOWEST_MAX_POOL_SIZE));
+    let connecting = options.max_connecting.unwrap_or(DEFAULT_MAX_CONNECTING);
+    options.max_connecting = Some(connecting.max(LOWEST_MAX_CONNECTING));
     options.connect_timeout.get_or_insert(settings.connect_timeout);
     // The driver must give up before fencelock does, because the driver's error names the cause.
     let selection = settings.connect_timeout * 9 / 10;
@@ -146,9 +147,9 @@ pub(super) async fn driver_options(
 
 /// Checks the URL, without I/O.
 pub(super) fn check(target: &BackendUrl) -> Result<()> {
-    let (url, _) = without_unused_options(&target.url);
+    let (url, _) = without_ignored_options(&target.url);
     let parsed = ConnectionString::parse(url);
-    parsed.map(drop).map_err(|error| Server::of_url().explain_url(&error, &target.url))
+    parsed.map(drop).map_err(|error| Deployment::unnamed().explain_url(&error, &target.url))
 }
 
 async fn parse(url: &str) -> mongodb::error::Result<ClientOptions> {
@@ -159,19 +160,19 @@ async fn parse(url: &str) -> mongodb::error::Result<ClientOptions> {
 }
 
 /// Returns the URL without the options that locks don't need, and the names of these options.
-fn without_unused_options(url: &str) -> (String, Vec<&str>) {
+fn without_ignored_options(url: &str) -> (String, Vec<&str>) {
     let Some((base, query)) = url.split_once('?') else {
         return (url.to_owned(), Vec::new());
     };
-    let (unused, used): (Vec<_>, Vec<_>) = query.split('&').partition(|option| is_unused(option));
-    let names = unused.iter().map(|option| option.split('=').next().unwrap_or(option));
+    let (ignored, used): (Vec<_>, Vec<_>) = query.split('&').partition(|option| is_ignored(option));
+    let names = ignored.iter().map(|option| option.split('=').next().unwrap_or(option));
     (format!("{base}?{}", used.join("&")), names.collect())
 }
 
-fn is_unused(option: &str) -> bool {
+fn is_ignored(option: &str) -> bool {
     let option = option.to_ascii_lowercase();
     option.split_once('=').is_some_and(|(name, value)| {
-        UNUSED_OPTIONS.contains(&name) || UNUSED_VALUES.contains(&(name, value))
+        IGNORED_OPTIONS.contains(&name) || IGNORED_VALUES.contains(&(name, value))
     })
 }
 
@@ -182,7 +183,7 @@ mod tests {
     use crate::options::ClientOptions;
 
     #[test]
-    fn g10_the_collection_is_checked_and_the_error_says_what_is_allowed() {
+    fn g10_the_collection_is_checked_and_the_error_shows_the_expected_form() {
         let parsed = Namespace::parse("a.b.c").unwrap();
         assert_eq!((parsed.database.as_str(), parsed.collection.as_str()), ("a", "b.c"));
         let longest = format!("d.{}", "x".repeat(198));
@@ -256,10 +257,10 @@ mod tests {
     #[tokio::test]
     async fn g10_options_of_other_drivers_that_locks_do_not_need_are_ignored() {
         let url = "mongodb://h/?socketTimeoutMS=5000&replicaSet=rs0&compressors=zstd,snappy&uuidRepresentation=standard&timeoutMS=3000&tlsAllowInvalidHostnames=false&AuthMechanism=DEFAULT&tls=true";
-        let (left, unused) = without_unused_options(url);
+        let (left, ignored) = without_ignored_options(url);
         assert_eq!(left, "mongodb://h/?replicaSet=rs0&tls=true");
         assert_eq!(
-            unused.join(" "),
+            ignored.join(" "),
             "socketTimeoutMS compressors uuidRepresentation timeoutMS tlsAllowInvalidHostnames AuthMechanism"
         );
         let (_, options) = url.split_once('?').unwrap();

@@ -14,142 +14,144 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::document;
-use super::error::Fault;
-use super::monitor::Peeker;
+use super::error::RequestError;
+use super::monitor::LockMonitor;
 use crate::runtime::clock::Instant;
 
-/// The time that the server waits for events before it answers `getMore`.
-const AWAIT: Duration = Duration::from_millis(2_500);
-/// The extra time for an answer after [`AWAIT`]. After that, the connection counts as dead.
-const GRACE: Duration = Duration::from_millis(500);
+/// The time that the server waits for events before it replies to `getMore`.
+const MAX_AWAIT_TIME: Duration = Duration::from_millis(2_500);
+/// The extra time for a reply after [`MAX_AWAIT_TIME`]. After that, the connection counts as dead.
+const REPLY_GRACE: Duration = Duration::from_millis(500);
 /// The time that the stream stays open after the last waiter has left.
-const KEPT: Duration = Duration::from_secs(30);
-/// The pause after the first failed attempt to open the stream. It doubles each time.
-const BACKOFF: Duration = Duration::from_millis(20);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
-/// The pause after the server has rejected the stream.
-const AFTER_REFUSAL: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay after the first failed attempt to open the stream. It doubles each time.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The delay after the server has rejected the stream.
+const REJECTION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time between two checks for waiters while the client has no stream.
-const CHECK: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The change stream of a client. It opens for the first waiting waiter, and closes some time
-/// after the last one has left.
-pub(super) struct Watch {
-    watcher: Arc<Watcher>,
+/// The change stream of a client. It opens for the first queued waiter, and closes some time after
+/// the last one has left.
+pub(super) struct ChangeStream {
+    listener: Arc<StreamListener>,
 }
 
-struct Watcher {
-    peeker: Peeker,
-    state: Mutex<State>,
-    /// The server's number of the open stream. 0 if there is none.
+/// The state of the task that reads the stream and runs the monitor.
+struct StreamListener {
+    monitor: LockMonitor,
+    state: Mutex<ListenerState>,
+    /// The cursor id of the open stream, or 0 if there is none.
     cursor: AtomicI64,
 }
 
 #[derive(Default)]
-struct State {
+struct ListenerState {
     task: Option<AbortHandle>,
-    ended: bool,
+    closed: bool,
 }
 
-impl Watch {
-    pub(super) fn new(peeker: Peeker) -> Self {
-        Watch {
-            watcher: Arc::new(Watcher {
-                peeker,
+impl ChangeStream {
+    pub(super) fn new(monitor: LockMonitor) -> Self {
+        ChangeStream {
+            listener: Arc::new(StreamListener {
+                monitor,
                 state: Mutex::default(),
                 cursor: AtomicI64::new(0),
             }),
         }
     }
 
-    /// Starts the task that listens, unless it runs. Call this after a waiter was entered in
-    /// [`Waiting`](super::waiters::Waiting).
+    /// Starts the listener task, unless it is running. Call this after inserting a waiter into the
+    /// [`WaiterTable`](super::waiters::WaiterTable).
     pub(super) fn start(&self) {
-        let mut state = self.watcher.state();
-        if state.ended {
+        let mut state = self.listener.state();
+        if state.closed {
             return;
         }
-        // A task that panicked, or that was cancelled before its first step, has finished too.
+        // A task that panicked, or that was cancelled before it ran, has finished too.
         if state.task.as_ref().is_some_and(|task| !task.is_finished()) {
-            self.watcher.peeker.reschedule();
+            self.listener.monitor.reschedule();
             return;
         }
-        let watcher = self.watcher.clone();
-        state.task = Some(tokio::spawn(async move { watcher.run().await }).abort_handle());
+        let listener = self.listener.clone();
+        state.task = Some(tokio::spawn(async move { listener.run().await }).abort_handle());
     }
 
-    /// Stops listening for good. The future then closes the stream on the server.
-    pub(super) fn end(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut state = self.watcher.state();
-        state.ended = true;
+    /// Stops listening permanently. The future then closes the stream on the server.
+    pub(super) fn close(&self) -> impl Future<Output = ()> + Send + 'static {
+        let mut state = self.listener.state();
+        state.closed = true;
         if let Some(task) = state.task.take() {
             task.abort();
         }
-        let watcher = self.watcher.clone();
-        async move { watcher.close_stream().await }
+        let listener = self.listener.clone();
+        async move { listener.close_stream().await }
     }
 }
 
-impl Watcher {
+impl StreamListener {
     async fn run(&self) {
         loop {
             tokio::select! {
-                () = self.watch() => {}
-                () = self.peeker.run() => {}
+                () = self.keep_open() => {}
+                () = self.monitor.run() => {}
             }
-            if self.stops() {
+            if self.stop_if_idle() {
                 return;
             }
         }
     }
 
     /// Returns true if the task may end. A waiter that begins to wait later starts another one.
-    fn stops(&self) -> bool {
+    fn stop_if_idle(&self) -> bool {
         let mut state = self.state();
-        let stops = self.peeker.waiting.is_empty();
-        if stops {
+        let is_idle = self.monitor.waiters.is_empty();
+        if is_idle {
             state.task = None;
         }
-        stops
+        is_idle
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ListenerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps a stream open. Returns when the client has had no waiters for some time.
-    async fn watch(&self) {
-        let mut idle = Idle::default();
-        let mut backoff = BACKOFF;
+    async fn keep_open(&self) {
+        let mut idle = IdleTimer::default();
+        let mut backoff = MIN_BACKOFF;
         loop {
-            let again = match timeout(self.peeker.limit, self.open()).await {
+            let delay = match timeout(self.monitor.request_timeout, self.open()).await {
                 Ok(Ok(session)) => {
-                    self.peeker.polling.store(false, Ordering::Release);
+                    self.monitor.polling.store(false, Ordering::Release);
                     // Finds the handovers from before the stream was open.
-                    self.peeker.peek_all();
+                    self.monitor.read_all();
                     if self.listen(session, &mut idle).await {
                         return;
                     }
                     tracing::debug!("the change stream ended; opening another");
-                    backoff = BACKOFF;
+                    backoff = MIN_BACKOFF;
                     continue;
                 }
-                Ok(Err(fault)) if fault.is_refusal_to_watch() => {
-                    self.report(&fault);
-                    self.peeker.polling.store(true, Ordering::Release);
-                    self.peeker.peek_all();
-                    AFTER_REFUSAL
+                Ok(Err(error)) if error.is_change_stream_rejected() => {
+                    self.log_rejection(&error);
+                    self.monitor.polling.store(true, Ordering::Release);
+                    self.monitor.read_all();
+                    REJECTION_RETRY_DELAY
                 }
-                Ok(Err(fault)) => {
-                    tracing::debug!(error = %self.peeker.store.explain(&fault), "no change stream");
+                Ok(Err(error)) => {
+                    let error = self.monitor.store.explain(&error);
+                    tracing::debug!(%error, "no change stream");
                     backoff
                 }
                 Err(_) => backoff,
             };
-            backoff = (backoff * 2).min(LONGEST_BACKOFF);
-            let until = Instant::now().plus(again);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
+            let until = Instant::now().plus(delay);
             while Instant::now() < until {
-                sleep(Instant::now().until(until).min(CHECK)).await;
+                sleep(Instant::now().until(until).min(IDLE_CHECK_INTERVAL)).await;
                 if self.is_idle(&mut idle) {
                     return;
                 }
@@ -159,26 +161,26 @@ impl Watcher {
 
     /// Logs why the server rejects the stream. A standalone server has none, and reads suffice
     /// there.
-    fn report(&self, fault: &Fault) {
-        if !fault.is_of_a_standalone() {
-            let error = self.peeker.store.explain(fault);
-            tracing::warn!(%error, "cannot watch the collection; waiters read it in turns instead");
+    fn log_rejection(&self, error: &RequestError) {
+        if !error.is_standalone_server() {
+            let error = self.monitor.store.explain(error);
+            tracing::warn!(%error, "cannot watch the collection; waiters poll it instead");
         }
     }
 
-    fn is_idle(&self, idle: &mut Idle) -> bool {
-        let peeker = &self.peeker;
-        peeker.waiting.sweep(|owner| peeker.events.is_waiting(owner));
-        idle.is_over(peeker.waiting.is_empty(), Instant::now())
+    fn is_idle(&self, idle: &mut IdleTimer) -> bool {
+        let monitor = &self.monitor;
+        monitor.waiters.retain(|owner| monitor.events.is_waiting(owner));
+        idle.has_expired(monitor.waiters.is_empty(), Instant::now())
     }
 
-    async fn open(&self) -> Result<ClientSession, Fault> {
-        let store = &self.peeker.store;
+    async fn open(&self) -> Result<ClientSession, RequestError> {
+        let store = &self.monitor.store;
         let client = store.database.client();
         let mut session = client.start_session().causal_consistency(false).await?;
-        let command = self.opening();
-        let answer = store.run_in(&mut session, command).await?;
-        self.take_batch(&answer, "firstBatch");
+        let command = self.open_command();
+        let reply = store.run_in_session(&mut session, command).await?;
+        self.handle_batch(&reply, "firstBatch");
         Ok(session)
     }
 
@@ -188,21 +190,20 @@ impl Watcher {
         if cursor == 0 {
             return;
         }
-        let store = &self.peeker.store;
+        let store = &self.monitor.store;
         let command = rawdoc! { "killCursors": store.collection.as_str(), "cursors": [cursor] };
-        let _ = timeout(self.peeker.limit, store.run(command)).await;
+        let _ = timeout(self.monitor.request_timeout, store.run(command)).await;
     }
 
-    /// Returns the command that opens the stream. Its filter matches only waiters of this
-    /// client.
-    fn opening(&self) -> RawDocumentBuf {
-        let client = self.peeker.client;
+    /// Returns the command that opens the stream. Its filter matches only waiters of this client.
+    fn open_command(&self) -> RawDocumentBuf {
+        let client = self.monitor.client;
         let of_client = || rawdoc! { "$gte": format!("{client}:"), "$lt": format!("{client};") };
-        let names_client = || rawdoc! { "$regex": format!(" {client}:") };
+        let mentions_client = || rawdoc! { "$regex": format!(" {client}:") };
         // Servers before 5.0 report an update by pipeline as a replacement.
-        let whole = rawdoc! {
+        let replacement = rawdoc! {
             "operationType": { "$in": ["replace", "insert"] },
-            "$or": [{ "fullDocument.w": names_client() }, { "fullDocument.n": of_client() }],
+            "$or": [{ "fullDocument.w": mentions_client() }, { "fullDocument.n": of_client() }],
         };
         let field = |name: &str| {
             rawdoc! { "$ifNull": [
@@ -211,26 +212,26 @@ impl Watcher {
             ] }
         };
         rawdoc! {
-            "aggregate": self.peeker.store.collection.as_str(),
+            "aggregate": self.monitor.store.collection.as_str(),
             "pipeline": [
                 { "$changeStream": {} },
                 { "$match": { "$or": [
-                    { "updateDescription.updatedFields.w": names_client() },
+                    { "updateDescription.updatedFields.w": mentions_client() },
                     { "updateDescription.updatedFields.n": of_client() },
-                    whole,
+                    replacement,
                 ] } },
                 { "$project": {
                     "w": field("w"), "n": field("n"), "u": field("u"), "z": field("z"),
                 } },
             ],
             "cursor": {},
-            "maxTimeMS": super::pipeline::millis(self.peeker.limit).max(1),
+            "maxTimeMS": super::pipeline::millis(self.monitor.request_timeout).max(1),
         }
     }
 
-    /// Reads the stream. Returns true when the client has had no waiters for some time, and
-    /// false when the stream has ended.
-    async fn listen(&self, mut session: ClientSession, idle: &mut Idle) -> bool {
+    /// Reads the stream. Returns true when the client has had no waiters for some time, and false
+    /// when the stream has ended.
+    async fn listen(&self, mut session: ClientSession, idle: &mut IdleTimer) -> bool {
         loop {
             let cursor = self.cursor.load(Ordering::Acquire);
             if cursor == 0 {
@@ -238,14 +239,14 @@ impl Watcher {
             }
             let command = rawdoc! {
                 "getMore": cursor,
-                "collection": self.peeker.store.collection.as_str(),
-                "maxTimeMS": super::pipeline::millis(AWAIT),
+                "collection": self.monitor.store.collection.as_str(),
+                "maxTimeMS": super::pipeline::millis(MAX_AWAIT_TIME),
             };
-            let asked = self.peeker.store.run_in(&mut session, command);
-            match timeout(AWAIT + GRACE, asked).await {
-                Ok(Ok(answer)) => self.take_batch(&answer, "nextBatch"),
-                Ok(Err(fault)) => {
-                    tracing::debug!(error = %self.peeker.store.explain(&fault), "no more events");
+            let request = self.monitor.store.run_in_session(&mut session, command);
+            match timeout(MAX_AWAIT_TIME + REPLY_GRACE, request).await {
+                Ok(Ok(reply)) => self.handle_batch(&reply, "nextBatch"),
+                Ok(Err(error)) => {
+                    tracing::debug!(error = %self.monitor.store.explain(&error), "no more events");
                     return false;
                 }
                 // This closes the connection, so the next stream gets another one.
@@ -261,53 +262,57 @@ impl Watcher {
         }
     }
 
-    fn take_batch(&self, answer: &Document, batch: &str) {
-        let Ok(cursor) = answer.get_document("cursor") else {
+    fn handle_batch(&self, reply: &Document, batch: &str) {
+        let Ok(cursor) = reply.get_document("cursor") else {
             self.cursor.store(0, Ordering::Release);
             return;
         };
         self.cursor.store(cursor.get_i64("id").unwrap_or(0), Ordering::Release);
         for event in cursor.get_array(batch).into_iter().flatten() {
             if let Bson::Document(event) = event {
-                self.deliver(event);
+                self.handle_event(event);
             }
         }
     }
 
-    fn deliver(&self, event: &Document) {
-        let peeker = &self.peeker;
-        let words = |field: &str| event.get_str(field).unwrap_or_default().split(' ');
-        for word in words("w") {
-            if let Some((owner, Some(token))) = document::word(word, peeker.client) {
-                peeker.waiting.granted(owner, token);
-                peeker.events.granted(owner, token);
+    fn handle_event(&self, event: &Document) {
+        let monitor = &self.monitor;
+        let waiter_refs = |field: &str| event.get_str(field).unwrap_or_default().split(' ');
+        for waiter_ref in waiter_refs("w") {
+            if let Some((owner, Some(token))) =
+                document::parse_waiter_ref(waiter_ref, monitor.client)
+            {
+                monitor.waiters.remove_if_granted(owner, token);
+                monitor.events.granted(owner, token);
             }
         }
-        if let Some((owner, None)) = words("n").find_map(|n| document::word(n, peeker.client)) {
+        if let Some((owner, None)) =
+            waiter_refs("n").find_map(|n| document::parse_waiter_ref(n, monitor.client))
+        {
             let at = |field: &str| {
                 event.get_datetime(field).ok().map(|at: &DateTime| at.timestamp_millis())
             };
             let left = at("u").zip(at("z")).map(|(until, changed)| {
                 Duration::from_millis(u64::try_from(until - changed).unwrap_or(0))
             });
-            peeker.waiting.first_now(owner, left, Instant::now());
-            peeker.reschedule();
+            monitor.waiters.promote_to_first(owner, left, Instant::now());
+            monitor.reschedule();
         }
     }
 }
 
 /// Measures the time without waiters.
 #[derive(Default)]
-struct Idle {
+struct IdleTimer {
     since: Option<Instant>,
 }
 
-impl Idle {
-    fn is_over(&mut self, idle: bool, now: Instant) -> bool {
+impl IdleTimer {
+    fn has_expired(&mut self, idle: bool, now: Instant) -> bool {
         if !idle {
             self.since = None;
             return false;
         }
-        self.since.get_or_insert(now).until(now) >= KEPT
+        self.since.get_or_insert(now).until(now) >= IDLE_TIMEOUT
     }
 }

@@ -1,19 +1,19 @@
-//! The document of a lock name, and the functions that read answers from it.
+//! The document of a lock name, and the functions that parse it into replies.
 //!
 //! | field | content |
 //! |---|---|
 //! | `_id` | the name |
-//! | `v` | the layout, 1 |
-//! | `t` | the last token given; 0 = none yet |
+//! | `v` | the schema version, 1 |
+//! | `t` | the last token granted; 0 = none yet |
 //! | `l` | the newest token known to have ended without a release |
-//! | `h` | the holders: `o<owner>` → client `c`, `ttl`, granted at `a`, metadata `m`, limit `n`, token `t`, until `u`; `k` is `hand` until the holder confirms a handover, else `own`. A released lease that still rests is `r<owner>` |
+//! | `h` | the holders: `o<owner>` → client `c`, `ttl`, granted at `a`, metadata `m`, limit `n`, token `t`, until `u`; `k` is `hand` until the holder claims a handover, else `own`. A released lease in its cooldown is `r<owner>` |
 //! | `u` | when the first of these leases ends; 1970 if there are none |
-//! | `q` | the queue, in the order of service: `o<owner>` → client `c`, `ttl`, last sign of life `s`, enqueued at `e`, metadata `m`, limit `n`. It is not an array, because removing the head of an array rewrites all entries behind it |
-//! | `d` | when the first waiter counts as dead, if only its own limit keeps the queue waiting; else the year 9999 |
+//! | `q` | the queue, in the order of service: `o<owner>` → client `c`, `ttl`, last heartbeat `s`, enqueued at `e`, metadata `m`, limit `n`. It is not an array, because removing the head of an array rewrites all entries behind it |
+//! | `d` | when the first waiter expires, if only its own limit blocks the queue; else the year 9999 |
 //! | `n` | `client:owner` of the first waiter in the queue |
-//! | `w` | ` client:owner:token` of each waiter that the last handover let in |
+//! | `w` | ` client:owner:token` of each waiter that the last handover admitted |
 //! | `x` | the tombstones: owner ids that must not join the queue again, each for two minutes. A token `t` is the receipt for the release of a lease older than `l` |
-//! | `z` | when a step last changed the document |
+//! | `z` | when an update last changed the document |
 //! | `purge` | when the server may delete the document |
 
 use std::time::Duration;
@@ -27,31 +27,31 @@ use crate::protocol::owner::{ClientId, OwnerId};
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
-/// The version of the layout.
-pub(super) const LAYOUT: i32 = 1;
+/// The version of the document schema.
+pub(super) const SCHEMA_VERSION: i32 = 1;
 
-/// The result of a look, and the time until the next one is worthwhile.
+/// The parsed result of an acquire attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Looked {
-    pub(super) look: AcquireReply,
-    /// The time until another look may find something new.
-    pub(super) left: Duration,
+pub(super) struct AcquireOutcome {
+    pub(super) reply: AcquireReply,
+    /// The time until a lease or the first waiter expires. A poll may succeed then.
+    pub(super) recheck_after: Duration,
 }
 
-/// The result of a release.
+/// The parsed result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ended {
-    pub(super) verdict: ReleaseReply,
+pub(super) struct ReleaseOutcome {
+    pub(super) reply: ReleaseReply,
     /// The lock is free and has no waiters.
     pub(super) uncontended: bool,
 }
 
-/// Returns the fields that the answer to a look needs. Of the holders and the queue, it needs only
-/// this owner's entry.
-pub(super) fn look_fields(owner: OwnerId) -> RawDocumentBuf {
+/// Returns the fields that the reply to an attempt needs. Of the holders and the queue, it needs
+/// only this owner's entry.
+pub(super) fn acquire_projection(owner: OwnerId) -> RawDocumentBuf {
     let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1 };
     for entries in ["h", "q"] {
-        let own = format!("{entries}.{}", pipeline::key(owner));
+        let own = format!("{entries}.{}", pipeline::owner_key(owner));
         if let Ok(path) = mongodb::bson::raw::CString::try_from(own) {
             fields.append(path, 1);
         }
@@ -59,80 +59,85 @@ pub(super) fn look_fields(owner: OwnerId) -> RawDocumentBuf {
     fields
 }
 
-pub(super) fn release_fields(token: Option<Token>) -> RawDocumentBuf {
+pub(super) fn release_projection(token: Option<Token>) -> RawDocumentBuf {
     let receipt = rawdoc! { "$elemMatch": { "t": token.map_or(0, Token::get) as i64 } };
-    // No entry has the key `none`. So the answer shows that `h` and `q` exist, but not their
+    // No entry has the key `none`. So the reply shows that `h` and `q` exist, but not their
     // entries.
     rawdoc! { "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "h.none": 1, "q.none": 1, "x": receipt }
 }
 
-pub(super) fn looked(
-    answer: Option<&Document>,
+pub(super) fn acquire_outcome(
+    document: Option<&Document>,
     waiter: &LockRequest,
     client: ClientId,
     mode: AcquireMode,
-) -> Result<Looked> {
-    let without_a_place = match mode {
+) -> Result<AcquireOutcome> {
+    let if_not_queued = match mode {
         AcquireMode::Try => AcquireReply::Busy,
         AcquireMode::Poll => AcquireReply::Gone,
-        // A newcomer can't have lost a place. So the queue is full, or the newcomer has a
+        // A new waiter had no queue entry to lose. So the queue is full, or the waiter has a
         // tombstone.
         AcquireMode::Enqueue => AcquireReply::Full,
     };
-    let Some(document) = answer else {
-        return Ok(Looked { look: without_a_place, left: Duration::ZERO });
+    let Some(document) = document else {
+        return Ok(AcquireOutcome { reply: if_not_queued, recheck_after: Duration::ZERO });
     };
     check(document, waiter.name.as_str())?;
-    parse_looked(document, waiter, client, without_a_place).ok_or_else(foreign)
+    parse_acquire_outcome(document, waiter, client, if_not_queued)
+        .ok_or_else(foreign_document_error)
 }
 
-fn parse_looked(
+fn parse_acquire_outcome(
     document: &Document,
     waiter: &LockRequest,
     client: ClientId,
-    without_a_place: AcquireReply,
-) -> Option<Looked> {
+    if_not_queued: AcquireReply,
+) -> Option<AcquireOutcome> {
     let token = u64::try_from(document.get_i64("t").ok()?).ok()?;
     let first = document.get_str("n").ok()?;
     let time = |field| document.get_datetime(field).ok().map(|at| at.timestamp_millis());
     let left = time("u")?.min(time("d")?).saturating_sub(time("z")?);
     let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-    let key = pipeline::key(waiter.owner);
-    let look = if let Ok(lease) = document.get_document("h").ok()?.get_document(&key) {
+    let key = pipeline::owner_key(waiter.owner);
+    let reply = if let Ok(lease) = document.get_document("h").ok()?.get_document(&key) {
         let token = u64::try_from(lease.get_i64("t").ok()?).ok()?;
         AcquireReply::Granted(Token::new(token)?, Validity::FullTtl)
     } else if document.get_document("q").ok()?.contains_key(&key) {
         AcquireReply::Queued(Queued {
-            // The backend watches the holder's time with reads, because a look is a write.
+            // The monitor watches the lease's expiry with reads, because a poll is a write.
             remaining: None,
             min_token: token + 1,
             first: first == format!("{client}:{}", waiter.owner),
             foreign: false,
         })
     } else {
-        without_a_place
+        if_not_queued
     };
-    Some(Looked { look, left })
+    Some(AcquireOutcome { reply, recheck_after: left })
 }
 
 /// Returns the result of releasing the lease with this token. The document after the release
-/// decides, so a repeated release gets the same answer.
-pub(super) fn ended(answer: Option<&Document>, name: &str, token: Option<Token>) -> Result<Ended> {
-    let Some(document) = answer else {
-        return Ok(Ended { verdict: ReleaseReply::Unknown, uncontended: false });
+/// decides, so a repeated release gets the same reply.
+pub(super) fn release_outcome(
+    document: Option<&Document>,
+    name: &str,
+    token: Option<Token>,
+) -> Result<ReleaseOutcome> {
+    let Some(document) = document else {
+        return Ok(ReleaseOutcome { reply: ReleaseReply::Unknown, uncontended: false });
     };
     check(document, name)?;
-    parse_ended(document, token.map_or(0, Token::get)).ok_or_else(foreign)
+    parse_release_outcome(document, token.map_or(0, Token::get)).ok_or_else(foreign_document_error)
 }
 
-fn parse_ended(document: &Document, token: u64) -> Option<Ended> {
+fn parse_release_outcome(document: &Document, token: u64) -> Option<ReleaseOutcome> {
     let last = u64::try_from(document.get_i64("t").ok()?).ok()?;
     let lost = u64::try_from(document.get_i64("l").ok()?).ok()?;
     document.get_document("h").ok()?;
     document.get_document("q").ok()?;
     let ends = document.get_datetime("u").ok()?.timestamp_millis();
     let has_receipt = document.get_array("x").is_ok_and(|found| !found.is_empty());
-    let verdict = if last == 0 || token > last {
+    let reply = if last == 0 || token > last {
         ReleaseReply::Unknown
     } else {
         match token.cmp(&lost) {
@@ -143,53 +148,53 @@ fn parse_ended(document: &Document, token: u64) -> Option<Ended> {
         }
     };
     let uncontended = ends == 0 && document.get_str("n").is_ok_and(str::is_empty);
-    Some(Ended { verdict, uncontended })
+    Some(ReleaseOutcome { reply, uncontended })
 }
 
-/// Checks that the document is a lock of this layout and has exactly this name.
+/// Checks that the document is a lock of this schema version and has exactly this name.
 pub(super) fn check(document: &Document, name: &str) -> Result<()> {
-    match document.get("v").and_then(number) {
-        Some(version) if version == f64::from(LAYOUT) => {}
-        Some(version) if version > f64::from(LAYOUT) && version.fract() == 0.0 => {
-            return Err(newer_layout());
+    match document.get("v").and_then(as_f64) {
+        Some(version) if version == f64::from(SCHEMA_VERSION) => {}
+        Some(version) if version > f64::from(SCHEMA_VERSION) && version.fract() == 0.0 => {
+            return Err(newer_schema_error());
         }
-        _ => return Err(foreign()),
+        _ => return Err(foreign_document_error()),
     }
     if document.get_str("_id").is_ok_and(|id| id == name) {
         return Ok(());
     }
     Err(Error::new(
         ErrorKind::Conflict,
-        "the collection has a collation for which this name is another one; give locks a collection without collation",
+        "the collection's collation treats this name as equal to another one; use a collection without a collation",
     ))
 }
 
-/// Checks a complete document. It must also have each field that a step relies on.
-pub(super) fn check_whole(document: &Document, name: &str) -> Result<()> {
+/// Checks a complete document. It must also have each field that an update relies on.
+pub(super) fn check_all_fields(document: &Document, name: &str) -> Result<()> {
     check(document, name)?;
-    let has_its_shape = document.get_i64("t").is_ok()
+    let has_all_fields = document.get_i64("t").is_ok()
         && document.get_datetime("u").is_ok()
         && document.get_document("h").is_ok()
         && document.get_document("q").is_ok()
         && document.get_array("x").is_ok();
-    if has_its_shape { Ok(()) } else { Err(foreign()) }
+    if has_all_fields { Ok(()) } else { Err(foreign_document_error()) }
 }
 
-pub(super) fn newer_layout() -> Error {
+pub(super) fn newer_schema_error() -> Error {
     Error::new(
         ErrorKind::Unsupported,
-        "a newer version of fencelock, with another layout, uses this name; update this one",
+        "a newer version of fencelock uses this lock in another format; upgrade this client",
     )
 }
 
-pub(super) fn foreign() -> Error {
+pub(super) fn foreign_document_error() -> Error {
     Error::new(
         ErrorKind::Conflict,
-        "a document that is no lock of this library stands under this name; it was left untouched",
+        "the document with this name isn't a fencelock lock; it was left untouched",
     )
 }
 
-fn number(value: &Bson) -> Option<f64> {
+fn as_f64(value: &Bson) -> Option<f64> {
     match *value {
         Bson::Int32(number) => Some(f64::from(number)),
         Bson::Int64(number) => Some(number as f64),
@@ -200,7 +205,7 @@ fn number(value: &Bson) -> Option<f64> {
 
 /// Parses `client:owner` or `client:owner:token`. Returns `None` if the text is malformed or names
 /// another client.
-pub(super) fn word(text: &str, client: ClientId) -> Option<(OwnerId, Option<u64>)> {
+pub(super) fn parse_waiter_ref(text: &str, client: ClientId) -> Option<(OwnerId, Option<u64>)> {
     let mut parts = text.split(':');
     if parts.next()? != client.to_string() {
         return None;
@@ -217,10 +222,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g5_a_word_for_another_client_is_not_for_us() {
+    fn g5_a_waiter_of_another_client_is_ignored() {
         let (client, owner) = (ClientId::random(), OwnerId::random());
-        assert_eq!(word(&format!("{client}:{owner}:7"), client), Some((owner, Some(7))));
-        assert_eq!(word(&format!("{client}:{owner}"), client), Some((owner, None)));
-        assert_eq!(word(&format!("{client}:{owner}:7"), ClientId::random()), None);
+        assert_eq!(
+            parse_waiter_ref(&format!("{client}:{owner}:7"), client),
+            Some((owner, Some(7)))
+        );
+        assert_eq!(parse_waiter_ref(&format!("{client}:{owner}"), client), Some((owner, None)));
+        assert_eq!(parse_waiter_ref(&format!("{client}:{owner}:7"), ClientId::random()), None);
     }
 }

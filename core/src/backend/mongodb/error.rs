@@ -10,39 +10,38 @@ use crate::error::{Error, ErrorKind};
 
 /// The number of characters that a message shows of the driver's text. The driver describes every
 /// server at length.
-const SHOWN_CHARS: usize = 400;
+const MAX_DRIVER_MESSAGE_CHARS: usize = 400;
 
-/// An error, or an answer without a majority.
+/// The reason why a command failed: an error, or a reply without a majority.
 #[derive(Clone, Debug)]
-pub(super) enum Fault {
+pub(super) enum RequestError {
     /// An error of the server or the driver.
     Driver(DriverError),
     /// The primary made the change, but maybe no majority has it. The change may still be undone.
     Unacknowledged(String),
 }
 
-impl From<DriverError> for Fault {
+impl From<DriverError> for RequestError {
     fn from(error: DriverError) -> Self {
-        Fault::Driver(error)
+        RequestError::Driver(error)
     }
 }
 
-impl Fault {
-    /// Returns true if two first steps on one name conflicted. The failed one works when it is
-    /// repeated.
+impl RequestError {
+    /// Returns true if two upserts of a new name conflicted. A retry then succeeds.
     pub(super) fn is_duplicate_key(&self) -> bool {
         self.code() == Some(11_000)
     }
 
     /// Returns true if the server has no change streams, because it is not a replica set.
-    pub(super) fn is_of_a_standalone(&self) -> bool {
+    pub(super) fn is_standalone_server(&self) -> bool {
         self.code() == Some(40_573)
     }
 
     /// Returns true if the server rejects change streams, and will reject the next one too.
-    pub(super) fn is_refusal_to_watch(&self) -> bool {
+    pub(super) fn is_change_stream_rejected(&self) -> bool {
         // Unauthorized, CommandNotSupported, ReadConcernMajorityNotEnabled, and a view.
-        self.is_of_a_standalone() || matches!(self.code(), Some(13 | 115 | 148 | 166))
+        self.is_standalone_server() || matches!(self.code(), Some(13 | 115 | 148 | 166))
     }
 
     /// Returns true if the server doesn't know the command.
@@ -52,61 +51,63 @@ impl Fault {
 
     fn code(&self) -> Option<i32> {
         match self {
-            Fault::Driver(error) => match &*error.kind {
+            RequestError::Driver(error) => match &*error.kind {
                 DriverKind::Command(error) => Some(error.code),
                 DriverKind::Write(WriteFailure::WriteError(error)) => Some(error.code),
                 _ => None,
             },
-            Fault::Unacknowledged(_) => None,
+            RequestError::Unacknowledged(_) => None,
         }
     }
 }
 
 /// The addresses of a deployment, for error messages. Never contains a password.
 #[derive(Clone)]
-pub(super) struct Server {
+pub(super) struct Deployment {
     name: Arc<str>,
 }
 
-impl Server {
+impl Deployment {
     pub(super) fn new(options: &ClientOptions) -> Self {
         let at: Vec<_> = options.hosts.iter().map(ToString::to_string).collect();
-        Server { name: format!("MongoDB at {}", at.join(", ")).into() }
+        Deployment { name: format!("MongoDB at {}", at.join(", ")).into() }
     }
 
-    /// Returns a value for errors in the URL itself.
-    pub(super) fn of_url() -> Self {
-        Server { name: "the MongoDB of the URL".into() }
+    /// Returns a deployment without addresses, for errors in the URL itself.
+    pub(super) fn unnamed() -> Self {
+        Deployment { name: "MongoDB".into() }
     }
 
     /// Returns the error for a command that failed.
-    pub(super) fn explain(&self, fault: &Fault) -> Error {
-        match fault {
-            Fault::Driver(error) => self.explain_driver(error).with_source(error.clone()),
-            Fault::Unacknowledged(text) => self.without_majority(text),
+    pub(super) fn explain(&self, error: &RequestError) -> Error {
+        match error {
+            RequestError::Driver(error) => {
+                self.explain_driver_error(error).with_source(error.clone())
+            }
+            RequestError::Unacknowledged(text) => self.no_majority(text),
         }
     }
 
-    fn explain_driver(&self, error: &DriverError) -> Error {
-        let text = shortened(&error.kind.to_string());
+    fn explain_driver_error(&self, error: &DriverError) -> Error {
+        let text = truncate_to_line(&error.kind.to_string());
         match &*error.kind {
             DriverKind::Command(command) => self
                 .explain_code(command.code, &format!("{}: {}", command.code_name, command.message)),
             DriverKind::Write(WriteFailure::WriteError(error)) => {
                 self.explain_code(error.code, &error.message)
             }
-            DriverKind::Write(_) => self.without_majority(&text),
+            DriverKind::Write(_) => self.no_majority(&text),
             DriverKind::Authentication { .. } => {
-                self.rejected(&format!("rejected the user name or password ({text})"))
+                self.auth_failed(&format!("rejected the user name or password ({text})"))
             }
             DriverKind::ServerSelection { .. } if is_about_certificates(&text) => {
-                self.rejected(&format!("failed the TLS handshake ({text})"))
+                self.auth_failed(&format!("failed the TLS handshake ({text})"))
             }
             DriverKind::ServerSelection { .. } => {
                 self.unavailable(&format!("has no reachable primary ({text})"))
             }
             DriverKind::Io(_) if is_about_certificates(&text) => {
-                self.rejected(&format!("failed the TLS handshake ({text})"))
+                self.auth_failed(&format!("failed the TLS handshake ({text})"))
             }
             DriverKind::Io(_) | DriverKind::ConnectionPoolCleared { .. } => {
                 self.unavailable(&format!("can't be reached: {text}"))
@@ -120,24 +121,24 @@ impl Server {
                 unsupported(&format!("{self} has no sessions; locks need MongoDB 4.4 or later"))
             }
             DriverKind::InvalidTlsConfig { .. } => Error::invalid(format!("TLS options: {text}")),
-            _ => self.unavailable(&format!("sent an unexpected answer: {text}")).permanent(),
+            _ => self.unavailable(&format!("sent an unexpected reply: {text}")).permanent(),
         }
     }
 
     fn explain_code(&self, code: i32, text: &str) -> Error {
-        let text = shortened(text);
+        let text = truncate_to_line(text);
         match code {
             // Unauthorized; AuthenticationFailed, AtlasError, UserNotFound.
-            13 => self.rejected(&format!(
+            13 => self.auth_failed(&format!(
                 "rejected a command; this user needs the actions find, insert and update on the collection ({text})"
             )),
-            11 | 18 | 8000 => self.rejected(&format!("rejected the user name or password ({text})")),
+            11 | 18 | 8000 => self.auth_failed(&format!("rejected the user name or password ({text})")),
             // NotWritablePrimary and similar codes, shutting down, stepping down, recovering.
             10_107 | 13_435 | 13_436 | 10_058 | 11_600 | 11_602 | 189 | 91 => {
                 self.unavailable(&format!("is changing its primary ({text})"))
             }
             // MaxTimeMSExpired, and write concerns that were not reached in time.
-            50 | 64 | 202 | 262 => self.unavailable(&format!("didn't answer in time ({text})")),
+            50 | 64 | 202 | 262 => self.unavailable(&format!("didn't reply in time ({text})")),
             // Network errors among the servers; too busy; interrupted.
             6 | 7 | 89 | 9001 | 134 | 46 | 112 | 11_601 | 24 | 290 | 462 => {
                 self.unavailable(&format!("is busy or shutting down ({text})"))
@@ -163,7 +164,7 @@ impl Server {
         }
     }
 
-    /// Returns the error for a URL that the driver rejects. The driver's words may quote the URL.
+    /// Returns the error for a URL that the driver rejects. The driver's message may quote the URL.
     pub(super) fn explain_url(&self, error: &DriverError, url: &str) -> Error {
         match &*error.kind {
             DriverKind::InvalidArgument { message, .. } => Error::invalid(format!(
@@ -171,15 +172,15 @@ impl Server {
                 without_secrets(message, url)
             )),
             // This text shows no more than the host.
-            _ => self.explain_driver(error),
+            _ => self.explain_driver_error(error),
         }
     }
 
-    fn rejected(&self, what: &str) -> Error {
+    fn auth_failed(&self, what: &str) -> Error {
         Error::new(ErrorKind::AuthFailed, format!("{self} {what}"))
     }
 
-    fn without_majority(&self, text: &str) -> Error {
+    fn no_majority(&self, text: &str) -> Error {
         self.unavailable(&format!("has no majority for the change ({text})"))
     }
 
@@ -187,27 +188,27 @@ impl Server {
         Error::unavailable(format!("{self} {what}"))
     }
 
-    /// Returns the error for an answer with an unexpected form.
-    pub(super) fn unexpected(&self, what: &str) -> Error {
-        Error::new(ErrorKind::Internal, format!("{self} gave an unexpected answer to {what}"))
+    /// Returns the error for a reply with an unexpected form.
+    pub(super) fn unexpected_reply(&self, what: &str) -> Error {
+        Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply to {what}"))
     }
 }
 
-impl fmt::Display for Server {
+impl fmt::Display for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
 }
 
-/// Returns the error for routers. The clocks of several routers would decide how long a lease
-/// lasts.
-pub(super) fn routers() -> Error {
+/// Returns the error for a sharded cluster, where the clocks of several routers would decide how
+/// long a lease lasts.
+pub(super) fn sharded_cluster_error() -> Error {
     unsupported(
         "the URL leads to a sharded cluster (mongos) or a load balancer, which fencelock doesn't support; use the URL of a replica set",
     )
 }
 
-pub(super) fn too_old() -> Error {
+pub(super) fn old_server_error() -> Error {
     unsupported("the server is too old; locks need MongoDB 4.4 or later")
 }
 
@@ -220,9 +221,9 @@ fn is_about_certificates(text: &str) -> bool {
 }
 
 /// Returns the text as one short line.
-fn shortened(text: &str) -> String {
+fn truncate_to_line(text: &str) -> String {
     let line = text.replace(['\n', '\r'], " ");
-    match line.char_indices().nth(SHOWN_CHARS) {
+    match line.char_indices().nth(MAX_DRIVER_MESSAGE_CHARS) {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line,
     }
@@ -241,6 +242,6 @@ fn without_secrets(message: &str, url: &str) -> String {
         Some(secrets) if quotes(secrets) => {
             "the user name, password, hosts or options are malformed; write special characters in a password as %XX".to_owned()
         }
-        _ => shortened(message),
+        _ => truncate_to_line(message),
     }
 }

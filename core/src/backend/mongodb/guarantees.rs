@@ -4,32 +4,32 @@ use std::time::Duration;
 
 use mongodb::bson::{Document, rawdoc};
 
-use super::Shared;
+use super::MongoDbInner;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
 /// The largest safe difference between the members' clocks: a hundredth of the default ttl.
-const MARGIN: Duration = Duration::from_millis(300);
+const MAX_CLOCK_SKEW: Duration = Duration::from_millis(300);
 
-impl Shared {
+impl MongoDbInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let hello = self.store.run(rawdoc! { "hello": 1 }).await;
-        let hello = hello.map_err(|fault| self.store.explain(&fault))?;
+        let hello = hello.map_err(|error| self.store.explain(&error))?;
         let time = hello.get_datetime("localTime").map(|time| time.timestamp_millis());
-        let apart = time.map(|time| time.abs_diff((unix_micros() / 1000) as i64));
-        let clock = apart.ok().map(|apart| clock(Duration::from_millis(apart)));
+        let skew = time.map(|time| time.abs_diff((unix_micros() / 1000) as i64));
+        let clock = skew.ok().map(|skew| clock_guarantee(Duration::from_millis(skew)));
         let restart = Guarantee::new(
             "restart",
             Safety::Safe,
             "A restart keeps all locks, because each one waits for the journal.",
         );
-        Ok([Some(restart), Some(outage(&hello)), clock].into_iter().flatten().collect())
+        Ok([Some(restart), Some(outage_guarantee(&hello)), clock].into_iter().flatten().collect())
     }
 }
 
-fn outage(hello: &Document) -> Guarantee {
+fn outage_guarantee(hello: &Document) -> Guarantee {
     let count = |field: &str| hello.get_array(field).map_or(0, Vec::len);
     let (data, arbiters) = (count("hosts") + count("passives"), count("arbiters"));
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
@@ -45,13 +45,13 @@ fn outage(hello: &Document) -> Guarantee {
             // Arbiters vote, but hold no data.
             let majority = (data + arbiters) / 2 + 1;
             let spare = data.saturating_sub(majority);
-            new(format!("Locks are kept, and given, while {spare} of {data} members are down."))
+            new(format!("Locks keep working while {spare} of {data} members are down."))
         }
     }
 }
 
-fn clock(apart: Duration) -> Guarantee {
-    if apart < MARGIN {
+fn clock_guarantee(skew: Duration) -> Guarantee {
+    if skew < MAX_CLOCK_SKEW {
         return Guarantee::new(
             "clock",
             Safety::Safe,
@@ -60,7 +60,7 @@ fn clock(apart: Duration) -> Guarantee {
     }
     let text = format!(
         "The primary's clock differs from this machine's by {}. If the members differ by that much, a failover can end locks early.",
-        HumanDuration(apart)
+        HumanDuration(skew)
     );
     Guarantee::new("clock", Safety::Risk, text).remedy("chronyc tracking, on each member")
 }
@@ -82,10 +82,10 @@ mod tests {
                 "while 2 of 5 members are down",
             ),
         ] {
-            let text = outage(&hello).text;
+            let text = outage_guarantee(&hello).text;
             assert!(text.contains(expected), "{text}");
         }
-        assert_eq!(clock(Duration::from_millis(299)).safety, Safety::Safe);
-        assert_eq!(clock(Duration::from_millis(300)).safety, Safety::Risk);
+        assert_eq!(clock_guarantee(Duration::from_millis(299)).safety, Safety::Safe);
+        assert_eq!(clock_guarantee(Duration::from_millis(300)).safety, Safety::Risk);
     }
 }

@@ -1,40 +1,40 @@
-//! Information about locks for people and tools. fencelock never bases a decision on it.
+//! Lists, inspects and force-releases locks. Acquiring a lock never depends on this information.
 
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use mongodb::bson::{Bson, DateTime, Document, RawDocumentBuf, rawdoc};
 
-use super::document::{self, LAYOUT};
-use super::error::Fault;
-use super::{Shared, pipeline};
+use super::document::{self, SCHEMA_VERSION};
+use super::error::RequestError;
+use super::{MongoDbInner, pipeline};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::messages::shown_limit;
 use crate::token::Token;
 
-/// The number of characters shown of a foreign document.
-const SHOWN_CHARS: usize = 1024;
-const SHOWN_WAITERS: usize = 1000;
-const BATCH: i32 = 500;
+/// The maximum number of characters shown of a foreign document.
+const MAX_FOREIGN_CHARS: usize = 1024;
+const MAX_SHOWN_WAITERS: usize = 1000;
+const LIST_BATCH_SIZE: i32 = 500;
 
 /// A document, and the server's time when it was read.
-struct Known<'a> {
+struct TimedDocument<'a> {
     document: &'a Document,
     now: i64,
 }
 
-impl Shared {
+impl MongoDbInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let Some(row) = self.find(name).await? else {
             return Ok(LockInfo::new(name.as_str(), Vec::new(), Vec::new()));
         };
-        let known = self.known(&row)?;
-        match document::check_whole(known.document, name.as_str()) {
-            Ok(()) => Ok(known.info(name.as_str())),
+        let timed = self.parse_row(&row)?;
+        match document::check_all_fields(timed.document, name.as_str()) {
+            Ok(()) => Ok(timed.info(name.as_str())),
             Err(error) if error.kind() == crate::ErrorKind::Unsupported => Err(error),
-            Err(_) => Ok(known.foreign(name.as_str())),
+            Err(_) => Ok(timed.foreign_info(name.as_str())),
         }
     }
 
@@ -44,26 +44,26 @@ impl Shared {
             "aggregate": self.store.collection.as_str(),
             "pipeline": [
                 { "$match": {
-                    "v": LAYOUT,
+                    "v": SCHEMA_VERSION,
                     "_id": { "$type": "string" },
                     "$or": [{ "h": { "$ne": {} } }, { "n": { "$ne": "" } }],
                 } },
                 with_server_time(),
             ],
-            "cursor": { "batchSize": BATCH },
+            "cursor": { "batchSize": LIST_BATCH_SIZE },
             "readConcern": { "level": "majority" },
         };
         let mut infos = Vec::new();
-        let explain = |error: mongodb::error::Error| self.store.explain(&Fault::from(error));
+        let explain = |error: mongodb::error::Error| self.store.explain(&RequestError::from(error));
         let listing = self.store.database.run_raw_cursor_command(command).await;
         let mut rows = listing.map_err(explain)?;
         while let Some(row) = rows.try_next().await.map_err(explain)? {
-            let known = self.known(&row)?;
-            let Ok(name) = known.document.get_str("_id") else { continue };
-            if document::check_whole(known.document, name).is_err() {
+            let timed = self.parse_row(&row)?;
+            let Ok(name) = timed.document.get_str("_id") else { continue };
+            if document::check_all_fields(timed.document, name).is_err() {
                 continue;
             }
-            let info = known.info(name);
+            let info = timed.info(name);
             if info.is_in_use() {
                 infos.push(info);
             }
@@ -72,41 +72,42 @@ impl Shared {
     }
 
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
-        // If the lock changes hands between the read and the step, a second attempt follows.
+        // If the lock changes hands between the read and the update, this retries once.
         for _ in 0..2 {
             let Some(row) = self.find(name).await? else {
                 return Ok(false);
             };
-            let known = self.known(&row)?;
-            document::check_whole(known.document, name.as_str())?;
-            let holders = known.holders();
+            let timed = self.parse_row(&row)?;
+            document::check_all_fields(timed.document, name.as_str())?;
+            let holders = timed.holders();
             let Some(newest) = holders.iter().filter_map(|holder| holder.token).max() else {
                 return Ok(false);
             };
-            if self.end_leases(name, newest).await? {
+            if self.revoke_leases(name, newest).await? {
                 return Ok(true);
             }
         }
         Err(Error::unavailable(
-            "the lock changed hands meanwhile; nothing was released, look again",
+            "the lock changed hands meanwhile, so nothing was released; inspect it again",
         ))
     }
 
     /// Ends the leases with a token up to `newest`. Returns false if there are none.
-    pub(super) async fn end_leases(&self, name: &Name, newest: Token) -> Result<bool> {
+    pub(super) async fn revoke_leases(&self, name: &Name, newest: Token) -> Result<bool> {
         let newest = newest.get() as i64;
-        let is_meant = rawdoc! { "$map": {
+        let is_revoked = rawdoc! { "$map": {
             "input": { "$objectToArray": "$h" }, "as": "h", "in": { "$lte": ["$$h.v.t", newest] },
         } };
         let filter = rawdoc! {
             "_id": name.as_str(),
-            "v": LAYOUT,
-            "$expr": { "$anyElementTrue": is_meant },
+            "v": SCHEMA_VERSION,
+            "$expr": { "$anyElementTrue": is_revoked },
         };
         let pipeline = pipeline::force_release(self.client, newest);
         let fields = rawdoc! { "_id": 1 };
-        let step = self.store.step(filter, pipeline, false, fields, self.request_timeout);
-        Ok(step.await.map_err(|fault| self.store.explain(&fault))?.is_some())
+        let update =
+            self.store.find_and_modify(filter, pipeline, false, fields, self.request_timeout);
+        Ok(update.await.map_err(|error| self.store.explain(&error))?.is_some())
     }
 
     async fn find(&self, name: &Name) -> Result<Option<Document>> {
@@ -117,16 +118,16 @@ impl Shared {
             "readConcern": { "level": "majority" },
             "maxTimeMS": pipeline::millis(self.request_timeout).max(1),
         };
-        let answer = self.store.run(command).await.map_err(|fault| self.store.explain(&fault))?;
-        let batch = answer.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
-        let rows = batch.map_err(|_| self.store.server.unexpected("an inspection"))?;
+        let reply = self.store.run(command).await.map_err(|error| self.store.explain(&error))?;
+        let batch = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
+        let rows = batch.map_err(|_| self.store.deployment.unexpected_reply("an inspection"))?;
         Ok(rows.first().and_then(Bson::as_document).cloned())
     }
 
-    fn known<'a>(&self, row: &'a Document) -> Result<Known<'a>> {
+    fn parse_row<'a>(&self, row: &'a Document) -> Result<TimedDocument<'a>> {
         match (row.get_document("document"), row.get_datetime("now")) {
-            (Ok(document), Ok(now)) => Ok(Known { document, now: now.timestamp_millis() }),
-            _ => Err(self.store.server.unexpected("an inspection")),
+            (Ok(document), Ok(now)) => Ok(TimedDocument { document, now: now.timestamp_millis() }),
+            _ => Err(self.store.deployment.unexpected_reply("an inspection")),
         }
     }
 }
@@ -137,7 +138,7 @@ fn with_server_time() -> RawDocumentBuf {
     rawdoc! { "$project": { "document": "$$ROOT", "now": "$$NOW" } }
 }
 
-impl Known<'_> {
+impl TimedDocument<'_> {
     fn info(&self, name: &str) -> LockInfo {
         LockInfo::new(name, self.holders(), self.waiters())
     }
@@ -156,9 +157,9 @@ impl Known<'_> {
                 owner: owner.to_owned(),
                 token: lease.get_i64("t").ok().and_then(|t| Token::new(u64::try_from(t).ok()?)),
                 held: self.since(lease.get_datetime("a").ok()),
-                ttl_left: Some(span(left)),
+                ttl_left: Some(duration_from_millis(left)),
                 limit: lease.get_i64("n").ok().and_then(|n| shown_limit(u32::try_from(n).ok()?)),
-                metadata: text(lease, "m"),
+                metadata: string_field(lease, "m"),
                 ..HolderInfo::default()
             })
         };
@@ -168,10 +169,10 @@ impl Known<'_> {
         holders
     }
 
-    fn foreign(&self, name: &str) -> LockInfo {
+    fn foreign_info(&self, name: &str) -> LockInfo {
         let holder = HolderInfo {
             state: LockState::Foreign,
-            owner: self.document.to_string().chars().take(SHOWN_CHARS).collect(),
+            owner: self.document.to_string().chars().take(MAX_FOREIGN_CHARS).collect(),
             limit: Some(1),
             ..HolderInfo::default()
         };
@@ -187,22 +188,22 @@ impl Known<'_> {
             Some(WaiterInfo {
                 owner: key.strip_prefix('o')?.to_owned(),
                 waiting: self.since(entry.get_datetime("e").ok())?,
-                metadata: text(entry, "m"),
+                metadata: string_field(entry, "m"),
                 ..WaiterInfo::default()
             })
         };
-        queue.iter().filter_map(waiter).take(SHOWN_WAITERS).collect()
+        queue.iter().filter_map(waiter).take(MAX_SHOWN_WAITERS).collect()
     }
 
     fn since(&self, at: Option<&DateTime>) -> Option<Duration> {
-        at.map(|at| span(self.now - at.timestamp_millis()))
+        at.map(|at| duration_from_millis(self.now - at.timestamp_millis()))
     }
 }
 
-fn text(document: &Document, field: &str) -> Option<String> {
+fn string_field(document: &Document, field: &str) -> Option<String> {
     document.get_str(field).ok().map(str::to_owned)
 }
 
-fn span(millis: i64) -> Duration {
+fn duration_from_millis(millis: i64) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }

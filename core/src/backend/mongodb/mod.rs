@@ -1,17 +1,18 @@
 //! Locks in MongoDB 4.4 or later: a replica set, or a standalone server for development.
 //!
-//! Each name has one document (`document.rs`). Every step is one command on that document
-//! (`pipeline.rs`). The command decides by the server's time, and counts only when a majority has it.
+//! Each lock name has one document (`document.rs`). Every operation is one atomic update of that
+//! document (`pipeline.rs`). An update uses the server's clock, and counts only after a majority
+//! has acknowledged it.
 //!
-//! A release gives the lock to the next waiter in the same step. The waiter's client reads
-//! the handover from a change stream (`change_stream.rs`). The event is the grant itself, because a change
-//! stream shows only changes that a majority has. A look is a write, so waiters look rarely.
-//! Reads in between show when a look is worth its write (`monitor.rs`).
+//! A release hands the lock to the next waiter in the same update. The waiter's client reads the
+//! handover from a change stream (`change_stream.rs`). The event is the grant itself, because a
+//! change stream shows only majority-committed changes. A poll is a write, so waiters poll rarely.
+//! Cheap reads in between show when a poll can succeed (`monitor.rs`).
 //!
 //! Each call is one command. A second command follows only in three cases:
 //!
-//! - A short form didn't match.
-//! - Two first steps on a name conflicted.
+//! - The fast path (`fast_path.rs`) didn't match.
+//! - Two upserts of a new name conflicted.
 //! - A batch of renewals was incomplete.
 
 use std::sync::Arc;
@@ -22,13 +23,13 @@ use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use tokio::runtime::Handle;
 
 use self::address::Namespace;
-use self::change_stream::Watch;
-use self::error::{Fault, Server};
+use self::change_stream::ChangeStream;
+use self::error::{Deployment, RequestError};
 use self::fast_path::UncontendedCache;
-use self::monitor::Peeker;
+use self::monitor::LockMonitor;
 use self::store::Store;
-use self::ttl_index::Index;
-use self::waiters::Waiting;
+use self::ttl_index::TtlIndex;
+use self::waiters::WaiterTable;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -61,35 +62,35 @@ mod ttl_index;
 mod waiters;
 
 /// The first version of the wire protocol of MongoDB 4.4, the oldest that the driver supports.
-const OLDEST_WIRE_VERSION: i32 = 9;
-/// The maximum number of conflicts with other first steps on a name. Even one is rare.
+const MIN_WIRE_VERSION: i32 = 9;
+/// The maximum number of retries after conflicting upserts of a new name. Even one is rare.
 const MAX_CONFLICTS: u32 = 16;
-/// The pause between two `hello` commands to a set that elects a primary.
-const HELLO_PAUSE: Duration = Duration::from_millis(50);
+/// The delay between two `hello` commands while a replica set elects a primary.
+const HELLO_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The backend for MongoDB.
 pub(super) struct MongoDb {
-    shared: Arc<Shared>,
+    inner: Arc<MongoDbInner>,
     runtime: Handle,
 }
 
-/// Ends a client that was dropped without `close`. The driver's monitors and their connections would
-/// outlive the client by 10 s, and its change stream by minutes.
+/// Closes a client that was dropped without `close`. The driver's monitors and their connections
+/// would outlive the client by 10 s, and its change stream by minutes.
 impl Drop for MongoDb {
     fn drop(&mut self) {
-        drop(self.runtime.spawn(self.end()));
+        drop(self.runtime.spawn(self.shut_down()));
     }
 }
 
 /// The state that requests share. A request may outlive its [`MongoDb`].
-struct Shared {
+struct MongoDbInner {
     driver: Client,
     store: Arc<Store>,
     client: ClientId,
-    waiting: Arc<Waiting>,
-    watch: Watch,
+    waiters: Arc<WaiterTable>,
+    change_stream: ChangeStream,
     uncontended: UncontendedCache,
-    index: Index,
+    ttl_index: TtlIndex,
     request_timeout: Duration,
 }
 
@@ -107,20 +108,20 @@ impl MongoDb {
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let namespace = Namespace::parse(&settings.collection)?;
-        let limit = settings.connect_timeout;
+        let timeout = settings.connect_timeout;
         let connecting = async {
             let options = address::driver_options(target, settings).await?;
-            let server = Server::new(&options);
+            let deployment = Deployment::new(&options);
             let is_direct = options.direct_connection == Some(true);
             let driver = Client::with_options(options)
-                .map_err(|error| server.explain_url(&error, &target.url))?;
-            let store = Arc::new(Store::new(&driver, namespace, server));
+                .map_err(|error| deployment.explain_url(&error, &target.url))?;
+            let store = Arc::new(Store::new(&driver, namespace, deployment));
             handshake(&store, is_direct).await?;
             Ok(Self::new(driver, store, settings, events))
         };
-        match tokio::time::timeout(limit, connecting).await {
+        match tokio::time::timeout(timeout, connecting).await {
             Ok(connected) => connected,
-            Err(_) => Err(Error::no_reply(limit)),
+            Err(_) => Err(Error::no_reply(timeout)),
         }
     }
 
@@ -131,26 +132,27 @@ impl MongoDb {
         events: Arc<dyn EventSink>,
     ) -> Self {
         let client = ClientId::random();
-        let waiting = Arc::new(Waiting::default());
+        let waiters = Arc::new(WaiterTable::default());
         let request_timeout = settings.request_timeout;
-        let peeker = Peeker::new(store.clone(), waiting.clone(), events, client, request_timeout);
-        let shared = Shared {
+        let monitor =
+            LockMonitor::new(store.clone(), waiters.clone(), events, client, request_timeout);
+        let inner = MongoDbInner {
             driver,
             store,
             client,
-            waiting,
-            watch: Watch::new(peeker),
+            waiters,
+            change_stream: ChangeStream::new(monitor),
             uncontended: UncontendedCache::new(),
-            index: Index::default(),
+            ttl_index: TtlIndex::default(),
             request_timeout,
         };
-        MongoDb { shared: Arc::new(shared), runtime: Handle::current() }
+        MongoDb { inner: Arc::new(inner), runtime: Handle::current() }
     }
 
     /// Closes the change stream, then the driver.
-    fn end(&self) -> impl Future<Output = ()> + Send + 'static {
-        let stream = self.shared.watch.end();
-        let driver = self.shared.driver.clone();
+    fn shut_down(&self) -> impl Future<Output = ()> + Send + 'static {
+        let stream = self.inner.change_stream.close();
+        let driver = self.inner.driver.clone();
         async move {
             stream.await;
             driver.shutdown().immediate(true).await;
@@ -158,20 +160,20 @@ impl MongoDb {
     }
 }
 
-/// Checks that the set has a primary that accepts the password and supports locks.
+/// Checks that the replica set has a primary that accepts the password and supports locks.
 async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
     loop {
         let hello = match store.run(rawdoc! { "hello": 1 }).await {
             // Old servers know only this name.
-            Err(fault) if fault.is_unknown_command() => store.run(rawdoc! { "isMaster": 1 }).await,
-            answer => answer,
+            Err(error) if error.is_unknown_command() => store.run(rawdoc! { "isMaster": 1 }).await,
+            reply => reply,
         };
-        let hello = hello.map_err(|fault| store.explain(&fault))?;
+        let hello = hello.map_err(|error| store.explain(&error))?;
         if hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid") {
-            return Err(error::routers());
+            return Err(error::sharded_cluster_error());
         }
-        if hello.get_i32("maxWireVersion").is_ok_and(|version| version < OLDEST_WIRE_VERSION) {
-            return Err(error::too_old());
+        if hello.get_i32("maxWireVersion").is_ok_and(|version| version < MIN_WIRE_VERSION) {
+            return Err(error::old_server_error());
         }
         let flag = |field: &str| hello.get_bool(field).unwrap_or(false);
         if flag("isWritablePrimary") || flag("ismaster") {
@@ -179,21 +181,21 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
         }
         if is_direct {
             return Err(store
-                .server
+                .deployment
                 .unavailable("is a secondary; locks need the primary")
                 .permanent());
         }
         // The server was the primary a moment ago. The driver will soon notice that it stepped
         // down.
-        tokio::time::sleep(HELLO_PAUSE).await;
+        tokio::time::sleep(HELLO_RETRY_DELAY).await;
     }
 }
 
 impl Backend for MongoDb {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.acquire(&waiter, mode).await })
+        Box::pin(async move { inner.acquire(&waiter, mode).await })
     }
 
     fn release(
@@ -202,11 +204,11 @@ impl Backend for MongoDb {
         token: Option<Token>,
         tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let waiter = waiter.clone();
         // The waiter stops waiting now, not when the request is polled.
-        shared.waiting.leave(waiter.owner);
-        Box::pin(async move { shared.release(&waiter, token, tombstone, Duration::ZERO).await })
+        inner.waiters.remove(waiter.owner);
+        Box::pin(async move { inner.release(&waiter, token, tombstone, Duration::ZERO).await })
     }
 
     fn release_after(
@@ -216,87 +218,88 @@ impl Backend for MongoDb {
         tombstone: bool,
         left: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.release(&waiter, Some(token), tombstone, left).await })
+        Box::pin(async move { inner.release(&waiter, Some(token), tombstone, left).await })
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let shared = self.shared.clone();
-        let renewing = shared.renew(leases);
+        let inner = self.inner.clone();
+        let renewing = inner.renew(leases);
         Box::pin(async move { Ok(renewing.await) })
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { shared.inspect(&name).await })
+        Box::pin(async move { inner.inspect(&name).await })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.list().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.list().await })
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { shared.force_release(&name).await })
+        Box::pin(async move { inner.force_release(&name).await })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.guarantees().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.guarantees().await })
     }
 
     fn close(&self) -> ReplyFuture<()> {
         // The server may be dead. So this runs in its own task, and the caller may stop waiting.
-        let ending = self.runtime.spawn(self.end());
+        let closing = self.runtime.spawn(self.shut_down());
         Box::pin(async move {
-            let _ = ending.await;
+            let _ = closing.await;
             Ok(())
         })
     }
 }
 
-impl Shared {
+impl MongoDbInner {
     async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
         if mode != AcquireMode::Poll && waiter.limit == 1 && self.uncontended.contains(&waiter.name)
         {
-            let granted = self.short_grant(waiter).await;
-            match granted.map_err(|fault| self.store.explain(&fault))? {
+            let granted = self.fast_grant(waiter).await;
+            match granted.map_err(|error| self.store.explain(&error))? {
                 Some(token) => return Ok(AcquireReply::Granted(token, Validity::FullTtl)),
                 None => self.uncontended.remove(&waiter.name),
             }
         }
-        let answer = self.look(waiter, mode).await.map_err(|fault| self.store.explain(&fault))?;
-        let looked = document::looked(answer.as_ref(), waiter, self.client, mode)?;
-        match looked.look {
+        let reply = self.attempt(waiter, mode).await.map_err(|error| self.store.explain(&error))?;
+        let outcome = document::acquire_outcome(reply.as_ref(), waiter, self.client, mode)?;
+        match outcome.reply {
             AcquireReply::Queued(queued) => {
                 self.uncontended.remove(&waiter.name);
-                let (min_token, first, left) = (queued.min_token, queued.first, looked.left);
+                let (min_token, first, left) =
+                    (queued.min_token, queued.first, outcome.recheck_after);
                 let now = Instant::now();
-                self.waiting.enter(waiter.owner, &waiter.name, min_token, first, left, now);
-                self.watch.start();
-                self.index.start(&self.store);
+                self.waiters.insert(waiter.owner, &waiter.name, min_token, first, left, now);
+                self.change_stream.start();
+                self.ttl_index.start(&self.store);
             }
-            AcquireReply::Granted(..) => self.waiting.leave(waiter.owner),
+            AcquireReply::Granted(..) => self.waiters.remove(waiter.owner),
             AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {
                 self.uncontended.remove(&waiter.name);
-                self.waiting.leave(waiter.owner);
+                self.waiters.remove(waiter.owner);
             }
         }
-        Ok(looked.look)
+        Ok(outcome.reply)
     }
 
-    async fn look(
+    async fn attempt(
         &self,
         waiter: &LockRequest,
         mode: AcquireMode,
-    ) -> Result<Option<Document>, Fault> {
-        let fields = document::look_fields(waiter.owner);
-        let pipeline = || pipeline::contend(waiter, self.client, mode);
-        self.step(waiter, pipeline, mode != AcquireMode::Poll, fields).await
+    ) -> Result<Option<Document>, RequestError> {
+        let fields = document::acquire_projection(waiter.owner);
+        let pipeline = || pipeline::acquire(waiter, self.client, mode);
+        self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await
     }
 
     async fn release(
@@ -304,56 +307,61 @@ impl Shared {
         waiter: &LockRequest,
         token: Option<Token>,
         tombstone: bool,
-        rest: Duration,
+        cooldown: Duration,
     ) -> Result<ReleaseReply> {
         if let Some(token) = token
             && !tombstone
-            && rest.is_zero()
+            && cooldown.is_zero()
             && waiter.limit == 1
             && self.uncontended.contains(&waiter.name)
         {
-            let released = self.short_release(waiter, token).await;
-            if released.map_err(|fault| self.store.explain(&fault))? {
+            let released = self.fast_release(waiter, token).await;
+            if released.map_err(|error| self.store.explain(&error))? {
                 return Ok(ReleaseReply::Released);
             }
             self.uncontended.remove(&waiter.name);
         }
-        let pipeline = || pipeline::release(waiter, self.client, tombstone, rest);
-        let ending = self.step(waiter, pipeline, tombstone, document::release_fields(token)).await;
-        let answer = ending.map_err(|fault| self.store.explain(&fault))?;
-        let ended = document::ended(answer.as_ref(), waiter.name.as_str(), token)?;
-        if ended.uncontended && token.is_some() {
+        let pipeline = || pipeline::release(waiter, self.client, tombstone, cooldown);
+        let releasing = self
+            .run_pipeline(waiter, pipeline, tombstone, document::release_projection(token))
+            .await;
+        let reply = releasing.map_err(|error| self.store.explain(&error))?;
+        let outcome = document::release_outcome(reply.as_ref(), waiter.name.as_str(), token)?;
+        if outcome.uncontended && token.is_some() {
             self.uncontended.add(&waiter.name);
         } else {
             self.uncontended.remove(&waiter.name);
         }
-        Ok(ended.verdict)
+        Ok(outcome.reply)
     }
 
-    /// Sends a full step, and sends it again after a conflict with another first step on the name.
-    async fn step(
+    /// Sends a full pipeline, and retries if its upsert conflicts with another one.
+    async fn run_pipeline(
         &self,
         waiter: &LockRequest,
         pipeline: impl Fn() -> RawArrayBuf,
         upsert: bool,
         fields: RawDocumentBuf,
-    ) -> Result<Option<Document>, Fault> {
-        let limit = self.limit(waiter.ttl);
+    ) -> Result<Option<Document>, RequestError> {
+        let timeout = self.timeout_for(waiter.ttl);
         let mut conflicts = 0;
         loop {
             let filter = rawdoc! { "_id": waiter.name.as_str() };
-            let answer = self.store.step(filter, pipeline(), upsert, fields.clone(), limit).await;
-            match answer {
-                Err(fault) if fault.is_duplicate_key() && conflicts < MAX_CONFLICTS => {
+            let reply = self
+                .store
+                .find_and_modify(filter, pipeline(), upsert, fields.clone(), timeout)
+                .await;
+            match reply {
+                Err(error) if error.is_duplicate_key() && conflicts < MAX_CONFLICTS => {
                     conflicts += 1
                 }
-                answer => return answer,
+                reply => return reply,
             }
         }
     }
 
     /// Returns how long one request for a lock with this ttl may take.
-    fn limit(&self, ttl: Duration) -> Duration {
+    fn timeout_for(&self, ttl: Duration) -> Duration {
         PollSchedule::SLOW.request_limit(ttl, self.request_timeout)
     }
 }

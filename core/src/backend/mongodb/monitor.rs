@@ -1,5 +1,6 @@
-//! Reads that show when a look is worth its write. They are only hints, because a majority may not
-//! have the data yet.
+//! Reads the documents of contended locks, and wakes a waiter when its poll can succeed. A read is
+//! cheaper than a poll, which is a write. Reads are only hints, because a majority may not have the
+//! data yet.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,113 +12,115 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::document;
-use super::error::Fault;
+use super::error::RequestError;
 use super::store::Store;
-use super::waiters::{Peeked, Waiting};
+use super::waiters::{LockSnapshot, WaiterTable};
 use crate::backend::EventSink;
 use crate::name::Name;
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::clock::Instant;
 
-/// The shortest and the longest pause between reads while no change stream reports handovers.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
-/// The pause after a failed read.
-const AFTER_FAULT: Duration = Duration::from_millis(250);
+/// The bounds of the interval between reads while no change stream reports handovers.
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// The delay after a failed read.
+const READ_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The maximum number of names in one command.
-const NAMES: usize = 1000;
+const MAX_NAMES_PER_READ: usize = 1000;
 
-pub(super) struct Peeker {
+/// Decides with reads when the waiters of this client should poll.
+pub(super) struct LockMonitor {
     pub(super) store: Arc<Store>,
-    pub(super) waiting: Arc<Waiting>,
+    pub(super) waiters: Arc<WaiterTable>,
     pub(super) events: Arc<dyn EventSink>,
     pub(super) client: ClientId,
-    pub(super) limit: Duration,
+    pub(super) request_timeout: Duration,
     /// True while no change stream reports handovers, so reads have to find them.
     pub(super) polling: AtomicBool,
-    all_wanted: AtomicBool,
-    changed: Notify,
+    read_all_requested: AtomicBool,
+    rescheduled: Notify,
 }
 
-impl Peeker {
+impl LockMonitor {
     pub(super) fn new(
         store: Arc<Store>,
-        waiting: Arc<Waiting>,
+        waiters: Arc<WaiterTable>,
         events: Arc<dyn EventSink>,
         client: ClientId,
-        limit: Duration,
+        request_timeout: Duration,
     ) -> Self {
-        Peeker {
+        LockMonitor {
             store,
-            waiting,
+            waiters,
             events,
             client,
-            limit,
+            request_timeout,
             polling: AtomicBool::new(false),
-            all_wanted: AtomicBool::new(false),
-            changed: Notify::new(),
+            read_all_requested: AtomicBool::new(false),
+            rescheduled: Notify::new(),
         }
     }
 
     /// Reads all names with waiters, because the change stream may have missed handovers.
-    pub(super) fn peek_all(&self) {
-        self.all_wanted.store(true, Ordering::Release);
-        self.changed.notify_one();
+    pub(super) fn read_all(&self) {
+        self.read_all_requested.store(true, Ordering::Release);
+        self.rescheduled.notify_one();
     }
 
     /// Recalculates when the next read is due.
     pub(super) fn reschedule(&self) {
-        self.changed.notify_one();
+        self.rescheduled.notify_one();
     }
 
     /// Reads names when they are due. Never returns, so the caller has to cancel it.
     pub(super) async fn run(&self) {
-        let mut pause = PAUSES.0;
+        let mut interval = MIN_READ_INTERVAL;
         loop {
             let polling = self.polling.load(Ordering::Acquire);
             let wait =
-                if polling { pause } else { Instant::now().until(self.waiting.next_check()) };
+                if polling { interval } else { Instant::now().until(self.waiters.next_read_at()) };
             tokio::select! {
-                () = sleep(wait) => pause = (pause * 3 / 2).min(PAUSES.1),
-                () = self.changed.notified() => {
-                    pause = PAUSES.0;
+                () = sleep(wait) => interval = (interval * 3 / 2).min(MAX_READ_INTERVAL),
+                () = self.rescheduled.notified() => {
+                    interval = MIN_READ_INTERVAL;
                     // A new waiter only changes the schedule, and needs no read yet.
-                    if !self.all_wanted.load(Ordering::Acquire) {
+                    if !self.read_all_requested.load(Ordering::Acquire) {
                         continue;
                     }
                 }
             }
-            let all = self.all_wanted.swap(false, Ordering::AcqRel) || polling;
-            let names = self.waiting.names((!all).then(Instant::now));
-            for names in names.chunks(NAMES) {
-                if self.peek(names).await {
-                    pause = PAUSES.0;
+            let all = self.read_all_requested.swap(false, Ordering::AcqRel) || polling;
+            let names = self.waiters.names_to_read((!all).then(Instant::now));
+            for names in names.chunks(MAX_NAMES_PER_READ) {
+                if self.read_and_wake(names).await {
+                    interval = MIN_READ_INTERVAL;
                 }
             }
         }
     }
 
-    /// Reads these names, and wakes the waiters that must look. Returns true if there are any.
-    async fn peek(&self, names: &[Name]) -> bool {
-        let rows = match timeout(self.limit, self.read(names)).await {
+    /// Reads these names, and wakes the waiters that must poll. Returns true if there are any.
+    async fn read_and_wake(&self, names: &[Name]) -> bool {
+        let rows = match timeout(self.request_timeout, self.read(names)).await {
             Ok(Ok(rows)) => rows,
-            Ok(Err(fault)) => {
-                tracing::debug!(error = %self.store.explain(&fault), "cannot read the holders");
-                self.waiting.postpone(names, Instant::now().plus(AFTER_FAULT));
+            Ok(Err(error)) => {
+                tracing::debug!(error = %self.store.explain(&error), "cannot read the holders");
+                self.waiters.postpone(names, Instant::now().plus(READ_RETRY_DELAY));
                 return false;
             }
             Err(_) => {
-                self.waiting.postpone(names, Instant::now().plus(AFTER_FAULT));
+                self.waiters.postpone(names, Instant::now().plus(READ_RETRY_DELAY));
                 return false;
             }
         };
-        let looks = self.waiting.judge(names, &rows, Instant::now());
-        for &owner in &looks {
+        let to_wake = self.waiters.select_to_wake(names, &rows, Instant::now());
+        for &owner in &to_wake {
             self.events.changed(owner);
         }
-        !looks.is_empty()
+        !to_wake.is_empty()
     }
 
-    async fn read(&self, names: &[Name]) -> Result<HashMap<String, Peeked>, Fault> {
+    async fn read(&self, names: &[Name]) -> Result<HashMap<String, LockSnapshot>, RequestError> {
         let ids: RawArrayBuf = names.iter().map(Name::as_str).collect();
         let is_date = rawdoc! { "$and": [
             { "$eq": [{ "$type": "$u" }, "date"] },
@@ -129,7 +132,7 @@ impl Peeker {
             "as": "h",
             "cond": { "$eq": ["$$h.v.c", self.client.to_string()] },
         } };
-        let answer = self
+        let reply = self
             .store
             .run(rawdoc! {
                 "aggregate": self.store.collection.as_str(),
@@ -146,35 +149,39 @@ impl Peeker {
                         ] },
                     } },
                 ],
-                "cursor": { "batchSize": NAMES as i32 },
-                "maxTimeMS": super::pipeline::millis(self.limit).max(1),
+                "cursor": { "batchSize": MAX_NAMES_PER_READ as i32 },
+                "maxTimeMS": super::pipeline::millis(self.request_timeout).max(1),
             })
             .await?;
-        let rows = answer.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch"));
+        let rows = reply.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch"));
         Ok(rows.map_or_else(
             |_| HashMap::new(),
             |rows| {
-                rows.iter().filter_map(Bson::as_document).filter_map(|row| self.row(row)).collect()
+                rows.iter()
+                    .filter_map(Bson::as_document)
+                    .filter_map(|row| self.parse_row(row))
+                    .collect()
             },
         ))
     }
 
-    fn row(&self, row: &Document) -> Option<(String, Peeked)> {
+    fn parse_row(&self, row: &Document) -> Option<(String, LockSnapshot)> {
         let name = row.get_str("_id").ok()?.to_owned();
-        let first = row.get_str("n").ok().and_then(|text| document::word(text, self.client));
-        let peeked = Peeked {
+        let first =
+            row.get_str("n").ok().and_then(|text| document::parse_waiter_ref(text, self.client));
+        let snapshot = LockSnapshot {
             holders: row.get_array("holders").map_or_else(
                 |_| Vec::new(),
-                |holders| holders.iter().filter_map(owner_in).collect(),
+                |holders| holders.iter().filter_map(holder_owner_id).collect(),
             ),
             first: first.map(|(owner, _)| owner),
-            left: row.get_i64("left").unwrap_or(i64::MIN / 2),
+            left_ms: row.get_i64("left").unwrap_or(i64::MIN / 2),
         };
-        Some((name, peeked))
+        Some((name, snapshot))
     }
 }
 
 /// Returns the owner id in an entry of the holders.
-fn owner_in(holder: &Bson) -> Option<OwnerId> {
+fn holder_owner_id(holder: &Bson) -> Option<OwnerId> {
     holder.as_document()?.get_str("k").ok()?.strip_prefix('o')?.parse().ok()
 }

@@ -6,7 +6,7 @@ use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use mongodb::{ClientSession, Database};
 
 use super::address::Namespace;
-use super::error::{Fault, Server};
+use super::error::{Deployment, RequestError};
 use super::pipeline;
 use crate::error::{Error, Result};
 
@@ -14,24 +14,28 @@ use crate::error::{Error, Result};
 pub(super) struct Store {
     pub(super) database: Database,
     pub(super) collection: String,
-    pub(super) server: Server,
+    pub(super) deployment: Deployment,
 }
 
 impl Store {
-    pub(super) fn new(client: &mongodb::Client, namespace: Namespace, server: Server) -> Self {
+    pub(super) fn new(
+        client: &mongodb::Client,
+        namespace: Namespace,
+        deployment: Deployment,
+    ) -> Self {
         let Namespace { database, collection } = namespace;
-        Store { database: client.database(&database), collection, server }
+        Store { database: client.database(&database), collection, deployment }
     }
 
-    /// Runs one step on one document. Returns the document after the step.
-    pub(super) async fn step(
+    /// Runs a pipeline on one document, and returns the updated document.
+    pub(super) async fn find_and_modify(
         &self,
         filter: RawDocumentBuf,
         pipeline: RawArrayBuf,
         upsert: bool,
         fields: RawDocumentBuf,
-        limit: Duration,
-    ) -> Result<Option<Document>, Fault> {
+        timeout: Duration,
+    ) -> Result<Option<Document>, RequestError> {
         let command = rawdoc! {
             "findAndModify": self.collection.as_str(),
             "query": filter,
@@ -39,11 +43,11 @@ impl Store {
             "new": true,
             "upsert": upsert,
             "fields": fields,
-            "writeConcern": majority(),
-            "maxTimeMS": pipeline::millis(limit).max(1),
+            "writeConcern": majority_write_concern(),
+            "maxTimeMS": pipeline::millis(timeout).max(1),
         };
-        let mut answer = self.run(command).await?;
-        match answer.remove("value") {
+        let mut reply = self.run(command).await?;
+        match reply.remove("value") {
             Some(mongodb::bson::Bson::Document(document)) => Ok(Some(document)),
             _ => Ok(None),
         }
@@ -53,50 +57,50 @@ impl Store {
     pub(super) async fn update(
         &self,
         statements: RawArrayBuf,
-        limit: Duration,
-    ) -> Result<usize, Fault> {
+        timeout: Duration,
+    ) -> Result<usize, RequestError> {
         let command = rawdoc! {
             "update": self.collection.as_str(),
             "updates": statements,
             "ordered": false,
-            "writeConcern": majority(),
-            "maxTimeMS": pipeline::millis(limit).max(1),
+            "writeConcern": majority_write_concern(),
+            "maxTimeMS": pipeline::millis(timeout).max(1),
         };
-        let answer = self.run(command).await?;
-        Ok(usize::try_from(answer.get_i32("n").unwrap_or(0)).unwrap_or(0))
+        let reply = self.run(command).await?;
+        Ok(usize::try_from(reply.get_i32("n").unwrap_or(0)).unwrap_or(0))
     }
 
-    /// Runs a command on the primary. An answer without a majority is an error, because the change
+    /// Runs a command on the primary. A reply without a majority is an error, because the change
     /// may still be undone. The driver doesn't check this in commands that it doesn't know.
-    pub(super) async fn run(&self, command: RawDocumentBuf) -> Result<Document, Fault> {
-        acknowledged(self.database.run_raw_command(command).await?)
+    pub(super) async fn run(&self, command: RawDocumentBuf) -> Result<Document, RequestError> {
+        require_majority(self.database.run_raw_command(command).await?)
     }
 
     /// Runs a command in a session. A cursor works only in the session that opened it.
-    pub(super) async fn run_in(
+    pub(super) async fn run_in_session(
         &self,
         session: &mut ClientSession,
         command: RawDocumentBuf,
-    ) -> Result<Document, Fault> {
-        acknowledged(self.database.run_raw_command(command).session(session).await?)
+    ) -> Result<Document, RequestError> {
+        require_majority(self.database.run_raw_command(command).session(session).await?)
     }
 
-    pub(super) fn explain(&self, fault: &Fault) -> Error {
-        self.server.explain(fault)
+    pub(super) fn explain(&self, error: &RequestError) -> Error {
+        self.deployment.explain(error)
     }
 }
 
 /// Returns the write concern of each change. The URL can't weaken it, because a change without a
 /// majority may be undone.
-fn majority() -> RawDocumentBuf {
+fn majority_write_concern() -> RawDocumentBuf {
     rawdoc! { "w": "majority", "j": true }
 }
 
-fn acknowledged(answer: Document) -> Result<Document, Fault> {
+fn require_majority(reply: Document) -> Result<Document, RequestError> {
     let text = |error: &Document| error.get_str("errmsg").unwrap_or("no reason given").to_owned();
-    match answer.get_document("writeConcernError") {
-        Ok(error) => Err(Fault::Unacknowledged(text(error))),
-        Err(_) => Ok(answer),
+    match reply.get_document("writeConcernError") {
+        Ok(error) => Err(RequestError::Unacknowledged(text(error))),
+        Err(_) => Ok(reply),
     }
 }
 
@@ -106,13 +110,13 @@ mod tests {
     use mongodb::bson::doc;
 
     #[test]
-    fn g1_an_answer_without_a_majority_is_none() {
-        let answer = doc! { "ok": 1.0, "value": { "t": 1_i64 } };
-        assert!(acknowledged(answer.clone()).is_ok());
-        let mut answer = answer;
-        answer.insert("writeConcernError", doc! { "code": 64, "errmsg": "waiting timed out" });
+    fn g1_a_reply_without_a_majority_is_an_error() {
+        let reply = doc! { "ok": 1.0, "value": { "t": 1_i64 } };
+        assert!(require_majority(reply.clone()).is_ok());
+        let mut reply = reply;
+        reply.insert("writeConcernError", doc! { "code": 64, "errmsg": "waiting timed out" });
         assert!(
-            matches!(acknowledged(answer), Err(Fault::Unacknowledged(text)) if text == "waiting timed out")
+            matches!(require_majority(reply), Err(RequestError::Unacknowledged(text)) if text == "waiting timed out")
         );
     }
 }

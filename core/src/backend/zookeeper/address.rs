@@ -1,6 +1,6 @@
 //! The servers in a ZooKeeper URL and the root of the locks, checked before any I/O.
 
-use super::escape::{decode, escape, is_accepted};
+use super::escape::{decode, escape, is_valid_in_path};
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -22,9 +22,9 @@ impl Address {
     /// Parses the URL. Errors never quote the URL, because it may contain a password.
     pub(super) fn parse(target: &BackendUrl) -> Result<Self> {
         let rest = target.after_scheme();
-        let rest = rest.strip_prefix("//").ok_or_else(|| refused("// is missing"))?;
+        let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
         if rest.contains(['?', '#']) {
-            return Err(refused("it has options that ZooKeeper does not know, after ? or #"));
+            return Err(invalid_url("it has unknown options after ? or #"));
         }
         let (authority, path) = match rest.find('/') {
             Some(slash) => rest.split_at(slash),
@@ -36,12 +36,12 @@ impl Address {
         };
         let hosts: Vec<String> = hosts.split(',').map(str::to_owned).collect();
         if !hosts.iter().all(|host| is_host(host)) {
-            return Err(refused("a host or port does not parse"));
+            return Err(invalid_url("a host or port is malformed"));
         }
-        let chroot = decode(path).ok_or_else(|| refused("the chroot has a stray %"))?;
+        let chroot = decode(path).ok_or_else(|| invalid_url("the chroot has a stray %"))?;
         let chroot = chroot.trim_end_matches('/').to_owned();
         if !chroot.is_empty() {
-            check_path(&chroot).map_err(|fault| refused(&format!("the chroot {fault}")))?;
+            check_path(&chroot).map_err(|error| invalid_url(&format!("the chroot {error}")))?;
         }
         Ok(Address { hosts, chroot, digest: user.map(digest).transpose()? })
     }
@@ -55,17 +55,17 @@ impl std::fmt::Debug for Address {
 
 fn digest(user: &str) -> Result<String> {
     let (name, password) =
-        user.split_once(':').ok_or_else(|| refused("it has a user name without a password"))?;
+        user.split_once(':').ok_or_else(|| invalid_url("it has a user name without a password"))?;
     match (decode(name), decode(password)) {
         (Some(name), Some(password)) if !name.is_empty() && !name.contains(':') => {
             Ok(format!("{name}:{password}"))
         }
-        _ => Err(refused("the user name is empty or has a colon, or a % is stray")),
+        _ => Err(invalid_url("the user name is empty or has a colon, or there is a stray %")),
     }
 }
 
-fn refused(why: &str) -> Error {
-    Error::invalid(format!("the ZooKeeper URL is not valid: {why}; {ALLOWED}"))
+fn invalid_url(reason: &str) -> Error {
+    Error::invalid(format!("the ZooKeeper URL is not valid: {reason}; {ALLOWED}"))
 }
 
 fn is_host(host: &str) -> bool {
@@ -84,8 +84,8 @@ fn is_host(host: &str) -> bool {
         },
     };
     let has_port = port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
-    let is_sign = |sign: char| sign.is_alphanumeric() || "-._:%".contains(sign);
-    has_port && !name.is_empty() && name.chars().all(is_sign)
+    let is_host_char = |character: char| character.is_alphanumeric() || "-._:%".contains(character);
+    has_port && !name.is_empty() && name.chars().all(is_host_char)
 }
 
 /// Checks an absolute path. The error continues a sentence about the path.
@@ -97,8 +97,8 @@ fn check_path(path: &str) -> std::result::Result<(), &'static str> {
         match element {
             "" => return Err("has an empty element"),
             "." | ".." => return Err("has an element . or .."),
-            _ if !element.chars().all(is_accepted) => {
-                return Err("has a character that ZooKeeper refuses");
+            _ if !element.chars().all(is_valid_in_path) => {
+                return Err("has a character that ZooKeeper rejects");
             }
             _ => {}
         }
@@ -112,26 +112,26 @@ pub(super) struct Root {
     /// The path without a slash at its end; empty for `/`.
     path: String,
     /// True for the root of the whole ensemble, which already has a node `zookeeper`.
-    is_top: bool,
+    is_ensemble_root: bool,
 }
 
 impl Root {
     pub(super) fn new(root: &str, chroot: &str) -> Result<Self> {
         let path = if root == "/" { "" } else { root };
         if root != "/" {
-            check_path(path).map_err(|fault| {
+            check_path(path).map_err(|error| {
                 Error::invalid(format!(
-                    "root is {root:?}, which {fault}; expected an absolute path such as /fencelock, or /"
+                    "root is {root:?}, which {error}; expected an absolute path such as /fencelock, or /"
                 ))
             })?;
         }
-        let is_system = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
-        if is_system(&format!("{chroot}{path}")) {
+        let is_reserved = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
+        if is_reserved(&format!("{chroot}{path}")) {
             return Err(Error::invalid(
-                "root is below /zookeeper, which is the servers' own; expected an absolute path such as /fencelock, or /",
+                "root is below /zookeeper, which is reserved; expected an absolute path such as /fencelock, or /",
             ));
         }
-        Ok(Root { path: path.to_owned(), is_top: path.is_empty() && chroot.is_empty() })
+        Ok(Root { path: path.to_owned(), is_ensemble_root: path.is_empty() && chroot.is_empty() })
     }
 
     /// Returns the path for a request.
@@ -139,11 +139,11 @@ impl Root {
         if self.path.is_empty() { "/" } else { &self.path }
     }
 
-    /// Returns the node of a lock. The nodes of its waiters are its children.
+    /// Returns the path of a lock directory. The nodes of its waiters are its children.
     pub(super) fn directory(&self, name: &Name) -> Result<String> {
-        if self.is_top && name.as_str() == "zookeeper" {
+        if self.is_ensemble_root && name.as_str() == "zookeeper" {
             return Err(Error::invalid(
-                "no lock can have this name when root is /: the node /zookeeper is the servers' own",
+                "no lock can have this name when root is /: the node /zookeeper is reserved",
             ));
         }
         Ok(self.child(&escape(name.as_str())))
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn g10_urls_that_do_not_parse_are_refused_and_show_no_password() {
+    fn g10_urls_that_do_not_parse_are_rejected_and_show_no_password() {
         for url in [
             "zookeeper:h",
             "zookeeper://",
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn g10_a_root_is_an_absolute_path_outside_the_servers_own() {
+    fn g10_a_root_is_an_absolute_path_outside_the_reserved_node() {
         for root in ["", "x", "/x/", "//", "/a//b", "/.", "/a/..", "/🔒", "/zookeeper/x"] {
             assert_eq!(
                 Root::new(root, "").unwrap_err().kind().code(),

@@ -1,198 +1,211 @@
-//! Creates a waiter's node, and the parent nodes if they are missing. If the answer is lost, it
+//! Creates a waiter's node, and the parent nodes if they are missing. If the reply is lost, it
 //! finds the node again.
 
 use std::future::pending;
 
 use futures_util::future::{join, join_all};
 
-use super::error::Fault;
-use super::heartbeat::NOBODY;
-use super::layout::{self, Note};
-use super::node::{Standing, Visit};
+use super::error::RequestError;
+use super::heartbeat::MISSING_NODE;
+use super::layout::{self, NodeData};
+use super::node::{NodeState, NodeTask};
 use super::sequence::sequence;
-use super::session::Node;
+use super::session::NodeStat;
 use crate::options::NodeLayout;
 use crate::runtime::clock::Instant;
 
-/// The maximum number of times that the parent nodes are created again. The servers can remove
-/// empty ones at any moment.
-const ROUNDS: u32 = 5;
+/// The maximum number of times that missing parent nodes are created. The servers can remove empty
+/// ones at any moment.
+const MAX_DIRECTORY_RETRIES: u32 = 5;
 
-/// The result of searching for a node after a lost answer.
-enum Found {
-    Ours(String, Node),
-    Nothing,
+/// The result of searching for a node after a lost reply.
+enum SearchResult {
+    Found(String, NodeStat),
+    NotFound,
     /// A node with this owner id in another session. It ends with that session, so it can't be
     /// used.
-    Elsewhere,
+    InOtherSession,
 }
 
-impl Visit<'_> {
+impl NodeTask<'_> {
     /// Creates the node. Also returns the children that were listed afterwards on the same
-    /// connection. They include every node before the new one. Returns `None` if the waiter left
-    /// before the request was sent.
-    pub(super) async fn enter(&self) -> Result<Option<(String, Node, Option<Vec<String>>)>, Fault> {
+    /// connection. They include every node before the new one. Returns `None` if the waiter
+    /// withdrew before the request was sent.
+    pub(super) async fn create_node(
+        &self,
+    ) -> Result<Option<(String, NodeStat, Option<Vec<String>>)>, RequestError> {
         let session = self.session();
-        let name = layout::prefix(self.layout.nodes, self.seat.owner(), self.seat.limit());
+        let name = layout::prefix(self.layout.naming, self.node.owner(), self.node.limit());
         let prefix = format!("{}/{name}", self.directory);
-        let note = self.seat.note();
-        let mut rounds = 0;
+        let data = self.node.data();
+        let mut retries = 0;
         loop {
             self.connected().await;
-            if self.seat.is_leaving() {
+            if self.node.is_releasing() {
                 return Ok(None);
             }
-            if !self.keeper.may_delete_in(self.directory) {
-                match self.probe().await {
-                    Err(Fault::ReplyLost) => {
-                        self.pause().await;
+            if !self.heartbeat.may_delete_in(self.directory) {
+                match self.check_delete_permission().await {
+                    Err(RequestError::ReplyLost) => {
+                        self.wait_before_retry().await;
                         continue;
                     }
-                    Err(Fault::Ended) => return pending().await,
+                    Err(RequestError::SessionEnded) => return pending().await,
                     probed => probed?,
                 }
             }
             let sent = Instant::now();
-            let created = session.create(&prefix, &note);
+            let created = session.create(&prefix, &data);
             let (created, listed) = join(created, session.list(self.directory)).await;
             match created {
-                Ok((path, node)) => {
-                    self.keeper.written(sent);
-                    self.keeper.created(node, sent);
-                    if node.owner != session.id() {
-                        self.keeper.abandon("its node belongs to another session");
+                Ok((path, stat)) => {
+                    self.heartbeat.record_write(sent);
+                    self.heartbeat.record_creation_time(stat, sent);
+                    if stat.ephemeral_owner != session.id() {
+                        self.heartbeat.abandon("its node belongs to another session");
                         return pending().await;
                     }
-                    return Ok(Some((path, node, listed.ok())));
+                    return Ok(Some((path, stat, listed.ok())));
                 }
-                Err(Fault::NoNode) => {
-                    self.keeper.written(sent);
-                    rounds += 1;
-                    if rounds > ROUNDS {
-                        return Err(Fault::NoNode);
+                Err(RequestError::NoNode) => {
+                    self.heartbeat.record_write(sent);
+                    retries += 1;
+                    if retries > MAX_DIRECTORY_RETRIES {
+                        return Err(RequestError::NoNode);
                     }
-                    self.make_directory().await?;
+                    self.create_directory().await?;
                 }
-                Err(Fault::ReplyLost) => match self.find(&name).await? {
-                    Found::Ours(path, node) => return Ok(Some((path, node, None))),
-                    Found::Nothing => {}
-                    Found::Elsewhere => {
-                        self.stand(Standing::Gone);
+                Err(RequestError::ReplyLost) => match self.find(&name).await? {
+                    SearchResult::Found(path, stat) => return Ok(Some((path, stat, None))),
+                    SearchResult::NotFound => {}
+                    SearchResult::InOtherSession => {
+                        self.set_state(NodeState::Gone);
                         return pending().await;
                     }
                 },
-                Err(Fault::Ended) => return pending().await,
-                Err(fault) => {
-                    if fault.is_answer_to_a_write() {
-                        self.keeper.written(sent);
+                Err(RequestError::SessionEnded) => return pending().await,
+                Err(error) => {
+                    if error.acknowledges_write() {
+                        self.heartbeat.record_write(sent);
                     }
-                    return Err(fault);
+                    return Err(error);
                 }
             }
         }
     }
 
-    /// Checks that this client may delete nodes here, because the parent node decides that. Without
-    /// this check, a missing permission would only show at the release.
-    async fn probe(&self) -> Result<(), Fault> {
-        let nobody = format!("{}/{NOBODY}", self.directory);
+    /// Checks that this client may delete nodes in the lock directory. Otherwise, a missing
+    /// permission would only show at the release.
+    async fn check_delete_permission(&self) -> Result<(), RequestError> {
+        let missing_node = format!("{}/{MISSING_NODE}", self.directory);
         let sent = Instant::now();
-        let probed = self.session().delete(&nobody).await;
+        let probed = self.session().delete(&missing_node).await;
         match probed {
-            Ok(()) | Err(Fault::NoNode) => {
-                self.keeper.written(sent);
-                self.keeper.found_deletable(self.directory);
+            Ok(()) | Err(RequestError::NoNode) => {
+                self.heartbeat.record_write(sent);
+                self.heartbeat.remember_deletable(self.directory);
                 Ok(())
             }
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         }
     }
 
     /// Creates the parent nodes, topmost first. Sends all requests at once.
-    async fn make_directory(&self) -> Result<(), Fault> {
+    async fn create_directory(&self) -> Result<(), RequestError> {
         let mut paths = self.layout.root.ancestors();
         paths.push(self.directory.to_owned());
         let sent = Instant::now();
         let session = self.session();
-        // Each call sends its request at once. `join_all` only waits for the answers.
-        let made: Vec<_> = paths.iter().map(|path| session.create_container(path)).collect();
-        let made = join_all(made).await;
-        if made.iter().any(|made| match made {
+        // Each call sends its request at once. `join_all` only waits for the replies.
+        let results: Vec<_> = paths.iter().map(|path| session.create_container(path)).collect();
+        let results = join_all(results).await;
+        if results.iter().any(|result| match result {
             Ok(()) => true,
-            Err(fault) => fault.is_answer_to_a_write(),
+            Err(error) => error.acknowledges_write(),
         }) {
-            self.keeper.written(sent);
+            self.heartbeat.record_write(sent);
         }
-        let refused = made.contains(&Err(Fault::NoAuth));
-        match made.into_iter().next_back() {
+        let denied = results.contains(&Err(RequestError::NoAuth));
+        match results.into_iter().next_back() {
             // A missing permission matters only if the last node couldn't be created.
-            Some(Err(Fault::NoNode | Fault::NoAuth)) if refused => Err(Fault::NoAuth),
-            Some(Err(Fault::NoNode | Fault::NodeExists | Fault::ReplyLost | Fault::Ended)) => {
-                Ok(())
+            Some(Err(RequestError::NoNode | RequestError::NoAuth)) if denied => {
+                Err(RequestError::NoAuth)
             }
-            Some(Err(fault)) => Err(fault),
+            Some(Err(
+                RequestError::NoNode
+                | RequestError::NodeExists
+                | RequestError::ReplyLost
+                | RequestError::SessionEnded,
+            )) => Ok(()),
+            Some(Err(error)) => Err(error),
             Some(Ok(())) | None => {
-                self.keeper.found_deletable(self.directory);
+                self.heartbeat.remember_deletable(self.directory);
                 Ok(())
             }
         }
     }
 
-    /// Searches for the node after the answer to its create was lost.
+    /// Searches for the node after the reply to its create was lost.
     ///
     /// A sync comes first, because the server may lag behind the leader. If the node is missing
     /// then, it never appears later. The leader rejects requests from a connection that the session
     /// has left.
-    async fn find(&self, name: &str) -> Result<Found, Fault> {
+    async fn find(&self, name: &str) -> Result<SearchResult, RequestError> {
         let session = self.session();
         loop {
             self.connected().await;
             let synced = session.sync(self.directory);
             let (synced, listed) = join(synced, session.list(self.directory)).await;
             let children = match (synced, listed) {
-                (_, Err(Fault::NoNode)) => return Ok(Found::Nothing),
+                (_, Err(RequestError::NoNode)) => return Ok(SearchResult::NotFound),
                 (Ok(()), Ok(children)) => children,
-                (Err(fault), _) | (_, Err(fault)) => match fault {
-                    Fault::ReplyLost => {
-                        self.pause().await;
+                (Err(error), _) | (_, Err(error)) => match error {
+                    RequestError::ReplyLost => {
+                        self.wait_before_retry().await;
                         continue;
                     }
-                    Fault::Ended => return pending().await,
-                    fault => return Err(fault),
+                    RequestError::SessionEnded => return pending().await,
+                    error => return Err(error),
                 },
             };
             match self.find_among(name, children).await {
-                Err(Fault::ReplyLost) => self.pause().await,
-                Err(Fault::Ended) => return pending().await,
+                Err(RequestError::ReplyLost) => self.wait_before_retry().await,
+                Err(RequestError::SessionEnded) => return pending().await,
                 found => return found,
             }
         }
     }
 
-    async fn find_among(&self, name: &str, children: Vec<String>) -> Result<Found, Fault> {
+    async fn find_among(
+        &self,
+        name: &str,
+        children: Vec<String>,
+    ) -> Result<SearchResult, RequestError> {
         let session = self.session();
-        let is_ours = |child: &String| child.starts_with(name) && sequence(child).is_some();
-        for child in children.into_iter().filter(is_ours) {
+        let is_own = |child: &String| child.starts_with(name) && sequence(child).is_some();
+        for child in children.into_iter().filter(is_own) {
             let path = format!("{}/{child}", self.directory);
-            if self.layout.nodes == NodeLayout::Plain {
+            if self.layout.naming == NodeLayout::Plain {
                 // In this layout, only the content of the node shows its owner.
                 match session.read(&path).await {
-                    Ok((data, _)) => {
-                        let note = Note::parse(&data);
-                        if note.is_none_or(|note| note.owner != self.seat.owner()) {
+                    Ok((bytes, _)) => {
+                        let data = NodeData::parse(&bytes);
+                        if data.is_none_or(|data| data.owner != self.node.owner()) {
                             continue;
                         }
                     }
-                    Err(Fault::NoNode | Fault::NoAuth) => continue,
-                    Err(fault) => return Err(fault),
+                    Err(RequestError::NoNode | RequestError::NoAuth) => continue,
+                    Err(error) => return Err(error),
                 }
             }
             return Ok(match session.exists(&path).await? {
-                Some(node) if node.owner == session.id() => Found::Ours(path, node),
-                Some(_) => Found::Elsewhere,
+                Some(stat) if stat.ephemeral_owner == session.id() => {
+                    SearchResult::Found(path, stat)
+                }
+                Some(_) => SearchResult::InOtherSession,
                 None => continue,
             });
         }
-        Ok(Found::Nothing)
+        Ok(SearchResult::NotFound)
     }
 }

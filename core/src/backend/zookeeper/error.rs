@@ -7,16 +7,16 @@ use crate::error::{Error, ErrorKind};
 /// The reason why a request has no result. It is cheap to clone, because many requests may wait for
 /// one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum RequestError {
     NoNode,
     NodeExists,
     NoAuth,
     /// The parent is an ephemeral node, which can have no children.
     EphemeralParent,
-    /// The answer was lost. The server may have carried out the request.
+    /// The reply was lost. The server may have carried out the request.
     ReplyLost,
     /// The session has ended, or this client was closed.
-    Ended,
+    SessionEnded,
     /// The servers rejected the credentials.
     AuthFailed,
     /// The server is too old for this request.
@@ -34,10 +34,10 @@ pub(super) enum Fault {
     Unexpected(String),
 }
 
-impl Fault {
+impl RequestError {
     /// Returns true if the failed write passed through the leader's log, like a successful one.
-    pub(super) fn is_answer_to_a_write(&self) -> bool {
-        matches!(self, Fault::NoNode | Fault::NodeExists | Fault::NoAuth)
+    pub(super) fn acknowledges_write(&self) -> bool {
+        matches!(self, RequestError::NoNode | RequestError::NodeExists | RequestError::NoAuth)
     }
 }
 
@@ -55,45 +55,47 @@ impl Ensemble {
     }
 
     /// Returns the error for a request that failed.
-    pub(super) fn explain(&self, fault: &Fault) -> Error {
-        match fault {
-            Fault::NoAuth => Error::new(
+    pub(super) fn explain(&self, error: &RequestError) -> Error {
+        match error {
+            RequestError::NoAuth => Error::new(
                 ErrorKind::AuthFailed,
                 format!(
-                    "{self} refuses a right that locks need: READ, CREATE and DELETE on the lock's node, and CREATE where it must be made"
+                    "{self} denied a permission; locks need READ, CREATE and DELETE on the lock's node, and CREATE on its parent if that node is missing"
                 ),
             ),
-            Fault::AuthFailed => Error::new(
+            RequestError::AuthFailed => Error::new(
                 ErrorKind::AuthFailed,
-                format!("{self} refused the credentials; check the user and password in the URL"),
+                format!("{self} rejected the credentials; check the user and password in the URL"),
             ),
-            Fault::EphemeralParent => Error::new(
+            RequestError::EphemeralParent => Error::new(
                 ErrorKind::Conflict,
-                format!("an ephemeral node of {self} stands where the lock's node should be"),
+                format!("{self} has an ephemeral node at the lock's path"),
             ),
-            Fault::Forked => Error::new(
+            RequestError::Forked => Error::new(
                 ErrorKind::Unsupported,
-                "this process was forked from one that had a ZooKeeper client, whose threads do not exist here; start the process anew (exec), or connect only after forking",
+                "this process was forked from one that had a ZooKeeper client, whose threads do not exist here; start a new process (exec), or connect only after forking",
             ),
-            Fault::NoChroot(path) => Error::invalid(format!(
+            RequestError::NoChroot(path) => Error::invalid(format!(
                 "{self} has no node {path}, which the URL names as chroot; create it first"
             )),
-            Fault::Invalid(what) => Error::invalid(what.clone()),
-            Fault::ReplyLost => Error::unavailable(format!("{self} closed the connection")),
-            Fault::Ended => Error::unavailable(format!("the session at {self} has ended")),
-            Fault::Unreachable(why) => {
+            RequestError::Invalid(what) => Error::invalid(what.clone()),
+            RequestError::ReplyLost => Error::unavailable(format!("{self} closed the connection")),
+            RequestError::SessionEnded => {
+                Error::unavailable(format!("the session at {self} has ended"))
+            }
+            RequestError::Unreachable(why) => {
                 Error::unavailable(format!("{self} cannot be reached: {why}"))
             }
-            Fault::Busy(why) => Error::unavailable(format!("{self}: {why}")),
-            Fault::NoNode | Fault::NodeExists => Error::unavailable(format!(
-                "the nodes of {self} changed all the time while the lock's node was made"
+            RequestError::Busy(why) => Error::unavailable(format!("{self}: {why}")),
+            RequestError::NoNode | RequestError::NodeExists => Error::unavailable(format!(
+                "{self} kept removing the lock's node while fencelock created it"
             )),
-            Fault::Unimplemented => Error::new(
+            RequestError::Unimplemented => Error::new(
                 ErrorKind::Unsupported,
                 format!("{self} is too old; 3.6 or later is needed"),
             ),
-            Fault::Unexpected(what) => {
-                Error::new(ErrorKind::Internal, format!("{self} gave an unexpected answer: {what}"))
+            RequestError::Unexpected(what) => {
+                Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply: {what}"))
             }
         }
     }
@@ -110,12 +112,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g8_only_what_passed_the_leaders_log_counts_as_an_answered_write() {
-        for fault in [Fault::NoNode, Fault::NodeExists, Fault::NoAuth] {
-            assert!(fault.is_answer_to_a_write());
+    fn g8_only_errors_from_the_leaders_log_acknowledge_a_write() {
+        for error in [RequestError::NoNode, RequestError::NodeExists, RequestError::NoAuth] {
+            assert!(error.acknowledges_write());
         }
-        for fault in [Fault::ReplyLost, Fault::Ended, Fault::AuthFailed, Fault::Unimplemented] {
-            assert!(!fault.is_answer_to_a_write());
+        for error in [
+            RequestError::ReplyLost,
+            RequestError::SessionEnded,
+            RequestError::AuthFailed,
+            RequestError::Unimplemented,
+        ] {
+            assert!(!error.acknowledges_write());
         }
     }
 }

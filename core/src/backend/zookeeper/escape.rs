@@ -7,14 +7,14 @@ use crate::name::Name;
 pub(super) fn escape(name: &str) -> String {
     let is_relative = name == "." || name == "..";
     let mut element = String::with_capacity(name.len());
-    for sign in name.chars() {
-        if sign == '%' || sign == '/' || is_relative || !is_accepted(sign) {
+    for character in name.chars() {
+        if character == '%' || character == '/' || is_relative || !is_valid_in_path(character) {
             let mut bytes = [0; 4];
-            for byte in sign.encode_utf8(&mut bytes).bytes() {
+            for byte in character.encode_utf8(&mut bytes).bytes() {
                 element.push_str(&format!("%{byte:02X}"));
             }
         } else {
-            element.push(sign);
+            element.push(character);
         }
     }
     element
@@ -22,8 +22,8 @@ pub(super) fn escape(name: &str) -> String {
 
 /// Returns true if ZooKeeper accepts this character in a path. Its servers check UTF-16 units and
 /// reject surrogates, so they reject every character above U+FFFF.
-pub(super) fn is_accepted(sign: char) -> bool {
-    !matches!(u32::from(sign),
+pub(super) fn is_valid_in_path(character: char) -> bool {
+    !matches!(u32::from(character),
         0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..)
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g1_names_keep_their_spelling_unless_zookeeper_refuses_it() {
+    fn g1_names_keep_their_spelling_unless_zookeeper_rejects_it() {
         for (name, element) in [
             ("orders", "orders"),
             ("é", "é"),
@@ -100,7 +100,7 @@ mod tests {
         }
         let elements: HashSet<String> = names.iter().map(|name| escape(name)).collect();
         assert_eq!(elements.len(), names.len());
-        assert!(elements.iter().all(|element| element.chars().all(is_accepted)));
+        assert!(elements.iter().all(|element| element.chars().all(is_valid_in_path)));
     }
 
     #[test]

@@ -2,50 +2,53 @@
 
 use std::time::Duration;
 
-use super::Shared;
-use super::error::Fault;
+use super::ZooKeeperInner;
+use super::error::RequestError;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
 use crate::options::LockOptions;
 
-impl Shared {
+impl ZooKeeperInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let asked = LockOptions::default().ttl;
-        let session = self.sessions.take(asked);
-        let granted = session.keeper().await.map(|keeper| keeper.session.timeout());
-        let granted = granted.map_err(|fault: Fault| self.ensemble.explain(&fault))?;
-        Ok(vec![sessions(asked, granted), outage(self.ensemble.servers)])
+        let requested = LockOptions::default().ttl;
+        let session = self.sessions.get(requested);
+        let granted = session.heartbeat().await.map(|heartbeat| heartbeat.session.timeout());
+        let granted = granted.map_err(|error: RequestError| self.ensemble.explain(&error))?;
+        Ok(vec![session_guarantee(requested, granted), outage_guarantee(self.ensemble.servers)])
     }
 }
 
-fn sessions(asked: Duration, granted: Duration) -> Guarantee {
+fn session_guarantee(requested: Duration, granted: Duration) -> Guarantee {
     let new = |safety, text: String| Guarantee::new("sessions", safety, text);
-    let (ttl, time) = (HumanDuration(asked), HumanDuration(granted));
-    if granted < asked {
+    let (ttl, time) = (HumanDuration(requested), HumanDuration(granted));
+    if granted < requested {
         let text = format!(
-            "The ensemble ends sessions after {time}, not after the default ttl of {ttl}. A holder that stands still for that long loses its locks."
+            "The ensemble ends sessions after {time}, not after the default ttl of {ttl}. A holder that pauses for that long loses its locks."
         );
         new(Safety::Risk, text)
-            .remedy(format!("set maxSessionTimeout={} in zoo.cfg", asked.as_millis()))
-    } else if granted > asked {
+            .remedy(format!("set maxSessionTimeout={} in zoo.cfg", requested.as_millis()))
+    } else if granted > requested {
         let text = format!(
             "The ensemble keeps sessions for at least {time}. After a crash of the holder, others wait for up to twice that long."
         );
         new(Safety::Safe, text)
-            .remedy(format!("set minSessionTimeout={} in zoo.cfg", asked.as_millis()))
+            .remedy(format!("set minSessionTimeout={} in zoo.cfg", requested.as_millis()))
     } else {
         new(Safety::Safe, format!("Sessions last as long as the default ttl of {ttl}."))
     }
 }
 
-fn outage(servers: usize) -> Guarantee {
+fn outage_guarantee(servers: usize) -> Guarantee {
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
     match servers {
-        1 => new("The URL names one server. While it is down, this client gets no lock.".into())
-            .remedy("name all servers of the ensemble in the URL"),
+        1 => {
+            new("The URL names one server. While it is down, this client can't acquire locks."
+                .into())
+            .remedy("name all servers of the ensemble in the URL")
+        }
         _ => new(format!(
-            "Locks are kept, and given, while {} of {servers} servers are down.",
+            "Locks keep working while {} of {servers} servers are down.",
             (servers - 1) / 2
         )),
     }
@@ -58,9 +61,9 @@ mod tests {
     #[test]
     fn short_sessions_are_a_risk_and_long_ones_only_delay() {
         let s = Duration::from_secs;
-        let safety = |granted| sessions(s(30), granted).safety;
+        let safety = |granted| session_guarantee(s(30), granted).safety;
         assert_eq!([s(4), s(30), s(40)].map(safety), [Safety::Risk, Safety::Safe, Safety::Safe]);
-        assert!(outage(3).text.contains("while 1 of 3"));
-        assert!(outage(1).remedy.is_some());
+        assert!(outage_guarantee(3).text.contains("while 1 of 3"));
+        assert!(outage_guarantee(1).remedy.is_some());
     }
 }

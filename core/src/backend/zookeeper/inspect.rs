@@ -1,17 +1,17 @@
-//! Information about locks for people and tools. fencelock never bases a decision on it.
+//! Lists, inspects and force-releases locks. Acquiring a lock never depends on this information.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::Shared;
-use super::error::Fault;
+use super::ZooKeeperInner;
+use super::error::RequestError;
 use super::escape::unescape;
-use super::heartbeat::Keeper;
-use super::layout::{Note, limit};
-use super::sequence::{holding, in_order};
-use super::session::Node;
+use super::heartbeat::Heartbeat;
+use super::layout::{NodeData, limit};
+use super::sequence::{holder_count, sorted_waiters};
+use super::session::NodeStat;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -20,117 +20,118 @@ use crate::protocol::messages::shown_limit;
 use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
-const SHOWN: usize = 1000;
+const MAX_SHOWN_WAITERS: usize = 1000;
 /// The maximum number of locks that are read at the same time.
-const UNDER_WAY: usize = 100;
+const MAX_CONCURRENT_READS: usize = 100;
 /// The name of a temporary node. Its creation time shows the leader's clock.
-const CLOCK: &str = "~fl-clock-";
+const CLOCK_NODE_PREFIX: &str = "~fl-clock-";
 
 /// A waiter's node and its content.
 struct ChildNode {
     name: String,
-    node: Node,
-    note: Option<Note>,
+    stat: NodeStat,
+    data: Option<NodeData>,
 }
 
-impl Shared {
+impl ZooKeeperInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let directory = self.layout.root.directory(name)?;
         let session = self.sessions.any(LockOptions::default().ttl);
         let info = async {
-            let keeper = session.keeper().await?;
-            catch_up(&keeper, &directory).await?;
-            let waiters = waiters(&keeper, &directory).await?;
-            let now = self.wall_clock(&keeper, &waiters).await;
-            Ok(info(name, waiters, now))
+            let heartbeat = session.heartbeat().await?;
+            sync_with_leader(&heartbeat, &directory).await?;
+            let waiters = read_waiters(&heartbeat, &directory).await?;
+            let now = self.wall_clock(&heartbeat, &waiters).await;
+            Ok(lock_info(name, waiters, now))
         };
-        info.await.map_err(|fault: Fault| self.ensemble.explain(&fault))
+        info.await.map_err(|error: RequestError| self.ensemble.explain(&error))
     }
 
     /// Returns all locks that have holders or waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let session = self.sessions.any(LockOptions::default().ttl);
         let infos = async {
-            let keeper = &session.keeper().await?;
-            catch_up(keeper, self.layout.root.path()).await?;
-            let children = match keeper.session.list(self.layout.root.path()).await {
-                Err(Fault::NoNode) => return Ok(Vec::new()),
+            let heartbeat = &session.heartbeat().await?;
+            sync_with_leader(heartbeat, self.layout.root.path()).await?;
+            let children = match heartbeat.session.list(self.layout.root.path()).await {
+                Err(RequestError::NoNode) => return Ok(Vec::new()),
                 children => children?,
             };
-            let look = |name: Name| async move {
+            let read_lock = |name: Name| async move {
                 let directory = match self.layout.root.directory(&name) {
                     Ok(directory) => directory,
-                    // This is the servers' own node `zookeeper`.
+                    // This is the reserved node `zookeeper`.
                     Err(_) => return Ok(None),
                 };
-                let waiters = waiters(keeper, &directory).await?;
+                let waiters = read_waiters(heartbeat, &directory).await?;
                 if waiters.is_empty() {
                     return Ok(None);
                 }
-                let now = self.wall_clock(keeper, &waiters).await;
-                Ok(Some(info(&name, waiters, now)))
+                let now = self.wall_clock(heartbeat, &waiters).await;
+                Ok(Some(lock_info(&name, waiters, now)))
             };
             let names: Vec<Name> =
                 children.iter().map(String::as_str).filter_map(unescape).collect();
-            let infos = stream::iter(names).map(look).buffered(UNDER_WAY);
+            let infos = stream::iter(names).map(read_lock).buffered(MAX_CONCURRENT_READS);
             infos.try_filter_map(|info| std::future::ready(Ok(info))).try_collect().await
         };
-        infos.await.map_err(|fault: Fault| self.ensemble.explain(&fault))
+        infos.await.map_err(|error: RequestError| self.ensemble.explain(&error))
     }
 
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
         let directory = self.layout.root.directory(name)?;
         let session = self.sessions.any(LockOptions::default().ttl);
-        let explain = |fault: Fault| self.ensemble.explain(&fault);
-        let keeper = session.keeper().await.map_err(explain)?;
-        catch_up(&keeper, &directory).await.map_err(explain)?;
-        // If the holders change between the list and the deletions, a second attempt follows.
+        let explain = |error: RequestError| self.ensemble.explain(&error);
+        let heartbeat = session.heartbeat().await.map_err(explain)?;
+        sync_with_leader(&heartbeat, &directory).await.map_err(explain)?;
+        // If the holders change between the list and the deletions, this retries once.
         for _ in 0..2 {
-            let children = match keeper.session.list(&directory).await {
-                Err(Fault::NoNode) => return Ok(false),
+            let children = match heartbeat.session.list(&directory).await {
+                Err(RequestError::NoNode) => return Ok(false),
                 children => children.map_err(explain)?,
             };
-            let mut holders = in_order(children);
-            holders.truncate(holding(&holders));
+            let mut holders = sorted_waiters(children);
+            holders.truncate(holder_count(&holders));
             if holders.is_empty() {
                 return Ok(false);
             }
             let sent = crate::runtime::clock::Instant::now();
-            let paths: Vec<_> = holders.iter().map(|node| format!("{directory}/{node}")).collect();
-            // Each call sends its request at once. `join_all` only waits for the answers.
-            let deletions: Vec<_> = paths.iter().map(|path| keeper.session.delete(path)).collect();
+            let paths: Vec<_> = holders.iter().map(|name| format!("{directory}/{name}")).collect();
+            // Each call sends its request at once. `join_all` only waits for the replies.
+            let deletions: Vec<_> =
+                paths.iter().map(|path| heartbeat.session.delete(path)).collect();
             let mut ended = false;
             for deleted in join_all(deletions).await {
                 match deleted {
                     Ok(()) => ended = true,
-                    Err(Fault::NoNode) => {}
-                    Err(fault) => return Err(explain(fault)),
+                    Err(RequestError::NoNode) => {}
+                    Err(error) => return Err(explain(error)),
                 }
             }
             if ended {
-                keeper.written(sent);
+                heartbeat.record_write(sent);
                 return Ok(true);
             }
         }
         Err(Error::unavailable(
-            "the lock changed hands meanwhile; nothing was released, look again",
+            "the lock changed hands meanwhile, so nothing was released; inspect it again",
         ))
     }
 
     /// Returns the leader's wall clock in milliseconds. It comes from a node that this session has
     /// created, if necessary just for this. Without permission to create one, the local clock is
     /// used.
-    async fn wall_clock(&self, keeper: &Keeper, waiters: &[ChildNode]) -> i64 {
+    async fn wall_clock(&self, heartbeat: &Heartbeat, waiters: &[ChildNode]) -> i64 {
         let is_needed = waiters.len() > 1;
-        if is_needed && keeper.wall_clock().is_none() {
-            let prefix = self.layout.root.child(CLOCK);
+        if is_needed && heartbeat.wall_clock().is_none() {
+            let prefix = self.layout.root.child(CLOCK_NODE_PREFIX);
             let sent = crate::runtime::clock::Instant::now();
-            if let Ok((path, node)) = keeper.session.create(&prefix, b"").await {
-                keeper.created(node, sent);
-                let _ = keeper.session.delete(&path).await;
+            if let Ok((path, stat)) = heartbeat.session.create(&prefix, b"").await {
+                heartbeat.record_creation_time(stat, sent);
+                let _ = heartbeat.session.delete(&path).await;
             }
         }
-        keeper.wall_clock().unwrap_or_else(|| {
+        heartbeat.wall_clock().unwrap_or_else(|| {
             i64::try_from(crate::runtime::clock::unix_micros() / 1000).unwrap_or(i64::MAX)
         })
     }
@@ -138,55 +139,59 @@ impl Shared {
 
 /// Makes the connected server catch up with the leader. Otherwise, it may still show released
 /// locks.
-async fn catch_up(keeper: &Keeper, path: &str) -> Result<(), Fault> {
-    keeper.session.sync(path).await
+async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), RequestError> {
+    heartbeat.session.sync(path).await
 }
 
 /// Returns the waiters of a lock, in the order of service. Skips nodes that disappear meanwhile.
-async fn waiters(keeper: &Keeper, directory: &str) -> Result<Vec<ChildNode>, Fault> {
-    let children = match keeper.session.list(directory).await {
-        Err(Fault::NoNode) => return Ok(Vec::new()),
+async fn read_waiters(
+    heartbeat: &Heartbeat,
+    directory: &str,
+) -> Result<Vec<ChildNode>, RequestError> {
+    let children = match heartbeat.session.list(directory).await {
+        Err(RequestError::NoNode) => return Ok(Vec::new()),
         children => children?,
     };
-    let names: Vec<String> = in_order(children).into_iter().take(SHOWN).collect();
+    let names: Vec<String> = sorted_waiters(children).into_iter().take(MAX_SHOWN_WAITERS).collect();
     let paths: Vec<String> = names.iter().map(|name| format!("{directory}/{name}")).collect();
-    // Each call sends its request at once. `join_all` only waits for the answers.
-    let reads: Vec<_> = paths.iter().map(|path| keeper.session.read(path)).collect();
+    // Each call sends its request at once. `join_all` only waits for the replies.
+    let reads: Vec<_> = paths.iter().map(|path| heartbeat.session.read(path)).collect();
     let mut waiters = Vec::new();
     for (name, read) in names.into_iter().zip(join_all(reads).await) {
-        let (note, node) = match read {
-            Ok((data, node)) => (Note::parse(&data), node),
-            Err(Fault::NoNode) => continue,
+        let (data, stat) = match read {
+            Ok((bytes, stat)) => (NodeData::parse(&bytes), stat),
+            Err(RequestError::NoNode) => continue,
             // This client may not read this foreign node.
-            Err(Fault::NoAuth) => (None, Node { created: 0, owner: 0, created_at: 0 }),
-            Err(fault) => return Err(fault),
+            Err(RequestError::NoAuth) => {
+                (None, NodeStat { czxid: 0, ephemeral_owner: 0, ctime: 0 })
+            }
+            Err(error) => return Err(error),
         };
-        waiters.push(ChildNode { name, node, note });
+        waiters.push(ChildNode { name, stat, data });
     }
     Ok(waiters)
 }
 
-fn info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
+fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
     let names: Vec<_> = waiters.iter().map(|waiter| waiter.name.clone()).collect();
-    let waiting = waiters.split_off(holding(&names));
-    let holders = waiters.into_iter().map(|ChildNode { name, node, note }| HolderInfo {
-        state: if note.is_some() { LockState::Held } else { LockState::Foreign },
-        token: note.as_ref().and_then(|_| Token::new(u64::try_from(node.created).ok()?)),
-        // ZooKeeper doesn't record the time of the grant. The node is as old as the waiter's
-        // wait.
+    let waiting = waiters.split_off(holder_count(&names));
+    let holders = waiters.into_iter().map(|ChildNode { name, stat, data }| HolderInfo {
+        state: if data.is_some() { LockState::Held } else { LockState::Foreign },
+        token: data.as_ref().and_then(|_| Token::new(u64::try_from(stat.czxid).ok()?)),
+        // ZooKeeper doesn't record the time of the grant. The node is as old as the waiter's wait.
         held: None,
         ttl_left: None,
         limit: shown_limit(limit(&name)),
-        owner: note.as_ref().map_or(name, |note| note.owner.to_string()),
-        metadata: note.map(|note| note.text),
+        owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
+        metadata: data.map(|data| data.metadata),
         ..HolderInfo::default()
     });
-    let queue = waiting.into_iter().map(|ChildNode { name, node, note }| {
-        let age = now.saturating_sub(node.created_at);
+    let queue = waiting.into_iter().map(|ChildNode { name, stat, data }| {
+        let age = now.saturating_sub(stat.ctime);
         WaiterInfo {
             waiting: Duration::from_millis(u64::try_from(age).unwrap_or_default()),
-            owner: note.as_ref().map_or(name, |note| note.owner.to_string()),
-            metadata: note.map(|note| note.text),
+            owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
+            metadata: data.map(|data| data.metadata),
             ..WaiterInfo::default()
         }
     });

@@ -4,8 +4,8 @@ use crate::options::NodeLayout;
 use crate::protocol::messages::{LockRequest, NO_LIMIT};
 use crate::protocol::owner::OwnerId;
 
-/// The version of a node's content.
-const VERSION: &str = "fl1";
+/// The format version of a node's data.
+const FORMAT_VERSION: &str = "fl1";
 /// The number of digits that the server appends to a name.
 const SEQUENCE_DIGITS: usize = 10;
 
@@ -13,66 +13,65 @@ const SEQUENCE_DIGITS: usize = 10;
 ///
 /// The name contains the limit, so a list of the children shows which of them hold the lock.
 pub(super) fn prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -> String {
-    let mark = match limit {
+    let tag = match limit {
         1 => String::new(),
         NO_LIMIT => "-shared".to_owned(),
         limit => format!("-of{limit}"),
     };
     match layout {
-        NodeLayout::Curator => format!("_c_{owner}{mark}-lock-"),
+        NodeLayout::Curator => format!("_c_{owner}{tag}-lock-"),
         NodeLayout::CuratorRw if limit == NO_LIMIT => format!("_c_{owner}-__READ__"),
-        NodeLayout::CuratorRw => format!("_c_{owner}{mark}-__WRIT__"),
+        NodeLayout::CuratorRw => format!("_c_{owner}{tag}-__WRIT__"),
         NodeLayout::KazooRw if limit == NO_LIMIT => format!("{owner}__rlock__"),
-        NodeLayout::Kazoo | NodeLayout::KazooRw => format!("{owner}{mark}__lock__"),
+        NodeLayout::Kazoo | NodeLayout::KazooRw => format!("{owner}{tag}__lock__"),
         NodeLayout::Plain => String::new(),
     }
 }
 
-/// Returns the limit of a waiter by the name of its node. Waiters of other libraries are
-/// exclusive, unless they are readers.
+/// Returns the limit of a waiter by the name of its node. Waiters of other libraries are exclusive,
+/// unless they are readers.
 pub(super) fn limit(node: &str) -> u32 {
     let name = node.get(..node.len().saturating_sub(SEQUENCE_DIGITS)).unwrap_or(node);
     if name.ends_with("__READ__") || name.ends_with("__rlock__") {
         return NO_LIMIT;
     }
-    let marked = ["-lock-", "__lock__", "-__WRIT__"].iter().find_map(|end| name.strip_suffix(end));
-    // A mark comes directly after 32 hexadecimal digits. A UUID has hyphens there, so it has no
-    // mark.
-    let mark = marked.and_then(|name| {
-        let (owner, mark) = name.strip_prefix("_c_").unwrap_or(name).split_at_checked(32)?;
-        owner.parse::<OwnerId>().ok().map(|_| mark)
+    let stem = ["-lock-", "__lock__", "-__WRIT__"].iter().find_map(|end| name.strip_suffix(end));
+    // A limit tag comes directly after 32 hexadecimal digits. A UUID has hyphens there, so it has
+    // no tag.
+    let tag = stem.and_then(|name| {
+        let (owner, tag) = name.strip_prefix("_c_").unwrap_or(name).split_at_checked(32)?;
+        owner.parse::<OwnerId>().ok().map(|_| tag)
     });
-    match mark {
+    match tag {
         Some("-shared") => NO_LIMIT,
-        Some(mark) => mark.strip_prefix("-of").and_then(|n| n.parse().ok()).unwrap_or(1),
+        Some(tag) => tag.strip_prefix("-of").and_then(|n| n.parse().ok()).unwrap_or(1),
         None => 1,
     }
 }
 
-/// The content of a waiter's node. It never changes, because a change would wake the next
-/// waiter.
+/// The content of a waiter's node. It never changes, because a change would wake the next waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Note {
+pub(super) struct NodeData {
     pub(super) owner: OwnerId,
-    pub(super) text: String,
+    pub(super) metadata: String,
 }
 
-impl Note {
-    pub(super) fn of(waiter: &LockRequest) -> Vec<u8> {
+impl NodeData {
+    pub(super) fn encode(waiter: &LockRequest) -> Vec<u8> {
         let ttl = waiter.ttl.as_millis();
-        format!("{VERSION} {} {ttl} {}", waiter.owner, waiter.metadata).into_bytes()
+        format!("{FORMAT_VERSION} {} {ttl} {}", waiter.owner, waiter.metadata).into_bytes()
     }
 
     /// Parses the content of a node. Returns `None` if another program or a later version of
     /// fencelock wrote it.
-    pub(super) fn parse(data: &[u8]) -> Option<Self> {
-        let mut fields = std::str::from_utf8(data).ok()?.splitn(4, ' ');
-        if fields.next()? != VERSION {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        let mut fields = std::str::from_utf8(bytes).ok()?.splitn(4, ' ');
+        if fields.next()? != FORMAT_VERSION {
             return None;
         }
         let owner = fields.next()?.parse().ok()?;
         let _ttl: u64 = fields.next()?.parse().ok()?;
-        Some(Note { owner, text: fields.next()?.to_owned() })
+        Some(NodeData { owner, metadata: fields.next()?.to_owned() })
     }
 }
 
@@ -84,7 +83,7 @@ mod tests {
     use crate::name::Name;
 
     #[test]
-    fn g6_a_note_comes_back_and_foreign_data_is_none() {
+    fn g6_node_data_round_trips_and_foreign_data_is_rejected() {
         let waiter = LockRequest {
             owner: OwnerId::random(),
             name: Name::new("a").unwrap(),
@@ -92,15 +91,18 @@ mod tests {
             limit: 1,
             metadata: "host=a pid=1 lang=rust".into(),
         };
-        let note = Note::parse(&Note::of(&waiter)).unwrap();
-        assert_eq!(note, Note { owner: waiter.owner, text: "host=a pid=1 lang=rust".to_owned() });
+        let data = NodeData::parse(&NodeData::encode(&waiter)).unwrap();
+        assert_eq!(
+            data,
+            NodeData { owner: waiter.owner, metadata: "host=a pid=1 lang=rust".to_owned() }
+        );
         for foreign in [&b""[..], b"192.168.0.1", b"\xff", b"fl2 x", b"fl1 short 1 x"] {
-            assert_eq!(Note::parse(foreign), None);
+            assert_eq!(NodeData::parse(foreign), None);
         }
     }
 
     #[test]
-    fn g1_each_layout_ends_as_its_fleet_expects() {
+    fn g1_each_layout_has_the_prefix_that_its_library_expects() {
         let owner = OwnerId::random();
         assert_eq!(prefix(NodeLayout::Curator, owner, 1), format!("_c_{owner}-lock-"));
         assert_eq!(prefix(NodeLayout::Kazoo, owner, 1), format!("{owner}__lock__"));
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn g1_the_limit_of_a_waiter_stands_in_the_name_of_its_node() {
+    fn g1_the_limit_of_a_waiter_is_in_the_name_of_its_node() {
         let owner = OwnerId::random();
         for layout in
             [NodeLayout::Curator, NodeLayout::Kazoo, NodeLayout::CuratorRw, NodeLayout::KazooRw]
@@ -123,7 +125,7 @@ mod tests {
             ("_c_d7cf2f08-6b7e-4c35-8a0e-2a3f5b1d9c11-__READ__0000000001", NO_LIMIT),
             ("_c_d7cf2f08-6b7e-4c35-8a0e-2a3f5b1d9c11-__WRIT__0000000001", 1),
             ("0123456789abcdef0123456789abcdef__rlock__0000000001", NO_LIMIT),
-            // Marks of a later version, and names without one.
+            // Limit tags of a later version, and names without a tag.
             ("_c_0123456789abcdef0123456789abcdef-new-lock-0000000001", 1),
             ("_c_0123456789abcdef0123456789abcdef-of-lock-0000000001", 1),
             ("x-shared-lock-0000000001", 1),

@@ -1,12 +1,13 @@
-//! Locks in ZooKeeper 3.6 or later. Each waiter has an ephemeral sequential node below a
-//! container with the lock's name. The waiters with the lowest numbers hold the lock.
+//! Locks in ZooKeeper 3.6 or later. Each waiter has an ephemeral sequential node below the *lock
+//! directory*, a container node with the lock's name. The waiters with the lowest numbers hold the
+//! lock.
 //!
-//! All locks of one ttl share a *session* with that timeout. A write every quarter of the timeout
-//! keeps the session alive, regardless of the number of leases. `deadline.rs` calculates how long
-//! its leases are certain to last.
+//! All locks of one ttl share a *session* with that timeout. A heartbeat, one write every quarter
+//! of the timeout, keeps the session alive, regardless of the number of leases. `deadline.rs`
+//! calculates how long its leases are certain to last.
 //!
-//! A task ([`node`]) takes care of each waiter's node until the node's end, so a cancelled call
-//! leaves nothing behind. Only `session.rs` uses the client crate.
+//! A task ([`node`]) owns each waiter's node from creation to deletion, so a cancelled call leaves
+//! nothing behind. Only `session.rs` uses the client crate.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,10 +16,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 
 use self::address::{Address, Root};
-use self::error::{Ensemble, Fault};
-use self::node::{Layout, Seat, Standing};
-use self::pool::Sessions;
-use self::session::Approach;
+use self::error::{Ensemble, RequestError};
+use self::node::{LockNode, NodeState, PathLayout};
+use self::pool::SessionPool;
+use self::session::SessionConfig;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -50,22 +51,21 @@ mod session;
 mod tests;
 mod tls;
 
-/// The time that the result of an ended waiter is kept. A caller that gave up waiting may ask
-/// again.
-const REMEMBERED: Duration = Duration::from_secs(30);
+/// The time that the result of a release is kept, because a caller that timed out may retry.
+const RELEASE_RESULT_TTL: Duration = Duration::from_secs(30);
 
 /// The backend for ZooKeeper.
 pub(super) struct ZooKeeper {
-    shared: Arc<Shared>,
+    inner: Arc<ZooKeeperInner>,
 }
 
 /// The state that requests share. A request may outlive its [`ZooKeeper`].
-struct Shared {
+struct ZooKeeperInner {
     ensemble: Ensemble,
-    layout: Layout,
-    sessions: Arc<Sessions>,
+    layout: PathLayout,
+    sessions: Arc<SessionPool>,
     events: Arc<dyn EventSink>,
-    seats: Mutex<HashMap<OwnerId, Arc<Seat>>>,
+    nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
 }
 
 impl ZooKeeper {
@@ -76,9 +76,9 @@ impl ZooKeeper {
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let zookeeper = Self::new(target, settings, events)?;
-        let shared = &zookeeper.shared;
-        let session = shared.sessions.take(LockOptions::default().ttl);
-        session.keeper().await.map_err(|fault| shared.ensemble.explain(&fault))?;
+        let inner = &zookeeper.inner;
+        let session = inner.sessions.get(LockOptions::default().ttl);
+        session.heartbeat().await.map_err(|error| inner.ensemble.explain(&error))?;
         drop(session);
         Ok(zookeeper)
     }
@@ -92,31 +92,31 @@ impl ZooKeeper {
         let address = Address::parse(target)?;
         let root = Root::new(&settings.root, &address.chroot)?;
         let ensemble = Ensemble::new(&address.hosts);
-        let approach = Approach::new(address, settings)?;
+        let config = SessionConfig::new(address, settings)?;
         let sessions =
-            Sessions::new(approach, root.clone(), events.clone(), settings.connect_timeout);
-        let shared = Shared {
+            SessionPool::new(config, root.clone(), events.clone(), settings.connect_timeout);
+        let inner = ZooKeeperInner {
             ensemble,
-            layout: Layout { root, nodes: settings.node_layout },
+            layout: PathLayout { root, naming: settings.node_layout },
             sessions: Arc::new(sessions),
             events,
-            seats: Mutex::default(),
+            nodes: Mutex::default(),
         };
-        Ok(ZooKeeper { shared: Arc::new(shared) })
+        Ok(ZooKeeper { inner: Arc::new(inner) })
     }
 }
 
 impl Drop for ZooKeeper {
     fn drop(&mut self) {
-        drop(self.shared.sessions.close());
+        drop(self.inner.sessions.close());
     }
 }
 
 impl Backend for ZooKeeper {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let shared = self.shared.clone();
-        match shared.seat(waiter, mode) {
-            Ok(Some(seat)) => Box::pin(async move { shared.look(&seat).await }),
+        let inner = self.inner.clone();
+        match inner.find_or_create_node(waiter, mode) {
+            Ok(Some(node)) => Box::pin(async move { inner.attempt(&node).await }),
             Ok(None) => Box::pin(std::future::ready(Ok(AcquireReply::Gone))),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
@@ -128,107 +128,106 @@ impl Backend for ZooKeeper {
         _: Option<crate::Token>,
         _: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let owner = waiter.owner;
-        let seat = shared.seats().get(&owner).cloned();
-        let Some(seat) = seat else {
+        let node = inner.nodes().get(&owner).cloned();
+        let Some(node) = node else {
             return Box::pin(std::future::ready(Ok(ReleaseReply::Unknown)));
         };
-        seat.leave();
+        node.release();
         Box::pin(async move {
-            let outcome = seat.outcome().await;
-            shared.forget(&seat);
-            outcome.map_err(|fault| shared.ensemble.explain(&fault))
+            let release_result = node.release_result().await;
+            inner.forget(&node);
+            release_result.map_err(|error| inner.ensemble.explain(&error))
         })
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         Box::pin(async move {
-            let renewals = leases.iter().map(|lease| shared.renew(lease.waiter.owner));
+            let renewals = leases.iter().map(|lease| inner.renew(lease.waiter.owner));
             Ok(futures_util::future::join_all(renewals).await)
         })
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { shared.inspect(&name).await })
+        Box::pin(async move { inner.inspect(&name).await })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.list().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.list().await })
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { shared.force_release(&name).await })
+        Box::pin(async move { inner.force_release(&name).await })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.guarantees().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.guarantees().await })
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        Box::pin(self.shared.sessions.close().map(Ok))
+        Box::pin(self.inner.sessions.close().map(Ok))
     }
 }
 
-impl Shared {
-    /// Returns the seat of this waiter. Creates it if the look may introduce the waiter.
-    fn seat(
+impl ZooKeeperInner {
+    /// Returns the node of this waiter. Creates a missing one, unless the attempt is a poll.
+    fn find_or_create_node(
         self: &Arc<Self>,
         waiter: &Arc<LockRequest>,
         mode: AcquireMode,
-    ) -> Result<Option<Arc<Seat>>> {
-        let mut seats = self.seats();
-        if let Some(seat) = seats.get(&waiter.owner) {
-            return Ok(Some(seat.clone()));
+    ) -> Result<Option<Arc<LockNode>>> {
+        let mut nodes = self.nodes();
+        if let Some(node) = nodes.get(&waiter.owner) {
+            return Ok(Some(node.clone()));
         }
         if mode == AcquireMode::Poll {
             return Ok(None);
         }
         let directory = self.layout.root.directory(&waiter.name)?;
-        let seat = Arc::new(Seat::new(waiter.clone(), directory));
-        seats.insert(waiter.owner, seat.clone());
-        self.sessions.runtime().spawn(self.clone().occupy(seat.clone(), waiter.ttl, mode));
-        Ok(Some(seat))
+        let node = Arc::new(LockNode::new(waiter.clone(), directory));
+        nodes.insert(waiter.owner, node.clone());
+        self.sessions.runtime().spawn(self.clone().run_node_task(node.clone(), waiter.ttl, mode));
+        Ok(Some(node))
     }
 
-    async fn occupy(self: Arc<Self>, seat: Arc<Seat>, ttl: Duration, mode: AcquireMode) {
-        let session = self.sessions.take(ttl);
-        match session.keeper().await {
-            Ok(keeper) => {
-                node::occupy(&seat, &keeper, &self.layout, mode, &*self.events).await;
+    async fn run_node_task(self: Arc<Self>, node: Arc<LockNode>, ttl: Duration, mode: AcquireMode) {
+        let session = self.sessions.get(ttl);
+        match session.heartbeat().await {
+            Ok(heartbeat) => {
+                node::run_task(&node, &heartbeat, &self.layout, mode, &*self.events).await;
             }
-            Err(fault) => seat.refuse(fault),
+            Err(error) => node.reject(error),
         }
         drop(session);
-        if seat.is_leaving() && !seat.is_awaited() {
-            tokio::time::sleep(REMEMBERED).await;
-            self.forget(&seat);
+        if node.is_releasing() && !node.is_release_awaited() {
+            tokio::time::sleep(RELEASE_RESULT_TTL).await;
+            self.forget(&node);
         }
     }
 
-    /// Returns the answer to a look from the state of the seat. Other tasks send the requests.
-    async fn look(&self, seat: &Arc<Seat>) -> Result<AcquireReply> {
-        let mut standing = seat.standing();
+    /// Derives the reply to an attempt from the node's state. The node's task sends the requests.
+    async fn attempt(&self, node: &Arc<LockNode>) -> Result<AcquireReply> {
+        let mut state = node.state();
         loop {
-            let now = standing.borrow_and_update().clone();
-            let look = match (now, seat.keeper()) {
-                (Standing::Queued, Some(keeper)) => {
-                    if !keeper.is_connected() {
-                        // During an outage, the caller gets no answer, and so finds out about the
-                        // outage.
-                        let is_over = tokio::select! {
-                            connected = keeper.session.connected() => connected.is_err(),
-                            _ = standing.changed() => false,
+            let current = state.borrow_and_update().clone();
+            let reply = match (current, node.heartbeat()) {
+                (NodeState::Queued, Some(heartbeat)) => {
+                    if !heartbeat.is_connected() {
+                        // Don't reply during an outage, so that the caller notices it.
+                        let has_ended = tokio::select! {
+                            connected = heartbeat.session.connected() => connected.is_err(),
+                            _ = state.changed() => false,
                         };
-                        if is_over {
-                            let _ = standing.changed().await;
+                        if has_ended {
+                            let _ = state.changed().await;
                         }
                         continue;
                     }
@@ -239,72 +238,72 @@ impl Shared {
                         foreign: false,
                     })
                 }
-                (Standing::Granted(token), Some(keeper)) => {
+                (NodeState::Granted(token), Some(heartbeat)) => {
                     let deadline = tokio::select! {
-                        deadline = keeper.lasting() => deadline,
-                        _ = standing.changed() => continue,
+                        deadline = heartbeat.wait_for_usable_deadline() => deadline,
+                        _ = state.changed() => continue,
                     };
                     match deadline {
-                        Ok(deadline) if seat.is_granted() => {
+                        Ok(deadline) if node.is_granted() => {
                             return Ok(AcquireReply::Granted(token, Validity::Until(deadline)));
                         }
                         _ => {
-                            let _ = standing.changed().await;
+                            let _ = state.changed().await;
                             continue;
                         }
                     }
                 }
-                (Standing::Busy, _) => AcquireReply::Busy,
-                (Standing::Full, _) => AcquireReply::Full,
-                (Standing::Gone, _) => AcquireReply::Gone,
-                (Standing::Refused(fault), _) => {
-                    self.dismiss(seat);
-                    return Err(self.ensemble.explain(&fault));
+                (NodeState::Busy, _) => AcquireReply::Busy,
+                (NodeState::Full, _) => AcquireReply::Full,
+                (NodeState::Gone, _) => AcquireReply::Gone,
+                (NodeState::Rejected(error), _) => {
+                    self.discard(node);
+                    return Err(self.ensemble.explain(&error));
                 }
-                (Standing::Entering, _) | (_, None) => {
-                    let _ = standing.changed().await;
+                (NodeState::Creating, _) | (_, None) => {
+                    let _ = state.changed().await;
                     continue;
                 }
             };
-            if matches!(look, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full) {
-                self.dismiss(seat);
+            if matches!(reply, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full) {
+                self.discard(node);
             }
-            return Ok(look);
+            return Ok(reply);
         }
     }
 
-    /// Removes a seat after a final answer. The caller doesn't ask for it again.
-    fn dismiss(&self, seat: &Arc<Seat>) {
-        seat.leave();
-        self.forget(seat);
+    /// Deletes and forgets a node after a final reply. The caller doesn't ask for it again.
+    fn discard(&self, node: &Arc<LockNode>) {
+        node.release();
+        self.forget(node);
     }
 
-    fn forget(&self, seat: &Arc<Seat>) {
-        let mut seats = self.seats();
-        // After `AcquireReply::Full`, a new seat can have the same owner id.
-        if seats.get(&seat.owner()).is_some_and(|known| Arc::ptr_eq(known, seat)) {
-            seats.remove(&seat.owner());
+    fn forget(&self, node: &Arc<LockNode>) {
+        let mut nodes = self.nodes();
+        // After `AcquireReply::Full`, a new node can have the same owner id.
+        if nodes.get(&node.owner()).is_some_and(|known| Arc::ptr_eq(known, node)) {
+            nodes.remove(&node.owner());
         }
     }
 
     /// Sends a write in the lease's session now, and returns the new deadline.
     async fn renew(&self, owner: OwnerId) -> Result<RenewReply> {
-        let seat = self.seats().get(&owner).cloned();
-        let Some((seat, keeper)) = seat.and_then(|seat| Some((seat.clone(), seat.keeper()?)))
+        let node = self.nodes().get(&owner).cloned();
+        let Some((node, heartbeat)) = node.and_then(|node| Some((node.clone(), node.heartbeat()?)))
         else {
             return Ok(RenewReply::Lost);
         };
-        match keeper.fresh_beat().await {
-            Ok(()) if seat.is_granted() && !seat.is_leaving() => {
-                Ok(RenewReply::Renewed(Validity::Until(keeper.deadline())))
+        match heartbeat.beat_now().await {
+            Ok(()) if node.is_granted() && !node.is_releasing() => {
+                Ok(RenewReply::Renewed(Validity::Until(heartbeat.deadline())))
             }
-            Ok(()) | Err(Fault::Ended) => Ok(RenewReply::Lost),
-            Err(fault) => Err(self.ensemble.explain(&fault)),
+            Ok(()) | Err(RequestError::SessionEnded) => Ok(RenewReply::Lost),
+            Err(error) => Err(self.ensemble.explain(&error)),
         }
     }
 
-    fn seats(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<Seat>>> {
+    fn nodes(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<LockNode>>> {
         // No user code runs under this lock, so a poisoned map is still consistent.
-        self.seats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,5 @@
-//! A waiter's node, from the request that creates it to the request that deletes it. A task of
-//! the client takes care of the node, even if the caller has stopped waiting.
+//! A waiter's node, from the request that creates it to the request that deletes it. A background
+//! task owns the node, even if the caller has stopped waiting.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -12,10 +12,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
-use super::error::Fault;
-use super::heartbeat::Keeper;
-use super::layout::Note;
-use super::sequence::{Rank, rank};
+use super::error::RequestError;
+use super::heartbeat::Heartbeat;
+use super::layout::NodeData;
+use super::sequence::{QueuePosition, queue_position};
 use super::session::Session;
 use crate::backend::EventSink;
 use crate::options::NodeLayout;
@@ -24,63 +24,63 @@ use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
-/// The pause before a request is repeated.
-const AGAIN: Duration = Duration::from_millis(10);
+/// The delay before a request is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// The state of a waiter.
+/// The state of a waiter's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
-    /// Its node is being created.
-    Entering,
-    /// Earlier waiters keep it out.
+pub(super) enum NodeState {
+    /// The node is being created.
+    Creating,
+    /// Earlier nodes block this one.
     Queued,
-    /// It has a lease.
+    /// The waiter has a lease.
     Granted(Token),
     /// The lock isn't free, and the waiter may not wait.
     Busy,
-    /// The lock's node needs a new counter before it can accept waiters.
+    /// The lock directory needs a new sequence counter before it can accept waiters.
     Full,
-    /// Its session or its node is gone.
+    /// The session has ended, or the node was deleted.
     Gone,
     /// The servers rejected the waiter, and it has no node.
-    Refused(Fault),
+    Rejected(RequestError),
 }
 
 /// The path of the locks, and the layout of their nodes.
-pub(super) struct Layout {
+pub(super) struct PathLayout {
     pub(super) root: Root,
-    pub(super) nodes: NodeLayout,
+    pub(super) naming: NodeLayout,
 }
 
-/// A waiter and its node.
-pub(super) struct Seat {
+/// The ephemeral node of one waiter or holder. The caller and the node's task share this value.
+pub(super) struct LockNode {
     waiter: Arc<LockRequest>,
     directory: String,
-    standing: watch::Sender<Standing>,
+    state: watch::Sender<NodeState>,
     /// The result of deleting the node, or `None` before that.
-    outcome: watch::Sender<Option<Result<ReleaseReply, Fault>>>,
-    /// Cancelled when the waiter has to leave.
-    leaving: CancellationToken,
+    release_result: watch::Sender<Option<Result<ReleaseReply, RequestError>>>,
+    /// Cancelled when the caller releases the lease or withdraws.
+    releasing: CancellationToken,
     /// Cancelled when another program has deleted the node.
-    dismissed: CancellationToken,
+    deleted_externally: CancellationToken,
     path: OnceLock<String>,
-    keeper: OnceLock<Weak<Keeper>>,
+    heartbeat: OnceLock<Weak<Heartbeat>>,
     /// True after a delete was sent while the session was certain to live.
-    tried_in_time: AtomicBool,
+    delete_sent_in_time: AtomicBool,
 }
 
-impl Seat {
+impl LockNode {
     pub(super) fn new(waiter: Arc<LockRequest>, directory: String) -> Self {
-        Seat {
+        LockNode {
             waiter,
             directory,
-            standing: watch::Sender::new(Standing::Entering),
-            outcome: watch::Sender::new(None),
-            leaving: CancellationToken::new(),
-            dismissed: CancellationToken::new(),
+            state: watch::Sender::new(NodeState::Creating),
+            release_result: watch::Sender::new(None),
+            releasing: CancellationToken::new(),
+            deleted_externally: CancellationToken::new(),
             path: OnceLock::new(),
-            keeper: OnceLock::new(),
-            tried_in_time: AtomicBool::new(false),
+            heartbeat: OnceLock::new(),
+            delete_sent_in_time: AtomicBool::new(false),
         }
     }
 
@@ -93,8 +93,8 @@ impl Seat {
     }
 
     /// Returns the content of the node.
-    pub(super) fn note(&self) -> Vec<u8> {
-        Note::of(&self.waiter)
+    pub(super) fn data(&self) -> Vec<u8> {
+        NodeData::encode(&self.waiter)
     }
 
     /// Returns the full path of the node, if it is already known.
@@ -102,195 +102,199 @@ impl Seat {
         self.path.get().map(String::as_str)
     }
 
-    /// Returns the waiter's session, if it has one that hasn't ended.
-    pub(super) fn keeper(&self) -> Option<Arc<Keeper>> {
-        self.keeper.get()?.upgrade()
+    /// Returns the heartbeat of the node's session, unless there is no session or it has ended.
+    pub(super) fn heartbeat(&self) -> Option<Arc<Heartbeat>> {
+        self.heartbeat.get()?.upgrade()
     }
 
-    pub(super) fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.subscribe()
+    pub(super) fn state(&self) -> watch::Receiver<NodeState> {
+        self.state.subscribe()
     }
 
     pub(super) fn is_granted(&self) -> bool {
-        !self.is_dismissed() && matches!(*self.standing.borrow(), Standing::Granted(_))
+        !self.is_deleted_externally() && matches!(*self.state.borrow(), NodeState::Granted(_))
     }
 
-    pub(super) fn is_dismissed(&self) -> bool {
-        self.dismissed.is_cancelled()
+    pub(super) fn is_deleted_externally(&self) -> bool {
+        self.deleted_externally.is_cancelled()
     }
 
-    pub(super) fn is_leaving(&self) -> bool {
-        self.leaving.is_cancelled()
+    pub(super) fn is_releasing(&self) -> bool {
+        self.releasing.is_cancelled()
     }
 
     /// Makes the waiter's task delete the node, as soon as there is one.
-    pub(super) fn leave(&self) {
-        self.leaving.cancel();
+    pub(super) fn release(&self) {
+        self.releasing.cancel();
     }
 
-    /// Notes that another program has deleted the node.
-    pub(super) fn dismiss(&self) {
-        self.dismissed.cancel();
+    /// Records that another program has deleted the node.
+    pub(super) fn set_deleted_externally(&self) {
+        self.deleted_externally.cancel();
     }
 
-    /// Waits until the node has ended, and returns the result.
-    pub(super) async fn outcome(&self) -> Result<ReleaseReply, Fault> {
-        let mut outcome = self.outcome.subscribe();
-        match outcome.wait_for(Option::is_some).await {
-            Ok(outcome) => outcome.clone().unwrap_or(Err(Fault::Ended)),
-            Err(_) => Err(Fault::Ended),
+    /// Waits until the node is deleted, and returns the result of the release.
+    pub(super) async fn release_result(&self) -> Result<ReleaseReply, RequestError> {
+        let mut release_result = self.release_result.subscribe();
+        match release_result.wait_for(Option::is_some).await {
+            Ok(release_result) => release_result.clone().unwrap_or(Err(RequestError::SessionEnded)),
+            Err(_) => Err(RequestError::SessionEnded),
         }
     }
 
-    /// Returns true if a caller waits for the outcome.
-    pub(super) fn is_awaited(&self) -> bool {
-        self.outcome.receiver_count() > 0
+    /// Returns true if a caller waits for the result of the release.
+    pub(super) fn is_release_awaited(&self) -> bool {
+        self.release_result.receiver_count() > 0
     }
 
-    fn stand(&self, standing: Standing, events: &dyn EventSink) {
-        let is_news = !matches!(standing, Standing::Entering | Standing::Queued);
-        self.standing.send_replace(standing);
-        if is_news {
+    fn set_state(&self, state: NodeState, events: &dyn EventSink) {
+        let should_wake = !matches!(state, NodeState::Creating | NodeState::Queued);
+        self.state.send_replace(state);
+        if should_wake {
             events.changed(self.owner());
         }
     }
 
-    fn settle(&self, outcome: Result<ReleaseReply, Fault>) {
-        self.outcome.send_if_modified(|known| {
+    fn set_release_result(&self, release_result: Result<ReleaseReply, RequestError>) {
+        self.release_result.send_if_modified(|known| {
             let is_new = known.is_none();
             if is_new {
-                *known = Some(outcome);
+                *known = Some(release_result);
             }
             is_new
         });
     }
 
-    /// Rejects the waiter because of this fault, before it has a lease.
-    pub(super) fn refuse(&self, fault: Fault) {
-        self.standing.send_replace(Standing::Refused(fault));
-        self.settle(Ok(ReleaseReply::Lost));
+    /// Rejects the waiter because of this error, before it has a lease.
+    pub(super) fn reject(&self, error: RequestError) {
+        self.state.send_replace(NodeState::Rejected(error));
+        self.set_release_result(Ok(ReleaseReply::Lost));
     }
 }
 
-/// Takes care of the waiter's node, until the node or the session ends.
-pub(super) async fn occupy(
-    seat: &Arc<Seat>,
-    keeper: &Arc<Keeper>,
-    layout: &Layout,
+/// Runs the node's task until the node is deleted or the session ends.
+pub(super) async fn run_task(
+    node: &Arc<LockNode>,
+    heartbeat: &Arc<Heartbeat>,
+    layout: &PathLayout,
     mode: AcquireMode,
     events: &dyn EventSink,
 ) {
-    let _ = seat.keeper.set(Arc::downgrade(keeper));
-    let visit = Visit { seat, keeper, layout, mode, events, directory: &seat.directory };
+    let _ = node.heartbeat.set(Arc::downgrade(heartbeat));
+    let task = NodeTask { node, heartbeat, layout, mode, events, directory: &node.directory };
     tokio::select! {
         biased;
-        () = visit.run() => {}
-        () = keeper.over() => {
+        () = task.run() => {}
+        () = heartbeat.stopped() => {
             // The node ends with the session, so there is nothing to delete.
-            if seat.is_granted() && !seat.is_leaving() {
-                events.revoked(seat.owner());
+            if node.is_granted() && !node.is_releasing() {
+                events.revoked(node.owner());
             }
-            seat.stand(Standing::Gone, events);
-            let in_time = seat.tried_in_time.load(Ordering::Acquire);
-            seat.settle(Ok(if in_time { ReleaseReply::Released } else { ReleaseReply::Lost }));
+            node.set_state(NodeState::Gone, events);
+            let in_time = node.delete_sent_in_time.load(Ordering::Acquire);
+            let reply = if in_time { ReleaseReply::Released } else { ReleaseReply::Lost };
+            node.set_release_result(Ok(reply));
         }
     }
-    keeper.left(seat.owner());
+    heartbeat.unregister(node.owner());
 }
 
-/// The work on a waiter's node in one session.
-pub(super) struct Visit<'a> {
-    pub(super) seat: &'a Arc<Seat>,
-    pub(super) keeper: &'a Arc<Keeper>,
-    pub(super) layout: &'a Layout,
+/// The task that creates a waiter's node, waits for the lock, and deletes the node.
+pub(super) struct NodeTask<'a> {
+    pub(super) node: &'a Arc<LockNode>,
+    pub(super) heartbeat: &'a Arc<Heartbeat>,
+    pub(super) layout: &'a PathLayout,
     mode: AcquireMode,
     events: &'a dyn EventSink,
     pub(super) directory: &'a str,
 }
 
 /// The result of waiting for earlier waiters.
-enum Turn {
+enum WaitOutcome {
     Granted,
-    Vanished,
+    NodeDeleted,
     Busy,
     Full,
-    Refused(Fault),
+    Rejected(RequestError),
 }
 
-impl Visit<'_> {
+impl NodeTask<'_> {
     pub(super) fn session(&self) -> &Session {
-        &self.keeper.session
+        &self.heartbeat.session
     }
 
     async fn run(&self) {
-        let (path, node, children) = match self.enter().await {
-            Ok(Some(entered)) => entered,
+        let (path, stat, children) = match self.create_node().await {
+            Ok(Some(created)) => created,
             Ok(None) => {
-                self.stand(Standing::Gone);
-                return self.seat.settle(Ok(ReleaseReply::Released));
+                self.set_state(NodeState::Gone);
+                return self.node.set_release_result(Ok(ReleaseReply::Released));
             }
-            Err(fault) => return self.seat.refuse(fault),
+            Err(error) => return self.node.reject(error),
         };
-        let Some(token) = u64::try_from(node.created).ok().and_then(Token::new) else {
+        let Some(token) = u64::try_from(stat.czxid).ok().and_then(Token::new) else {
             // Servers before 3.5 don't return this number. They don't support containers either.
-            let _ = self.leave(&path).await;
-            return self.seat.refuse(Fault::Unimplemented);
+            let _ = self.delete(&path).await;
+            return self.node.reject(RequestError::Unimplemented);
         };
-        let _ = self.seat.path.set(path.clone());
-        self.keeper.seated(self.seat);
-        let turn = tokio::select! {
+        let _ = self.node.path.set(path.clone());
+        self.heartbeat.register(self.node);
+        let outcome = tokio::select! {
             biased;
-            () = self.seat.leaving.cancelled() => None,
-            () = self.seat.dismissed.cancelled() => Some(Turn::Vanished),
-            turn = self.turn(&path, children) => Some(turn),
+            () = self.node.releasing.cancelled() => None,
+            () = self.node.deleted_externally.cancelled() => Some(WaitOutcome::NodeDeleted),
+            outcome = self.wait_for_grant(&path, children) => Some(outcome),
         };
-        let is_full = matches!(turn, Some(Turn::Full));
-        let after = match turn {
-            Some(Turn::Granted) => {
-                self.stand(Standing::Granted(token));
+        let is_full = matches!(outcome, Some(WaitOutcome::Full));
+        let final_state = match outcome {
+            Some(WaitOutcome::Granted) => {
+                self.set_state(NodeState::Granted(token));
                 tokio::select! {
                     biased;
-                    () = self.seat.leaving.cancelled() => {}
-                    () = self.seat.dismissed.cancelled() => self.stand(Standing::Gone),
+                    () = self.node.releasing.cancelled() => {}
+                    () = self.node.deleted_externally.cancelled() => {
+                        self.set_state(NodeState::Gone);
+                    }
                 }
-                self.seat.leaving.cancelled().await;
+                self.node.releasing.cancelled().await;
                 None
             }
-            Some(Turn::Vanished) => {
-                self.stand(Standing::Gone);
+            Some(WaitOutcome::NodeDeleted) => {
+                self.set_state(NodeState::Gone);
                 None
             }
-            Some(Turn::Full) if self.mode != AcquireMode::Try => Some(Standing::Full),
-            Some(Turn::Full | Turn::Busy) => Some(Standing::Busy),
-            Some(Turn::Refused(fault)) => Some(Standing::Refused(fault)),
+            Some(WaitOutcome::Full) if self.mode != AcquireMode::Try => Some(NodeState::Full),
+            Some(WaitOutcome::Full | WaitOutcome::Busy) => Some(NodeState::Busy),
+            Some(WaitOutcome::Rejected(error)) => Some(NodeState::Rejected(error)),
             None => None,
         };
-        self.keeper.left(self.seat.owner());
-        let outcome = self.leave(&path).await;
+        self.heartbeat.unregister(self.node.owner());
+        let release_result = self.delete(&path).await;
         if is_full {
             self.restart_counter().await;
         }
-        self.stand(after.unwrap_or(Standing::Gone));
-        self.seat.settle(outcome);
+        self.set_state(final_state.unwrap_or(NodeState::Gone));
+        self.node.set_release_result(release_result);
     }
 
-    pub(super) fn stand(&self, standing: Standing) {
-        self.seat.stand(standing, self.events);
+    pub(super) fn set_state(&self, state: NodeState) {
+        self.node.set_state(state, self.events);
     }
 
-    pub(super) async fn pause(&self) {
-        tokio::time::sleep(AGAIN).await;
+    pub(super) async fn wait_before_retry(&self) {
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 
+    /// Waits for a connection. Never returns if the session has ended: `run_task` handles that.
     pub(super) async fn connected(&self) {
         if self.session().connected().await.is_err() {
             pending().await
         }
     }
 
-    /// Waits until the earlier waiters leave room.
-    async fn turn(&self, path: &str, mut listed: Option<Vec<String>>) -> Turn {
-        let mine = path.rsplit('/').next().unwrap_or(path);
+    /// Waits until no earlier node blocks this one.
+    async fn wait_for_grant(&self, path: &str, mut listed: Option<Vec<String>>) -> WaitOutcome {
+        let own_name = path.rsplit('/').next().unwrap_or(path);
         let mut watches: Vec<(String, Pin<Box<_>>)> = Vec::new();
         loop {
             let children = match listed.take() {
@@ -299,39 +303,41 @@ impl Visit<'_> {
                     self.connected().await;
                     match self.session().list(self.directory).await {
                         Ok(children) => children,
-                        Err(Fault::NoNode) => return Turn::Vanished,
-                        Err(Fault::ReplyLost) => {
-                            self.pause().await;
+                        Err(RequestError::NoNode) => return WaitOutcome::NodeDeleted,
+                        Err(RequestError::ReplyLost) => {
+                            self.wait_before_retry().await;
                             continue;
                         }
-                        Err(Fault::Ended) => return pending().await,
-                        Err(fault) => return Turn::Refused(fault),
+                        Err(RequestError::SessionEnded) => return pending().await,
+                        Err(error) => return WaitOutcome::Rejected(error),
                     }
                 }
             };
-            match rank(mine, children) {
-                Rank::Holds => return Turn::Granted,
-                Rank::Missing => return Turn::Vanished,
-                Rank::Full => return Turn::Full,
-                Rank::Behind(_) if self.mode == AcquireMode::Try => return Turn::Busy,
-                Rank::Behind(children) => {
-                    self.stand(Standing::Queued);
-                    // Waiters that are still in the way stay watched.
+            match queue_position(own_name, children) {
+                QueuePosition::Holds => return WaitOutcome::Granted,
+                QueuePosition::Missing => return WaitOutcome::NodeDeleted,
+                QueuePosition::Full => return WaitOutcome::Full,
+                QueuePosition::Behind(_) if self.mode == AcquireMode::Try => {
+                    return WaitOutcome::Busy;
+                }
+                QueuePosition::Behind(children) => {
+                    self.set_state(NodeState::Queued);
+                    // Keeps the watches on nodes that still block this one.
                     watches.retain(|(child, _)| children.contains(child));
                     for child in children {
                         if !watches.iter().any(|(watched, _)| *watched == child) {
                             let path = format!("{}/{child}", self.directory);
-                            watches.push((child, Box::pin(self.gone(path))));
+                            watches.push((child, Box::pin(self.wait_until_deleted(path))));
                         }
                     }
                     let gone = select_all(watches.iter_mut().map(|(_, gone)| gone.as_mut()));
                     let (gone, at, _) = gone.await;
                     drop(watches.swap_remove(at));
-                    if let Err(fault) = gone {
-                        return Turn::Refused(fault);
+                    if let Err(error) = gone {
+                        return WaitOutcome::Rejected(error);
                     }
-                    // A deleted node doesn't prove that it's this waiter's turn. Its waiter
-                    // may have given up behind the holder. An administrator may also have deleted
+                    // A deleted node doesn't prove that this waiter may hold the lock. Its waiter
+                    // may have withdrawn behind the holder. An administrator may also have deleted
                     // this waiter's node. So the next list decides.
                 }
             }
@@ -340,25 +346,25 @@ impl Visit<'_> {
 
     /// Returns when this node is gone. Sets a new watch after each reconnect, because a watch is
     /// only reliable on its own connection.
-    async fn gone(&self, path: String) -> Result<(), Fault> {
-        let mut reconnects = self.keeper.reconnects();
+    async fn wait_until_deleted(&self, path: String) -> Result<(), RequestError> {
+        let mut reconnects = self.heartbeat.reconnects();
         loop {
             self.connected().await;
             reconnects.mark_unchanged();
             let watch = match self.session().watch(&path).await {
                 Ok((true, watch)) => watch,
                 Ok((false, _)) => return Ok(()),
-                Err(Fault::ReplyLost) => {
-                    self.pause().await;
+                Err(RequestError::ReplyLost) => {
+                    self.wait_before_retry().await;
                     continue;
                 }
-                Err(Fault::Ended) => return pending().await,
-                Err(fault) => return Err(fault),
+                Err(RequestError::SessionEnded) => return pending().await,
+                Err(error) => return Err(error),
             };
             // This drops the old watch before the next one is set. Otherwise, the request that
             // removes the old watch would remove the new one too.
             let is_gone = tokio::select! {
-                is_gone = watch.gone() => is_gone,
+                is_gone = watch.deleted() => is_gone,
                 _ = reconnects.changed() => false,
             };
             if is_gone {
@@ -367,41 +373,41 @@ impl Visit<'_> {
         }
     }
 
-    /// Gives the lock's node a new counter. This fails while the node has other waiters.
+    /// Replaces the lock directory to reset its sequence counter. This fails while it has children.
     async fn restart_counter(&self) {
-        if let Err(fault) = self.session().replace(self.directory).await {
+        if let Err(error) = self.session().replace(self.directory).await {
             tracing::warn!(
                 node = self.directory,
-                ?fault,
-                "the counter of a lock's node is used up: new waiters wait until the node is empty and replaced"
+                ?error,
+                "a lock's sequence counter is exhausted; new waiters wait until its node is empty and can be replaced"
             );
         }
     }
 
-    /// Deletes the node. Repeats the request until the servers answer.
-    async fn leave(&self, path: &str) -> Result<ReleaseReply, Fault> {
+    /// Deletes the node. Retries until a server replies.
+    async fn delete(&self, path: &str) -> Result<ReleaseReply, RequestError> {
         loop {
             self.connected().await;
             let sent = Instant::now();
-            // This is stored before the answer comes, because the session may end first.
-            let in_time = sent < self.keeper.deadline();
-            let tried_before = self.seat.tried_in_time.fetch_or(in_time, Ordering::AcqRel);
+            // This is stored before the reply comes, because the session may end first.
+            let in_time = sent < self.heartbeat.deadline();
+            let tried_before = self.node.delete_sent_in_time.fetch_or(in_time, Ordering::AcqRel);
             match self.session().delete(path).await {
                 Ok(()) => {
-                    self.keeper.written(sent);
+                    self.heartbeat.record_write(sent);
                     return Ok(ReleaseReply::Released);
                 }
-                Err(Fault::NoNode) => {
-                    self.keeper.written(sent);
+                Err(RequestError::NoNode) => {
+                    self.heartbeat.record_write(sent);
                     return Ok(if tried_before {
                         ReleaseReply::Released
                     } else {
                         ReleaseReply::Lost
                     });
                 }
-                Err(Fault::ReplyLost) => self.pause().await,
-                Err(Fault::Ended) => return pending().await,
-                Err(fault) => return Err(fault),
+                Err(RequestError::ReplyLost) => self.wait_before_retry().await,
+                Err(RequestError::SessionEnded) => return pending().await,
+                Err(error) => return Err(error),
             }
         }
     }

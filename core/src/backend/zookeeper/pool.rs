@@ -11,85 +11,85 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::address::Root;
-use super::error::Fault;
-use super::heartbeat::Keeper;
-use super::session::Approach;
+use super::error::RequestError;
+use super::heartbeat::Heartbeat;
+use super::session::SessionConfig;
 use crate::backend::EventSink;
 use crate::runtime::clock::Instant;
 
 /// The shortest time for which an unused session stays open.
-const IDLE: Duration = Duration::from_secs(10);
+const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of opening a session, or `None` before that.
-type Opened = Option<Result<Arc<Keeper>, Fault>>;
+type OpenResult = Option<Result<Arc<Heartbeat>, RequestError>>;
 
 /// The sessions of one client.
-pub(super) struct Sessions {
-    approach: Approach,
+pub(super) struct SessionPool {
+    config: SessionConfig,
     root: Root,
     events: Arc<dyn EventSink>,
     connect_timeout: Duration,
     runtime: Handle,
-    slots: Mutex<Slots>,
+    state: Mutex<PoolState>,
 }
 
 #[derive(Default)]
-struct Slots {
-    by_ttl: HashMap<Duration, Slot>,
-    count: u64,
+struct PoolState {
+    by_ttl: HashMap<Duration, PoolEntry>,
+    last_generation: u64,
     closed: bool,
 }
 
-struct Slot {
+struct PoolEntry {
     /// Distinguishes this session from a later one with the same ttl.
-    number: u64,
+    generation: u64,
     users: usize,
     idle_since: Instant,
-    opened: watch::Receiver<Opened>,
+    opened: watch::Receiver<OpenResult>,
 }
 
-/// The use of a session. A session in use is never idle.
+/// A reference to a pooled session. A session with references is never idle.
 pub(super) struct SessionRef {
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionPool>,
     ttl: Duration,
-    number: u64,
-    opened: watch::Receiver<Opened>,
+    generation: u64,
+    opened: watch::Receiver<OpenResult>,
 }
 
 impl Drop for SessionRef {
     fn drop(&mut self) {
-        let mut slots = self.sessions.slots();
-        if let Some(slot) = slots.by_ttl.get_mut(&self.ttl)
-            && slot.number == self.number
+        let mut state = self.sessions.state();
+        if let Some(entry) = state.by_ttl.get_mut(&self.ttl)
+            && entry.generation == self.generation
         {
-            slot.users -= 1;
-            slot.idle_since = Instant::now();
+            entry.users -= 1;
+            entry.idle_since = Instant::now();
         }
     }
 }
 
 impl SessionRef {
-    /// Waits until the session is open, or returns the fault that prevented it.
-    pub(super) async fn keeper(&self) -> Result<Arc<Keeper>, Fault> {
+    /// Waits until the session is open, or returns the error that prevented it.
+    pub(super) async fn heartbeat(&self) -> Result<Arc<Heartbeat>, RequestError> {
         let mut opened = self.opened.clone();
         match opened.wait_for(Option::is_some).await {
-            Ok(opened) => opened.clone().unwrap_or(Err(Fault::Ended)),
-            Err(_) => Err(Fault::Ended),
+            Ok(opened) => opened.clone().unwrap_or(Err(RequestError::SessionEnded)),
+            Err(_) => Err(RequestError::SessionEnded),
         }
     }
 }
 
-impl Sessions {
+impl SessionPool {
     /// Does no I/O yet. Call this on the runtime that will run the sessions.
     pub(super) fn new(
-        approach: Approach,
+        config: SessionConfig,
         root: Root,
         events: Arc<dyn EventSink>,
         connect_timeout: Duration,
     ) -> Self {
         let runtime = Handle::current();
-        let slots = Mutex::default();
-        Sessions { approach, root, events, connect_timeout, runtime, slots }
+        let state = Mutex::default();
+        SessionPool { config, root, events, connect_timeout, runtime, state }
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -97,109 +97,119 @@ impl Sessions {
     }
 
     /// Returns the session of this ttl, and opens it if necessary.
-    pub(super) fn take(self: &Arc<Self>, ttl: Duration) -> SessionRef {
-        let mut slots = self.slots();
-        let slots = &mut *slots;
-        if slots.closed {
-            let (_, opened) = watch::channel(Some(Err(Fault::Ended)));
-            return SessionRef { sessions: self.clone(), ttl, number: 0, opened };
+    pub(super) fn get(self: &Arc<Self>, ttl: Duration) -> SessionRef {
+        let mut state = self.state();
+        let state = &mut *state;
+        if state.closed {
+            let (_, opened) = watch::channel(Some(Err(RequestError::SessionEnded)));
+            return SessionRef { sessions: self.clone(), ttl, generation: 0, opened };
         }
-        let slot = slots.by_ttl.entry(ttl).or_insert_with(|| {
-            slots.count += 1;
+        let entry = state.by_ttl.entry(ttl).or_insert_with(|| {
+            state.last_generation += 1;
             let (sender, opened) = watch::channel(None);
-            self.runtime.spawn(self.clone().serve(ttl, slots.count, sender));
-            Slot { number: slots.count, users: 0, idle_since: Instant::now(), opened }
+            self.runtime.spawn(self.clone().run_session(ttl, state.last_generation, sender));
+            PoolEntry {
+                generation: state.last_generation,
+                users: 0,
+                idle_since: Instant::now(),
+                opened,
+            }
         });
-        slot.users += 1;
-        let (number, opened) = (slot.number, slot.opened.clone());
-        SessionRef { sessions: self.clone(), ttl, number, opened }
+        entry.users += 1;
+        let (generation, opened) = (entry.generation, entry.opened.clone());
+        SessionRef { sessions: self.clone(), ttl, generation, opened }
     }
 
     /// Returns any open session, or else the one of this ttl. This is for requests that work in
     /// every session.
     pub(super) fn any(self: &Arc<Self>, ttl: Duration) -> SessionRef {
-        let open = self.slots().by_ttl.iter().find_map(|(ttl, slot)| {
+        let open = self.state().by_ttl.iter().find_map(|(ttl, entry)| {
             let is_open =
-                matches!(&*slot.opened.borrow(), Some(Ok(keeper)) if keeper.is_connected());
+                matches!(&*entry.opened.borrow(), Some(Ok(heartbeat)) if heartbeat.is_connected());
             is_open.then_some(*ttl)
         });
-        self.take(open.unwrap_or(ttl))
+        self.get(open.unwrap_or(ttl))
     }
 
     /// Runs one session from its opening to its end.
-    async fn serve(self: Arc<Self>, ttl: Duration, number: u64, opened: watch::Sender<Opened>) {
-        let opening = timeout(self.connect_timeout, self.approach.open(ttl)).await;
+    async fn run_session(
+        self: Arc<Self>,
+        ttl: Duration,
+        generation: u64,
+        opened: watch::Sender<OpenResult>,
+    ) {
+        let opening = timeout(self.connect_timeout, self.config.open(ttl)).await;
         let session = opening.unwrap_or_else(|_| {
             let limit = self.connect_timeout.as_millis();
-            Err(Fault::Unreachable(format!("no answer within {limit} ms")))
+            Err(RequestError::Unreachable(format!("no reply within {limit} ms")))
         });
         let session = match session {
             Ok(session) => session,
-            Err(fault) => {
-                self.forget(ttl, number);
-                opened.send_replace(Some(Err(fault)));
+            Err(error) => {
+                self.remove(ttl, generation);
+                opened.send_replace(Some(Err(error)));
                 return;
             }
         };
-        let keeper = Keeper::new(session, ttl, self.root.clone(), self.events.clone());
-        let keeper = Arc::new(keeper);
-        opened.send_replace(Some(Ok(keeper.clone())));
-        if self.slots().by_ttl.get(&ttl).is_none_or(|slot| slot.number != number) {
+        let heartbeat = Heartbeat::new(session, ttl, self.root.clone(), self.events.clone());
+        let heartbeat = Arc::new(heartbeat);
+        opened.send_replace(Some(Ok(heartbeat.clone())));
+        if self.state().by_ttl.get(&ttl).is_none_or(|entry| entry.generation != generation) {
             // The client was closed meanwhile.
-            keeper.end();
+            heartbeat.stop();
         }
         tokio::select! {
-            () = keeper.run() => {}
-            () = self.idle(ttl, number) => {}
+            () = heartbeat.run() => {}
+            () = self.wait_until_idle(ttl, generation) => {}
         }
-        self.forget(ttl, number);
-        keeper.end();
+        self.remove(ttl, generation);
+        heartbeat.stop();
     }
 
-    /// Returns when the session has been unused for long enough. Removes its slot first.
-    async fn idle(&self, ttl: Duration, number: u64) {
-        let limit = (ttl * 2).max(IDLE);
+    /// Returns when the session has been unused for long enough. Removes it from the pool first.
+    async fn wait_until_idle(&self, ttl: Duration, generation: u64) {
+        let limit = (ttl * 2).max(MIN_IDLE_TIMEOUT);
         loop {
             tokio::time::sleep(limit / 4).await;
-            let mut slots = self.slots();
-            let is_idle = slots.by_ttl.get(&ttl).is_none_or(|slot| {
-                let unused = slot.users == 0 && slot.idle_since.plus(limit) <= Instant::now();
-                slot.number != number || unused
+            let mut state = self.state();
+            let is_idle = state.by_ttl.get(&ttl).is_none_or(|entry| {
+                let unused = entry.users == 0 && entry.idle_since.plus(limit) <= Instant::now();
+                entry.generation != generation || unused
             });
             if is_idle {
-                if slots.by_ttl.get(&ttl).is_some_and(|slot| slot.number == number) {
-                    slots.by_ttl.remove(&ttl);
+                if state.by_ttl.get(&ttl).is_some_and(|entry| entry.generation == generation) {
+                    state.by_ttl.remove(&ttl);
                 }
                 return;
             }
         }
     }
 
-    fn forget(&self, ttl: Duration, number: u64) {
-        let mut slots = self.slots();
-        if slots.by_ttl.get(&ttl).is_some_and(|slot| slot.number == number) {
-            slots.by_ttl.remove(&ttl);
+    fn remove(&self, ttl: Duration, generation: u64) {
+        let mut state = self.state();
+        if state.by_ttl.get(&ttl).is_some_and(|entry| entry.generation == generation) {
+            state.by_ttl.remove(&ttl);
         }
     }
 
-    /// Ends all sessions, and opens no new ones. The future is ready when the servers know. The
-    /// caller should limit the wait, because a server may not answer.
+    /// Closes all sessions, and opens no new ones. The future is ready when the servers have been
+    /// told. The caller should limit the wait, because a server may not reply.
     pub(super) fn close(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut slots = self.slots();
-        slots.closed = true;
-        let mut lines = Vec::new();
-        for (_, slot) in slots.by_ttl.drain() {
-            if let Some(Ok(keeper)) = &*slot.opened.borrow() {
-                lines.push(keeper.session.lines());
-                keeper.end();
+        let mut state = self.state();
+        state.closed = true;
+        let mut watchers = Vec::new();
+        for (_, entry) in state.by_ttl.drain() {
+            if let Some(Ok(heartbeat)) = &*entry.opened.borrow() {
+                watchers.push(heartbeat.session.connection_watcher());
+                heartbeat.stop();
             }
         }
         async move {
-            join_all(lines.into_iter().map(|lines| lines.ended())).await;
+            join_all(watchers.into_iter().map(|watcher| watcher.session_ended())).await;
         }
     }
 
-    fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, PoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

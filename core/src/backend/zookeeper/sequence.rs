@@ -6,26 +6,25 @@ use crate::protocol::messages::NO_LIMIT;
 /// A waiter with this number or a higher one never holds the lock.
 ///
 /// A server counts the children of a node up to 2147483647. After that it appends -2147483648 and
-/// 2147483647 in turns, so the numbers say nothing about the order. Before that happens the node
-/// needs a new counter. The numbers in between are for waiters that come while others are still
-/// served in order.
-const END: u32 = 2_000_000_000;
+/// 2147483647 alternately, so the numbers say nothing about the order. Before that, the lock
+/// directory needs a new counter. The numbers in between are for waiters that come while others are
+/// still served in order.
+const SEQUENCE_LIMIT: u32 = 2_000_000_000;
 
-/// The position of a waiter among the children of a lock's node.
+/// The position of a waiter among the children of a lock directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Rank {
-    /// It has a lease.
+pub(super) enum QueuePosition {
+    /// The waiter has a lease.
     Holds,
-    /// It can't hold the lock before one of these children is gone.
+    /// The waiter can't hold the lock before one of these children is gone.
     Behind(Vec<String>),
-    /// It isn't among them.
+    /// The waiter's node isn't among the children.
     Missing,
-    /// Its number is too close to the end of the counter.
+    /// The node's number is too close to the end of the counter.
     Full,
 }
 
-/// Returns the number that the server appended to a name, or `None` if the node isn't a
-/// waiter's.
+/// Returns the number that the server appended to a name, or `None` if the node isn't a waiter's.
 ///
 /// For -2147483648, it returns the digits without the sign. So such a node comes after all others.
 pub(super) fn sequence(name: &str) -> Option<u32> {
@@ -35,7 +34,7 @@ pub(super) fn sequence(name: &str) -> Option<u32> {
 
 /// Returns the waiters among the children, in the order of service. Nodes with equal numbers are
 /// sorted by name. They exist only if an administrator has recreated the parent node.
-pub(super) fn in_order(children: Vec<String>) -> Vec<String> {
+pub(super) fn sorted_waiters(children: Vec<String>) -> Vec<String> {
     let mut waiters: Vec<_> =
         children.into_iter().filter_map(|child| Some((sequence(&child)?, child))).collect();
     waiters.sort_unstable();
@@ -44,45 +43,44 @@ pub(super) fn in_order(children: Vec<String>) -> Vec<String> {
 
 /// Returns the number of waiters that hold the lock.
 ///
-/// The holders are the first waiters, as many as the limit of each of them allows. A holder
-/// keeps its lease, because new nodes always come after its own.
-pub(super) fn holding(waiters: &[String]) -> usize {
-    let mut least = NO_LIMIT;
+/// The holders are the first waiters, as many as the limit of each of them allows. A holder keeps
+/// its lease, because new nodes always come after its own.
+pub(super) fn holder_count(waiters: &[String]) -> usize {
+    let mut min_limit = NO_LIMIT;
     let holds = |(before, child): &(usize, &String)| {
-        least = least.min(limit(child));
-        *before < least as usize
+        min_limit = min_limit.min(limit(child));
+        *before < min_limit as usize
     };
     waiters.iter().enumerate().take_while(holds).count()
 }
 
-/// Returns the position of the child `mine`. Ignores children that aren't waiters.
-pub(super) fn rank(mine: &str, children: Vec<String>) -> Rank {
-    let mut waiters = in_order(children);
-    match waiters.iter().position(|child| child == mine) {
-        None => Rank::Missing,
-        Some(_) if sequence(mine) >= Some(END) => Rank::Full,
-        Some(place) if place < holding(&waiters) => Rank::Holds,
-        Some(place) => {
-            waiters.truncate(place);
-            Rank::Behind(in_the_way(limit(mine), waiters))
+/// Returns the position of the child `own_name`. Ignores children that aren't waiters.
+pub(super) fn queue_position(own_name: &str, children: Vec<String>) -> QueuePosition {
+    let mut waiters = sorted_waiters(children);
+    match waiters.iter().position(|child| child == own_name) {
+        None => QueuePosition::Missing,
+        Some(_) if sequence(own_name) >= Some(SEQUENCE_LIMIT) => QueuePosition::Full,
+        Some(index) if index < holder_count(&waiters) => QueuePosition::Holds,
+        Some(index) => {
+            waiters.truncate(index);
+            QueuePosition::Behind(nodes_to_watch(limit(own_name), waiters))
         }
     }
 }
 
-/// Returns the waiters that one with the limit `mine` has to watch. `before` contains all
-/// waiters before it.
+/// Returns the nodes that a waiter has to watch. `before` contains all earlier waiters.
 ///
-/// These are as many as the smallest limit allows, including the waiter with that limit. While
-/// all of them stay, the waiting waiter can't get in.
-fn in_the_way(mine: u32, mut before: Vec<String>) -> Vec<String> {
-    let least = before.iter().map(|child| limit(child)).fold(mine, u32::min);
-    if least < mine
-        && let Some(narrowest) = before.iter().rposition(|child| limit(child) == least)
+/// If the smallest limit among them all is n, the result has n nodes, including the one with that
+/// limit. While all n exist, the waiter can't get the lock.
+fn nodes_to_watch(own_limit: u32, mut before: Vec<String>) -> Vec<String> {
+    let min_limit = before.iter().map(|child| limit(child)).fold(own_limit, u32::min);
+    if min_limit < own_limit
+        && let Some(strictest) = before.iter().rposition(|child| limit(child) == min_limit)
     {
-        let narrowest = before.remove(narrowest);
-        before.push(narrowest);
+        let strictest = before.remove(strictest);
+        before.push(strictest);
     }
-    before.split_off(before.len().saturating_sub(least as usize))
+    before.split_off(before.len().saturating_sub(min_limit as usize))
 }
 
 #[cfg(test)]
@@ -95,8 +93,8 @@ mod tests {
         names.iter().map(|&name| name.to_owned()).collect()
     }
 
-    fn behind(predecessor: &str) -> Rank {
-        Rank::Behind(vec![predecessor.to_owned()])
+    fn behind(predecessor: &str) -> QueuePosition {
+        QueuePosition::Behind(vec![predecessor.to_owned()])
     }
 
     #[test]
@@ -124,41 +122,41 @@ mod tests {
     }
 
     #[test]
-    fn g5_turns_go_by_number_and_not_by_name() {
+    fn g5_waiters_are_ordered_by_number_and_not_by_name() {
         let all = children(&["_c_f-lock-0000000003", "a__lock__0000000001", "0000000002", "foo"]);
-        assert_eq!(rank("a__lock__0000000001", all.clone()), Rank::Holds);
-        assert_eq!(rank("0000000002", all.clone()), behind("a__lock__0000000001"));
-        assert_eq!(rank("_c_f-lock-0000000003", all.clone()), behind("0000000002"));
-        assert_eq!(rank("_c_f-lock-0000000004", all.clone()), Rank::Missing);
-        assert_eq!(rank("foo", all), Rank::Missing);
+        assert_eq!(queue_position("a__lock__0000000001", all.clone()), QueuePosition::Holds);
+        assert_eq!(queue_position("0000000002", all.clone()), behind("a__lock__0000000001"));
+        assert_eq!(queue_position("_c_f-lock-0000000003", all.clone()), behind("0000000002"));
+        assert_eq!(queue_position("_c_f-lock-0000000004", all.clone()), QueuePosition::Missing);
+        assert_eq!(queue_position("foo", all), QueuePosition::Missing);
     }
 
     #[test]
     fn g1_no_waiter_holds_with_a_number_close_to_the_end_of_the_counter() {
         let all = children(&["b-2000000000", "a-1999999999", "c--2147483648", "d-2147483647"]);
-        assert_eq!(rank("a-1999999999", all.clone()), Rank::Holds);
+        assert_eq!(queue_position("a-1999999999", all.clone()), QueuePosition::Holds);
         for late in ["b-2000000000", "c--2147483648", "d-2147483647"] {
-            assert_eq!(rank(late, all.clone()), Rank::Full);
-            assert_eq!(rank(late, children(&[late])), Rank::Full);
+            assert_eq!(queue_position(late, all.clone()), QueuePosition::Full);
+            assert_eq!(queue_position(late, children(&[late])), QueuePosition::Full);
         }
     }
 
     #[test]
-    fn g5_equal_numbers_go_by_name() {
+    fn g5_equal_numbers_are_ordered_by_name() {
         let all = children(&["b-0000000001", "a-0000000001"]);
-        assert_eq!(rank("a-0000000001", all.clone()), Rank::Holds);
-        assert_eq!(rank("b-0000000001", all), behind("a-0000000001"));
+        assert_eq!(queue_position("a-0000000001", all.clone()), QueuePosition::Holds);
+        assert_eq!(queue_position("b-0000000001", all), behind("a-0000000001"));
     }
 
     #[test]
-    fn g5_children_that_are_no_waiters_do_not_count() {
+    fn g5_children_that_are_not_waiters_do_not_count() {
         let all = children(&["foo", "x-1", "~fl-beat", "a-0000000001"]);
-        assert_eq!(in_order(all.clone()), ["a-0000000001"]);
-        assert_eq!(rank("a-0000000001", all), Rank::Holds);
-        assert!(in_order(children(&["foo"])).is_empty());
+        assert_eq!(sorted_waiters(all.clone()), ["a-0000000001"]);
+        assert_eq!(queue_position("a-0000000001", all), QueuePosition::Holds);
+        assert!(sorted_waiters(children(&["foo"])).is_empty());
     }
 
-    /// Returns the children of a lock's node with these limits, in order.
+    /// Returns the children of a lock directory with these limits, in order.
     fn waiters(limits: &[u32]) -> Vec<String> {
         let name = |(number, &limit): (usize, &u32)| {
             let owner = format!("{number:032x}").parse().unwrap();
@@ -181,17 +179,21 @@ mod tests {
             (&[ALL, 2, 2], 2),
         ] {
             let all = waiters(limits);
-            assert_eq!(holding(&all), expected, "{limits:?}");
-            for (place, mine) in all.iter().enumerate() {
-                let rank = rank(mine, all.clone());
-                assert_eq!(rank == Rank::Holds, place < expected, "{limits:?} {place}");
+            assert_eq!(holder_count(&all), expected, "{limits:?}");
+            for (index, own_name) in all.iter().enumerate() {
+                let position = queue_position(own_name, all.clone());
+                assert_eq!(
+                    position == QueuePosition::Holds,
+                    index < expected,
+                    "{limits:?} {index}"
+                );
             }
         }
     }
 
-    /// A waiter can't get in while the nodes that it watches stay, even if all others disappear.
+    /// A waiter can't get the lock while its watched nodes exist, even if all others disappear.
     #[test]
-    fn g4_a_waiter_watches_just_enough_nodes_to_miss_no_turn() {
+    fn g4_a_waiter_watches_just_enough_nodes_to_miss_no_grant() {
         const ALL: u32 = NO_LIMIT;
         for (limits, watched) in [
             (&[1, 1, 1][..], &[1][..]),
@@ -204,7 +206,10 @@ mod tests {
         ] {
             let all = waiters(limits);
             let expected = watched.iter().map(|&at| all[at].clone()).collect();
-            assert_eq!(rank(&all[limits.len() - 1], all.clone()), Rank::Behind(expected));
+            assert_eq!(
+                queue_position(&all[limits.len() - 1], all.clone()),
+                QueuePosition::Behind(expected)
+            );
         }
     }
 }

@@ -1,11 +1,11 @@
 //! One ZooKeeper session. Only this file uses the client crate, so another crate could replace it.
-//! This file also hides the crate's traps:
+//! This file also hides the crate's pitfalls:
 //!
 //! - Calling a method sends the request, and dropping the future doesn't cancel it. So the methods
-//!   here are plain functions, and the caller has to wait for the answer.
+//!   here are plain functions, and the caller has to wait for the reply.
 //! - Requests made while the connection is down are sent later. So call
 //!   [`connected`](Session::connected) first.
-//! - The crate's timers and sockets live on a thread of the process. A forked child doesn't have it.
+//! - The crate's timers and sockets live on a thread of the process. A forked child lacks it.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,29 +15,30 @@ use futures_util::FutureExt;
 use zookeeper_client as zk;
 
 use super::address::Address;
-use super::error::Fault;
+use super::error::RequestError;
 use super::tls;
 use crate::config::settings::Settings;
 use crate::runtime::clock::Instant;
 
 /// The process that has the crate's reactor thread; 0 if there is none yet.
-static PROCESS: AtomicU32 = AtomicU32::new(0);
+static REACTOR_PID: AtomicU32 = AtomicU32::new(0);
 
-/// The shortest session that fencelock asks for. With usual settings, no ensemble grants a shorter
-/// one. The crate also stops connecting after this time.
-const SHORTEST_SESSION: Duration = Duration::from_millis(400);
-/// The longest session that fencelock asks for. With a longer one, the crate could wait for minutes
-/// if a server doesn't answer.
-const LONGEST_SESSION: Duration = Duration::from_secs(60);
-const CONNECTION_TIMEOUTS: (Duration, Duration) =
-    (Duration::from_millis(200), Duration::from_secs(2));
+/// The shortest session timeout that fencelock asks for. With usual settings, no ensemble grants a
+/// shorter one. The crate also stops connecting after this time.
+const MIN_SESSION_TIMEOUT: Duration = Duration::from_millis(400);
+/// The longest session timeout that fencelock asks for. With a longer one, the crate could wait for
+/// minutes if a server doesn't reply.
+const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The bounds of the crate's connection timeout. `max_server_silence` can raise the upper one.
+const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_millis(200);
+const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The address and TLS options for new sessions.
-pub(super) struct Approach {
+pub(super) struct SessionConfig {
     address: Address,
     tls: Option<zk::TlsOptions>,
     /// The longest silence of a server that the client's timeouts allow.
-    patience: Duration,
+    max_server_silence: Duration,
 }
 
 /// A session that the ensemble has created.
@@ -47,98 +48,97 @@ pub(super) struct Session {
     acls: zk::Acls<'static>,
 }
 
-/// The server's data about a node.
+/// The server's metadata of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct NodeStat {
     /// The id of the transaction that created the node.
-    pub(super) created: i64,
+    pub(super) czxid: i64,
     /// The id of the session that the node ends with; 0 for a permanent node.
-    pub(super) owner: i64,
+    pub(super) ephemeral_owner: i64,
     /// The creation time, in milliseconds of the leader's wall clock.
-    pub(super) created_at: i64,
+    pub(super) ctime: i64,
 }
 
-impl From<zk::Stat> for Node {
+impl From<zk::Stat> for NodeStat {
     fn from(stat: zk::Stat) -> Self {
-        Node { created: stat.czxid, owner: stat.ephemeral_owner, created_at: stat.ctime }
+        NodeStat { czxid: stat.czxid, ephemeral_owner: stat.ephemeral_owner, ctime: stat.ctime }
     }
 }
 
 /// The state of a session's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Line {
-    Up,
-    Down,
+pub(super) enum ConnectionState {
+    Connected,
+    Disconnected,
     /// The session has ended, so the connection never comes back.
-    Ended,
+    SessionEnded,
 }
 
-impl From<zk::SessionState> for Line {
+impl From<zk::SessionState> for ConnectionState {
     fn from(state: zk::SessionState) -> Self {
         match state {
-            zk::SessionState::SyncConnected => Line::Up,
-            zk::SessionState::Disconnected => Line::Down,
-            _ => Line::Ended,
+            zk::SessionState::SyncConnected => ConnectionState::Connected,
+            zk::SessionState::Disconnected => ConnectionState::Disconnected,
+            _ => ConnectionState::SessionEnded,
         }
     }
 }
 
 /// Reports changes of a session's connection. It doesn't keep the session open.
-pub(super) struct Lines(zk::StateWatcher);
+pub(super) struct ConnectionWatcher(zk::StateWatcher);
 
-impl Lines {
+impl ConnectionWatcher {
     /// Waits for the next change. After several changes at once, it returns only the last one.
-    pub(super) async fn next(&mut self) -> Line {
+    pub(super) async fn next(&mut self) -> ConnectionState {
         self.0.changed().await.into()
     }
 
     /// Returns when the session has ended and the client has sent its last requests.
-    pub(super) async fn ended(mut self) {
-        while Line::from(self.0.peek_state()) != Line::Ended {
+    pub(super) async fn session_ended(mut self) {
+        while ConnectionState::from(self.0.peek_state()) != ConnectionState::SessionEnded {
             self.next().await;
         }
     }
 }
 
 /// A watch on one node. Dropping it removes the watch on the server.
-pub(super) struct Watch(zk::OneshotWatcher);
+pub(super) struct NodeWatch(zk::OneshotWatcher);
 
-impl Watch {
+impl NodeWatch {
     /// Waits for the first change. Returns true if the node was deleted.
-    pub(super) async fn gone(self) -> bool {
+    pub(super) async fn deleted(self) -> bool {
         match self.0.changed().await.event_type {
             zk::EventType::NodeDeleted => true,
-            // The session has ended, and its keeper reports that.
+            // The session has ended, and its heartbeat reports that.
             zk::EventType::Session => std::future::pending().await,
             _ => false,
         }
     }
 }
 
-impl Approach {
+impl SessionConfig {
     /// Reads the certificate files. Does no network I/O.
     pub(super) fn new(address: Address, settings: &Settings) -> crate::Result<Self> {
         let files = &settings.tls;
         let tls = if files.is_empty() { None } else { Some(tls::options(files)?) };
         // The connect timeout must leave time for another server.
-        let patience = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
-        Ok(Approach { address, tls, patience })
+        let max_server_silence = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
+        Ok(SessionConfig { address, tls, max_server_silence })
     }
 
-    /// Opens a session that ends about `ttl` after the client's last sign of life. Tries each host
-    /// once.
-    pub(super) async fn open(&self, ttl: Duration) -> Result<Session, Fault> {
-        let here = std::process::id();
-        let first = PROCESS.compare_exchange(0, here, Ordering::AcqRel, Ordering::Acquire);
-        if first.is_err_and(|process| process != here) {
-            return Err(Fault::Forked);
+    /// Opens a session that ends about `ttl` after the client's last request. Tries each host once.
+    pub(super) async fn open(&self, ttl: Duration) -> Result<Session, RequestError> {
+        let pid = std::process::id();
+        let first = REACTOR_PID.compare_exchange(0, pid, Ordering::AcqRel, Ordering::Acquire);
+        if first.is_err_and(|process| process != pid) {
+            return Err(RequestError::Forked);
         }
-        let timeout = ttl.clamp(SHORTEST_SESSION, LONGEST_SESSION);
-        let (least, most) = CONNECTION_TIMEOUTS;
+        let timeout = ttl.clamp(MIN_SESSION_TIMEOUT, MAX_SESSION_TIMEOUT);
+        let longest = MAX_CONNECTION_TIMEOUT.max(self.max_server_silence);
         let mut connector = zk::Client::connector()
             .with_fail_eagerly()
             .with_session_timeout(timeout)
-            .with_connection_timeout((timeout * 2 / 5).clamp(least, most.max(self.patience)));
+            .with_connection_timeout((timeout * 2 / 5).clamp(MIN_CONNECTION_TIMEOUT, longest));
         if let Some(digest) = &self.address.digest {
             connector = connector.with_auth("digest", digest.as_bytes());
         }
@@ -149,21 +149,23 @@ impl Approach {
             None => connector.connect(&hosts).await,
         };
         let mut client = client.map_err(|error| match error {
-            zk::Error::NoHosts => Fault::Unreachable("no server made a session".to_owned()),
-            error => Fault::from(error),
+            zk::Error::NoHosts => {
+                RequestError::Unreachable("no server created a session".to_owned())
+            }
+            error => RequestError::from(error),
         })?;
         let granted = client.session_timeout();
         if granted != timeout {
             tracing::warn!(
                 asked_ms = timeout.as_millis() as u64,
                 granted_ms = granted.as_millis() as u64,
-                "the ensemble keeps sessions for another time than the ttl of the lock (see its minSessionTimeout and maxSessionTimeout): after a crash of the holder others wait for that long"
+                "the ensemble's session timeout differs from the lock's ttl (see minSessionTimeout and maxSessionTimeout); if the holder crashes, others wait for the session timeout"
             );
         }
         if !self.address.chroot.is_empty() {
-            client = client
-                .chroot(self.address.chroot.as_str())
-                .map_err(|_| Fault::Invalid("the chroot of the URL is refused".to_owned()))?;
+            client = client.chroot(self.address.chroot.as_str()).map_err(|_| {
+                RequestError::Invalid("the chroot in the URL is invalid".to_owned())
+            })?;
         }
         let acls = match self.address.digest {
             Some(_) => zk::Acls::creator_all(),
@@ -175,14 +177,14 @@ impl Approach {
         }
         match session.exists("/").await {
             // Newer servers ask for READ, but only if the node exists (ZOOKEEPER-2590).
-            Ok(Some(_)) | Err(Fault::NoAuth) => Ok(session),
-            Ok(None) => Err(Fault::NoChroot(self.address.chroot.clone())),
-            Err(fault) => Err(fault),
+            Ok(Some(_)) | Err(RequestError::NoAuth) => Ok(session),
+            Ok(None) => Err(RequestError::NoChroot(self.address.chroot.clone())),
+            Err(error) => Err(error),
         }
     }
 }
 
-type Answer<'a, T> = futures_util::future::BoxFuture<'a, Result<T, Fault>>;
+type RequestFuture<'a, T> = futures_util::future::BoxFuture<'a, Result<T, RequestError>>;
 
 impl Session {
     pub(super) fn id(&self) -> i64 {
@@ -200,31 +202,31 @@ impl Session {
         self.opened
     }
 
-    /// Returns how long the ensemble keeps the session without a sign of life.
+    /// Returns how long the ensemble keeps the session without a request.
     pub(super) fn timeout(&self) -> Duration {
         self.client.session_timeout()
     }
 
-    pub(super) fn lines(&self) -> Lines {
-        Lines(self.client.state_watcher())
+    pub(super) fn connection_watcher(&self) -> ConnectionWatcher {
+        ConnectionWatcher(self.client.state_watcher())
     }
 
-    pub(super) fn line(&self) -> Line {
+    pub(super) fn connection_state(&self) -> ConnectionState {
         self.client.state().into()
     }
 
     /// Returns when requests can be sent. Fails if the session has ended.
-    pub(super) async fn connected(&self) -> Result<(), Fault> {
-        if self.line() == Line::Up {
+    pub(super) async fn connected(&self) -> Result<(), RequestError> {
+        if self.connection_state() == ConnectionState::Connected {
             return Ok(());
         }
-        let mut lines = self.lines();
+        let mut watcher = self.connection_watcher();
         loop {
-            match self.line() {
-                Line::Up => return Ok(()),
-                Line::Ended => return Err(Fault::Ended),
-                Line::Down => {
-                    lines.next().await;
+            match self.connection_state() {
+                ConnectionState::Connected => return Ok(()),
+                ConnectionState::SessionEnded => return Err(RequestError::SessionEnded),
+                ConnectionState::Disconnected => {
+                    watcher.next().await;
                 }
             }
         }
@@ -232,7 +234,11 @@ impl Session {
 
     /// Creates a node that ends with this session. The server appends a number to its name. Returns
     /// the full path.
-    pub(super) fn create<'a>(&'a self, prefix: &'a str, data: &[u8]) -> Answer<'a, (String, Node)> {
+    pub(super) fn create<'a>(
+        &'a self,
+        prefix: &'a str,
+        data: &[u8],
+    ) -> RequestFuture<'a, (String, NodeStat)> {
         let options = zk::CreateMode::EphemeralSequential.with_acls(self.acls);
         let created = self.client.create(prefix, data, &options);
         created
@@ -244,14 +250,14 @@ impl Session {
     }
 
     /// Creates a node that the servers remove some time after its last child.
-    pub(super) fn create_container<'a>(&'a self, path: &'a str) -> Answer<'a, ()> {
+    pub(super) fn create_container<'a>(&'a self, path: &'a str) -> RequestFuture<'a, ()> {
         let options = zk::CreateMode::Container.with_acls(self.acls);
         self.client.create(path, b"", &options).map(|result| Ok(result.map(drop)?)).boxed()
     }
 
     /// Replaces a node without children, so that their numbers begin at zero again. The new node is
     /// permanent, because other libraries check only once that it exists.
-    pub(super) async fn replace(&self, path: &str) -> Result<(), Fault> {
+    pub(super) async fn replace(&self, path: &str) -> Result<(), RequestError> {
         let mut multi = self.client.new_multi_writer();
         multi.add_delete(path, None)?;
         multi.add_create(path, b"", &zk::CreateMode::Persistent.with_acls(self.acls))?;
@@ -259,30 +265,30 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn delete(&self, path: &str) -> Answer<'_, ()> {
+    pub(super) fn delete(&self, path: &str) -> RequestFuture<'_, ()> {
         self.client.delete(path, None).map(|result| Ok(result?)).boxed()
     }
 
-    pub(super) fn list<'a>(&'a self, path: &'a str) -> Answer<'a, Vec<String>> {
+    pub(super) fn list<'a>(&'a self, path: &'a str) -> RequestFuture<'a, Vec<String>> {
         self.client.list_children(path).map(|result| Ok(result?)).boxed()
     }
 
-    pub(super) fn exists(&self, path: &str) -> Answer<'_, Option<Node>> {
-        self.client.check_stat(path).map(|result| Ok(result?.map(Node::from))).boxed()
+    pub(super) fn exists(&self, path: &str) -> RequestFuture<'_, Option<NodeStat>> {
+        self.client.check_stat(path).map(|result| Ok(result?.map(NodeStat::from))).boxed()
     }
 
     /// Sets a watch on a node. Also returns true if the node exists now.
-    pub(super) fn watch<'a>(&'a self, path: &'a str) -> Answer<'a, (bool, Watch)> {
+    pub(super) fn watch<'a>(&'a self, path: &'a str) -> RequestFuture<'a, (bool, NodeWatch)> {
         let watched = self.client.check_and_watch_stat(path);
         watched
             .map(|result| {
                 let (stat, watcher) = result?;
-                Ok((stat.is_some(), Watch(watcher)))
+                Ok((stat.is_some(), NodeWatch(watcher)))
             })
             .boxed()
     }
 
-    pub(super) fn read(&self, path: &str) -> Answer<'_, (Vec<u8>, Node)> {
+    pub(super) fn read(&self, path: &str) -> RequestFuture<'_, (Vec<u8>, NodeStat)> {
         self.client
             .get_data(path)
             .map(|result| {
@@ -292,9 +298,9 @@ impl Session {
             .boxed()
     }
 
-    /// Makes the connected server catch up with the leader. The leader answers without the other
-    /// servers, so the answer doesn't prove that the session lives.
-    pub(super) fn sync<'a>(&'a self, path: &'a str) -> Answer<'a, ()> {
+    /// Makes the connected server catch up with the leader. The leader replies without the other
+    /// servers, so the reply doesn't prove that the session lives.
+    pub(super) fn sync<'a>(&'a self, path: &'a str) -> RequestFuture<'a, ()> {
         self.client.sync(path).map(|result| Ok(result?)).boxed()
     }
 
@@ -303,12 +309,12 @@ impl Session {
     pub(super) fn check<'a>(
         &'a self,
         paths: &[&str],
-    ) -> impl Future<Output = Result<(), (Option<usize>, Fault)>> + Send + 'a {
+    ) -> impl Future<Output = Result<(), (Option<usize>, RequestError)>> + Send + 'a {
         let mut multi = self.client.new_multi_writer();
         let added = paths.iter().try_for_each(|path| multi.add_check_version(path, -1));
         let commit = multi.commit();
         async move {
-            added.map_err(|error| (None, Fault::from(error)))?;
+            added.map_err(|error| (None, RequestError::from(error)))?;
             match commit.await {
                 Ok(_) => Ok(()),
                 Err(zk::MultiWriteError::RequestFailed { source }) => Err((None, source.into())),
@@ -320,30 +326,36 @@ impl Session {
     }
 
     /// Returns the nodes of this session below `path`.
-    pub(super) fn ephemerals<'a>(&'a self, path: &'a str) -> Answer<'a, Vec<String>> {
+    pub(super) fn ephemerals<'a>(&'a self, path: &'a str) -> RequestFuture<'a, Vec<String>> {
         self.client.list_ephemerals(path).map(|result| Ok(result?)).boxed()
     }
 }
 
-impl From<zk::Error> for Fault {
+impl From<zk::Error> for RequestError {
     fn from(error: zk::Error) -> Self {
         use zk::Error as E;
         match error {
-            E::NoNode => Fault::NoNode,
-            E::NodeExists => Fault::NodeExists,
-            E::NoAuth => Fault::NoAuth,
-            E::NoChildrenForEphemerals => Fault::EphemeralParent,
-            E::ConnectionLoss => Fault::ReplyLost,
-            E::SessionExpired | E::SessionMoved | E::ClientClosed => Fault::Ended,
+            E::NoNode => RequestError::NoNode,
+            E::NodeExists => RequestError::NodeExists,
+            E::NoAuth => RequestError::NoAuth,
+            E::NoChildrenForEphemerals => RequestError::EphemeralParent,
+            E::ConnectionLoss => RequestError::ReplyLost,
+            E::SessionExpired | E::SessionMoved | E::ClientClosed => RequestError::SessionEnded,
             // Without valid credentials, the ACL "creator" is invalid.
-            E::AuthFailed | E::InvalidAcl => Fault::AuthFailed,
-            E::Unimplemented => Fault::Unimplemented,
-            E::BadArguments(what) => Fault::Invalid(format!("ZooKeeper refuses this: {what}")),
-            E::NoHosts | E::Timeout => Fault::Unreachable(error.to_string()),
-            E::NotReadOnly | E::QuotaExceeded | E::Throttled => Fault::Busy(error.to_string()),
+            E::AuthFailed | E::InvalidAcl => RequestError::AuthFailed,
+            E::Unimplemented => RequestError::Unimplemented,
+            E::BadArguments(what) => {
+                RequestError::Invalid(format!("ZooKeeper rejected the request: {what}"))
+            }
+            E::NoHosts | E::Timeout => RequestError::Unreachable(error.to_string()),
+            E::NotReadOnly | E::QuotaExceeded | E::Throttled => {
+                RequestError::Busy(error.to_string())
+            }
             // The error that ended a connection goes to all requests that were waiting on it.
-            E::Custom(_) | E::UnexpectedError(_) | E::UnmarshalError { .. } => Fault::ReplyLost,
-            error => Fault::Unexpected(error.to_string()),
+            E::Custom(_) | E::UnexpectedError(_) | E::UnmarshalError { .. } => {
+                RequestError::ReplyLost
+            }
+            error => RequestError::Unexpected(error.to_string()),
         }
     }
 }

@@ -19,16 +19,16 @@ pub(super) fn options(files: &TlsFiles) -> Result<TlsOptions> {
         Some(ca) => read("tls_ca", ca)?,
         None => system_roots()?,
     };
-    let broken = |option: &str, path: &Path| {
-        Error::invalid(format!("{option} {path:?} does not hold PEM that can be used"))
+    let invalid_pem = |option: &str, path: &Path| {
+        Error::invalid(format!("{option} {path:?} contains no usable PEM data"))
     };
     let ca = files.ca.as_deref().unwrap_or(Path::new("of the system"));
-    let options = TlsOptions::new().with_pem_ca(&roots).map_err(|_| broken("tls_ca", ca))?;
+    let options = TlsOptions::new().with_pem_ca(&roots).map_err(|_| invalid_pem("tls_ca", ca))?;
     match (&files.cert, &files.key) {
         (None, None) => Ok(options),
         (Some(cert), Some(key)) => options
             .with_pem_identity(&read("tls_cert", cert)?, &read("tls_key", key)?)
-            .map_err(|_| broken("tls_cert or tls_key", cert)),
+            .map_err(|_| invalid_pem("tls_cert or tls_key", cert)),
         (Some(_), None) => Err(Error::invalid("tls_cert is given without tls_key")),
         (None, Some(_)) => Err(Error::invalid("tls_key is given without tls_cert")),
     }
@@ -43,7 +43,7 @@ fn read(option: &str, path: &Path) -> Result<String> {
 fn system_roots() -> Result<String> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
-        return Err(Error::invalid("the system has no certificate authorities; give tls_ca"));
+        return Err(Error::invalid("the system has no certificate authorities; set tls_ca"));
     }
     let pem = |der: &[u8]| {
         format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", base64(der))
@@ -52,7 +52,7 @@ fn system_roots() -> Result<String> {
 }
 
 fn base64(bytes: &[u8]) -> String {
-    const SIGNS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len() * 3 / 2);
     for (row, group) in bytes.chunks(3).enumerate() {
         if row > 0 && row % 16 == 0 {
@@ -61,9 +61,13 @@ fn base64(bytes: &[u8]) -> String {
         let mut padded = [0; 4];
         padded[1..=group.len()].copy_from_slice(group);
         let value = u32::from_be_bytes(padded);
-        for place in 0..4_usize {
-            let index = (value >> (18 - 6 * place)) & 63;
-            text.push(if place <= group.len() { char::from(SIGNS[index as usize]) } else { '=' });
+        for digit in 0..4_usize {
+            let index = (value >> (18 - 6 * digit)) & 63;
+            text.push(if digit <= group.len() {
+                char::from(ALPHABET[index as usize])
+            } else {
+                '='
+            });
         }
     }
     text

@@ -1,19 +1,19 @@
-//! Tests with documents of other programs, and with unknown layouts.
+//! Tests with documents of other programs, and with unknown schema versions.
 
 use super::*;
 
-fn shapes() -> Vec<Document> {
+fn foreign_documents() -> Vec<Document> {
     let now = DateTime::now();
-    // Has every field of a lock, so only the layout shows that it is foreign.
+    // Has every field of a lock, so only the schema version shows that it is foreign.
     let whole = doc! {
         "_id": "n", "v": 0, "t": 5_i64, "l": 4_i64, "h": {}, "u": now, "q": {}, "d": now, "n": "",
         "w": "", "x": [], "z": now, "purge": now,
     };
-    let mut without_layout = whole.clone();
-    without_layout.remove("v");
+    let mut without_version = whole.clone();
+    without_version.remove("v");
     vec![
         whole,
-        without_layout,
+        without_version,
         // A typical hand-written lock.
         doc! { "_id": "n", "owner": "host-1", "expires": DateTime::now() },
         doc! { "_id": "n", "locked": true, "v": "1" },
@@ -24,61 +24,62 @@ fn shapes() -> Vec<Document> {
 }
 
 #[tokio::test]
-async fn g1_a_foreign_document_is_a_conflict_for_every_step_and_stays_as_it_was() {
-    for shape in shapes() {
-        let scene = Scene::new().await;
-        scene.insert(shape.clone()).await;
+async fn g1_a_foreign_document_is_a_conflict_for_every_request_and_stays_unchanged() {
+    for foreign in foreign_documents() {
+        let fixture = Fixture::new().await;
+        fixture.insert(foreign.clone()).await;
         let waiter = waiter("n", TTL);
         let token = Token::new(7).unwrap();
         for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-            let error = scene.mongo.acquire(&waiter, mode).await.unwrap_err();
-            assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
+            let error = fixture.mongo.acquire(&waiter, mode).await.unwrap_err();
+            assert_eq!(error.kind().code(), "CONFLICT", "{foreign}: {error}");
         }
         for (token, tombstone) in [(Some(token), false), (None, false), (None, true)] {
-            let error = scene.mongo.release(&waiter, token, tombstone).await.unwrap_err();
-            assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
+            let error = fixture.mongo.release(&waiter, token, tombstone).await.unwrap_err();
+            assert_eq!(error.kind().code(), "CONFLICT", "{foreign}: {error}");
         }
-        let error = scene.mongo.force_release(&waiter.name).await.unwrap_err();
-        assert_eq!(error.kind().code(), "CONFLICT", "{shape}: {error}");
+        let error = fixture.mongo.force_release(&waiter.name).await.unwrap_err();
+        assert_eq!(error.kind().code(), "CONFLICT", "{foreign}: {error}");
         let renewal = crate::protocol::messages::Renewal::new(waiter.clone(), token);
-        let renewed = scene.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap();
+        let renewed = fixture.mongo.renew(vec![renewal]).await.unwrap().pop().unwrap();
         assert_eq!(renewed.unwrap(), crate::protocol::messages::RenewReply::Lost);
-        assert_eq!(scene.document().await, shape);
-        let info = scene.mongo.inspect(&waiter.name).await.unwrap();
+        assert_eq!(fixture.document().await, foreign);
+        let info = fixture.mongo.inspect(&waiter.name).await.unwrap();
         assert_eq!(info.state, crate::LockState::Foreign);
         assert!(info.token.is_none() && info.queue.is_empty());
         assert!(info.owner.unwrap().contains("_id"));
-        assert!(scene.mongo.list().await.unwrap().is_empty());
+        assert!(fixture.mongo.list().await.unwrap().is_empty());
     }
 }
 
 #[tokio::test]
-async fn g1_a_newer_layout_is_not_touched() {
-    let scene = Scene::new().await;
+async fn g1_a_newer_schema_version_is_not_touched() {
+    let fixture = Fixture::new().await;
     let newer = doc! { "_id": "n", "v": 2, "everything": "else" };
-    scene.insert(newer.clone()).await;
+    fixture.insert(newer.clone()).await;
     let waiter = waiter("n", TTL);
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-        let error = scene.mongo.acquire(&waiter, mode).await.unwrap_err();
+        let error = fixture.mongo.acquire(&waiter, mode).await.unwrap_err();
         assert_eq!(error.kind().code(), "UNSUPPORTED", "{error}");
     }
-    let error = scene.mongo.inspect(&waiter.name).await.unwrap_err();
+    let error = fixture.mongo.inspect(&waiter.name).await.unwrap_err();
     assert_eq!(error.kind().code(), "UNSUPPORTED");
-    let error = scene.mongo.force_release(&waiter.name).await.unwrap_err();
+    let error = fixture.mongo.force_release(&waiter.name).await.unwrap_err();
     assert_eq!(error.kind().code(), "UNSUPPORTED");
-    assert_eq!(scene.document().await, newer);
+    assert_eq!(fixture.document().await, newer);
 }
 
 #[tokio::test]
 async fn g1_a_collation_that_mixes_up_names_is_a_conflict() {
-    let scene = Scene::new().await;
-    let store = &scene.mongo.shared.store;
+    let fixture = Fixture::new().await;
+    let store = &fixture.mongo.inner.store;
     let create = doc! {
         "create": store.collection.as_str(), "collation": { "locale": "en", "strength": 1 },
     };
     store.database.run_command(create).await.unwrap();
-    granted(scene.intro(&waiter("name", TTL)).await);
-    let error = scene.mongo.acquire(&waiter("NAME", TTL), AcquireMode::Enqueue).await.unwrap_err();
+    granted(fixture.enqueue(&waiter("name", TTL)).await);
+    let error =
+        fixture.mongo.acquire(&waiter("NAME", TTL), AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind().code(), "CONFLICT", "{error}");
     assert!(error.to_string().contains("collation"), "{error}");
 }

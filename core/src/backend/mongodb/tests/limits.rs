@@ -1,34 +1,34 @@
-//! Tests for several leases of one name, and for leases that rest after their release.
+//! Tests for several leases of one name, and for the cooldown after a release.
 
 use super::*;
 use crate::LockState;
 use crate::diagnostics::info::LockInfo;
 use crate::protocol::messages::NO_LIMIT;
 
-fn of_limit(limit: u32) -> Arc<LockRequest> {
-    limited("n", TTL, "", limit)
+fn with_limit(limit: u32) -> Arc<LockRequest> {
+    waiter_with_limit("n", TTL, "", limit)
 }
 
-impl Scene {
+impl Fixture {
     async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
-        let waiter = of_limit(limit);
-        let token = granted(self.intro(&waiter).await);
+        let waiter = with_limit(limit);
+        let token = granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
     async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
-        let waiter = of_limit(limit);
-        queued(self.intro(&waiter).await);
+        let waiter = with_limit(limit);
+        queued(self.enqueue(&waiter).await);
         waiter
     }
 
-    async fn known(&self) -> LockInfo {
+    async fn inspect(&self) -> LockInfo {
         self.mongo.inspect(&Name::new("n").unwrap()).await.unwrap()
     }
 
     /// Returns the owner ids of the holders, oldest first.
     async fn holders(&self) -> Vec<String> {
-        self.known().await.holders.into_iter().map(|holder| holder.owner).collect()
+        self.inspect().await.holders.into_iter().map(|holder| holder.owner).collect()
     }
 
     async fn renew_one(&self, waiter: &Arc<LockRequest>, token: Token) -> RenewReply {
@@ -36,8 +36,8 @@ impl Scene {
         self.mongo.renew(vec![lease]).await.unwrap().remove(0).unwrap()
     }
 
-    /// Sets the end of one lease to the server's time plus `from_now` milliseconds.
-    async fn set_end_of(&self, waiter: &LockRequest, from_now: i64) {
+    /// Sets the expiry of one lease to the server's time plus `from_now` milliseconds.
+    async fn set_expiry_of(&self, waiter: &LockRequest, from_now: i64) {
         self.set_time(&format!("h.o{}.u", waiter.owner), from_now).await;
     }
 }
@@ -48,42 +48,43 @@ fn owners(waiters: &[&LockRequest]) -> Vec<String> {
 
 #[tokio::test]
 async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =
-        [scene.hold_limited(NO_LIMIT).await, scene.hold_limited(NO_LIMIT).await];
+        [fixture.hold_limited(NO_LIMIT).await, fixture.hold_limited(NO_LIMIT).await];
     assert!(second_token > first_token);
-    let writer = scene.queue_limited(1).await;
-    // Later readers don't pass the writer. They all come in together after it.
-    let readers = [scene.queue_limited(NO_LIMIT).await, scene.queue_limited(NO_LIMIT).await];
-    assert_eq!(scene.attempt(&of_limit(NO_LIMIT)).await, AcquireReply::Busy);
-    assert_eq!(scene.release(&first, first_token).await, ReleaseReply::Released);
-    assert_eq!(scene.holders().await, owners(&[&second]));
-    assert_eq!(scene.release(&second, second_token).await, ReleaseReply::Released);
-    let written = granted(scene.again(&writer).await);
+    let writer = fixture.queue_limited(1).await;
+    // Later readers don't pass the writer. They are all admitted together after it.
+    let readers = [fixture.queue_limited(NO_LIMIT).await, fixture.queue_limited(NO_LIMIT).await];
+    assert_eq!(fixture.try_acquire(&with_limit(NO_LIMIT)).await, AcquireReply::Busy);
+    assert_eq!(fixture.release(&first, first_token).await, ReleaseReply::Released);
+    assert_eq!(fixture.holders().await, owners(&[&second]));
+    assert_eq!(fixture.release(&second, second_token).await, ReleaseReply::Released);
+    let written = granted(fixture.poll(&writer).await);
     assert!(written > second_token);
-    assert_eq!(scene.release(&writer, written).await, ReleaseReply::Released);
-    assert_eq!(scene.holders().await, owners(&[&readers[0], &readers[1]]));
-    // `w` has a word for each reader.
-    let document = scene.document().await;
+    assert_eq!(fixture.release(&writer, written).await, ReleaseReply::Released);
+    assert_eq!(fixture.holders().await, owners(&[&readers[0], &readers[1]]));
+    // `w` has an entry for each reader.
+    let document = fixture.document().await;
     assert_eq!(document.get_str("w").unwrap().split(' ').count(), 3);
     let [first, second] = [0, 1].map(|n| number(lease(&document, &readers[n]), "t"));
     assert!(first > written.get() && second > first);
     for (reader, token) in readers.iter().zip([first, second]) {
-        assert_eq!(granted(scene.again(reader).await).get(), token);
+        assert_eq!(granted(fixture.poll(reader).await).get(), token);
     }
 }
 
 #[tokio::test]
 async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
-    let scene = Scene::new().await;
-    let [(three, token), (five, _)] = [scene.hold_limited(3).await, scene.hold_limited(5).await];
-    assert_eq!(scene.attempt(&of_limit(2)).await, AcquireReply::Busy);
-    scene.hold_limited(NO_LIMIT).await;
-    let waiting = scene.queue_limited(5).await;
+    let fixture = Fixture::new().await;
+    let [(three, token), (five, _)] =
+        [fixture.hold_limited(3).await, fixture.hold_limited(5).await];
+    assert_eq!(fixture.try_acquire(&with_limit(2)).await, AcquireReply::Busy);
+    fixture.hold_limited(NO_LIMIT).await;
+    let waiting = fixture.queue_limited(5).await;
     // The smallest limit ends with its lease, so there is room for two more.
-    scene.release(&three, token).await;
-    scene.hold_limited(5).await;
-    let holders = scene.known().await.holders;
+    fixture.release(&three, token).await;
+    fixture.hold_limited(5).await;
+    let holders = fixture.inspect().await.holders;
     let limits: Vec<_> = holders.iter().map(|holder| holder.limit).collect();
     assert_eq!(limits, [Some(5), None, Some(5), Some(5)]);
     assert_eq!(holders[0].owner, five.owner.to_string());
@@ -91,118 +92,117 @@ async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
 }
 
 #[tokio::test]
-async fn g4_a_lease_among_others_ends_alone_when_nobody_renews_it() {
-    let scene = Scene::new().await;
+async fn g4_a_lease_among_others_expires_alone_if_it_is_not_renewed() {
+    let fixture = Fixture::new().await;
     let [(dead, dead_token), (alive, token)] =
-        [scene.hold_limited(2).await, scene.hold_limited(2).await];
-    let waiting = scene.queue_limited(2).await;
-    let writer = scene.queue_limited(1).await;
-    assert!(matches!(scene.renew_one(&alive, token).await, RenewReply::Renewed(_)));
-    scene.set_end_of(&dead, -1).await;
-    assert_eq!(scene.renew_one(&dead, dead_token).await, RenewReply::Lost);
-    // A look of any waiter lets the next one in.
-    queued(scene.again(&writer).await);
-    assert_eq!(scene.holders().await, owners(&[&alive, &waiting]));
-    assert_eq!(scene.release(&dead, dead_token).await, ReleaseReply::Lost);
+        [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    let waiting = fixture.queue_limited(2).await;
+    let writer = fixture.queue_limited(1).await;
+    assert!(matches!(fixture.renew_one(&alive, token).await, RenewReply::Renewed(_)));
+    fixture.set_expiry_of(&dead, -1).await;
+    assert_eq!(fixture.renew_one(&dead, dead_token).await, RenewReply::Lost);
+    // An attempt of any waiter admits the next one.
+    queued(fixture.poll(&writer).await);
+    assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
+    assert_eq!(fixture.release(&dead, dead_token).await, ReleaseReply::Lost);
     for _ in 0..2 {
-        assert_eq!(scene.release(&alive, token).await, ReleaseReply::Released);
+        assert_eq!(fixture.release(&alive, token).await, ReleaseReply::Released);
     }
 }
 
-/// The reads rely on these times: the end of the first lease, and the death of the first waiter.
+/// The reads rely on these times: the expiry of the first lease, and that of the first waiter.
 #[tokio::test]
-async fn g4_the_document_says_when_a_look_may_find_something_new() {
-    let scene = Scene::new().await;
-    let short = limited("n", ms(9_000), "", 2);
-    granted(scene.intro(&short).await);
-    let (long, token) = scene.hold_limited(2).await;
-    let document = scene.document().await;
+async fn g4_the_document_says_when_a_poll_may_succeed() {
+    let fixture = Fixture::new().await;
+    let short = waiter_with_limit("n", ms(9_000), "", 2);
+    granted(fixture.enqueue(&short).await);
+    let (long, token) = fixture.hold_limited(2).await;
+    let document = fixture.document().await;
     assert_eq!(time(&document, "u"), time(lease(&document, &short), "u"));
-    assert!(matches!(scene.renew_one(&long, token).await, RenewReply::Renewed(_)));
-    let document = scene.document().await;
+    assert!(matches!(fixture.renew_one(&long, token).await, RenewReply::Renewed(_)));
+    let document = fixture.document().await;
     assert_eq!(time(&document, "u"), time(lease(&document, &short), "u"));
     assert!(time(&document, "purge") - time(lease(&document, &long), "u") >= 23 * 3_600_000);
-    // The first waiter's death matters only while its own limit keeps the queue waiting.
-    let first = scene.queue_limited(1).await;
-    let document = scene.document().await;
+    // The first waiter's expiry matters only while its own limit blocks the queue.
+    let first = fixture.queue_limited(1).await;
+    let document = fixture.document().await;
     assert!(time(&document, "d") > time(&document, "purge"));
-    scene.release(&long, token).await;
-    let document = scene.document().await;
-    assert_eq!(time(&document, "d"), time(&document, &entry(&first, "s")) + 25_000);
+    fixture.release(&long, token).await;
+    let document = fixture.document().await;
+    assert_eq!(time(&document, "d"), time(&document, &queue_field(&first, "s")) + 25_000);
 }
 
 #[tokio::test]
-async fn g4_readers_behind_a_writer_that_gives_up_or_dies_come_in() {
+async fn g4_readers_behind_a_writer_that_withdraws_or_dies_are_admitted() {
     for dies in [false, true] {
-        let scene = Scene::new().await;
-        let (reader, _) = scene.hold_limited(NO_LIMIT).await;
-        let writer = scene.queue_limited(1).await;
-        let behind = [scene.queue_limited(NO_LIMIT).await, scene.queue_limited(NO_LIMIT).await];
+        let fixture = Fixture::new().await;
+        let (reader, _) = fixture.hold_limited(NO_LIMIT).await;
+        let writer = fixture.queue_limited(1).await;
+        let behind = [fixture.queue_limited(NO_LIMIT).await, fixture.queue_limited(NO_LIMIT).await];
         if dies {
-            scene.set_time(&entry(&writer, "s"), -25_001).await;
-            granted(scene.again(&behind[0]).await);
+            fixture.set_time(&queue_field(&writer, "s"), -25_001).await;
+            granted(fixture.poll(&behind[0]).await);
         } else {
-            scene.leave(&writer).await;
+            fixture.withdraw(&writer).await;
         }
-        assert_eq!(scene.holders().await, owners(&[&reader, &behind[0], &behind[1]]));
+        assert_eq!(fixture.holders().await, owners(&[&reader, &behind[0], &behind[1]]));
     }
 }
 
 #[tokio::test]
 async fn g6_a_forced_release_ends_all_leases_that_exist() {
-    let scene = Scene::new().await;
-    let holders = [scene.hold_limited(2).await, scene.hold_limited(2).await];
-    let waiting = [scene.queue_limited(1).await, scene.queue_limited(2).await];
-    assert!(scene.mongo.force_release(&Name::new("n").unwrap()).await.unwrap());
-    assert_eq!(scene.holders().await, owners(&[&waiting[0]]));
+    let fixture = Fixture::new().await;
+    let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    let waiting = [fixture.queue_limited(1).await, fixture.queue_limited(2).await];
+    assert!(fixture.mongo.force_release(&Name::new("n").unwrap()).await.unwrap());
+    assert_eq!(fixture.holders().await, owners(&[&waiting[0]]));
     // The document remembers only the newest lost lease.
-    for ((holder, token), verdict) in
-        holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
+    for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
     {
-        assert_eq!(scene.renew_one(holder, *token).await, RenewReply::Lost);
-        assert_eq!(scene.release(holder, *token).await, verdict);
+        assert_eq!(fixture.renew_one(holder, *token).await, RenewReply::Lost);
+        assert_eq!(fixture.release(holder, *token).await, reply);
     }
 }
 
-/// Another client may acquire a lease between the read and the step.
+/// Another client may acquire a lease between the read and the update.
 #[tokio::test]
 async fn g6_a_forced_release_ends_no_lease_that_came_later() {
-    let scene = Scene::new().await;
-    let (seen, token) = scene.hold_limited(2).await;
-    let (later, _) = scene.hold_limited(2).await;
-    assert!(scene.mongo.shared.end_leases(&seen.name, token).await.unwrap());
-    assert_eq!(scene.holders().await, owners(&[&later]));
+    let fixture = Fixture::new().await;
+    let (seen, token) = fixture.hold_limited(2).await;
+    let (later, _) = fixture.hold_limited(2).await;
+    assert!(fixture.mongo.inner.revoke_leases(&seen.name, token).await.unwrap());
+    assert_eq!(fixture.holders().await, owners(&[&later]));
 }
 
 /// With `min_hold`, a released lease still blocks the name, but no renewal extends it.
 #[tokio::test]
-async fn g1_a_released_lease_can_rest_and_counts_until_its_end() {
+async fn g1_a_released_lease_counts_until_its_cooldown_ends() {
     for limit in [1, 2] {
-        let scene = Scene::new().await;
-        let (resting, token) = scene.hold_limited(limit).await;
-        let rest = scene.mongo.release_after(&resting, token, false, ms(9_000)).await.unwrap();
-        assert_eq!(rest, ReleaseReply::Released);
-        let known = scene.known().await;
-        assert_eq!((known.state, known.token), (LockState::Cooldown, Some(token)));
-        assert_eq!(known.owner, Some(resting.owner.to_string()));
-        assert_just_below(known.ttl_left.unwrap().as_millis() as i64, ms(9_000));
-        assert_eq!(scene.renew_one(&resting, token).await, RenewReply::Lost);
-        assert_eq!(scene.again(&resting).await, AcquireReply::Gone);
-        assert_eq!(scene.release(&resting, token).await, ReleaseReply::Released, "sent again");
-        let waiting = scene.queue_limited(1).await;
-        assert_eq!(scene.known().await.holders.len(), 1);
-        // A release ended this lease, so no later look counts it as lost.
-        scene.expire().await;
-        granted(scene.again(&waiting).await);
-        assert_eq!(scene.release(&resting, token).await, ReleaseReply::Released);
+        let fixture = Fixture::new().await;
+        let (released, token) = fixture.hold_limited(limit).await;
+        let reply = fixture.mongo.release_after(&released, token, false, ms(9_000)).await.unwrap();
+        assert_eq!(reply, ReleaseReply::Released);
+        let info = fixture.inspect().await;
+        assert_eq!((info.state, info.token), (LockState::Cooldown, Some(token)));
+        assert_eq!(info.owner, Some(released.owner.to_string()));
+        assert_just_below(info.ttl_left.unwrap().as_millis() as i64, ms(9_000));
+        assert_eq!(fixture.renew_one(&released, token).await, RenewReply::Lost);
+        assert_eq!(fixture.poll(&released).await, AcquireReply::Gone);
+        assert_eq!(fixture.release(&released, token).await, ReleaseReply::Released, "sent again");
+        let waiting = fixture.queue_limited(1).await;
+        assert_eq!(fixture.inspect().await.holders.len(), 1);
+        // A release ended this lease, so no later attempt counts it as lost.
+        fixture.expire().await;
+        granted(fixture.poll(&waiting).await);
+        assert_eq!(fixture.release(&released, token).await, ReleaseReply::Released);
     }
 }
 
-/// More leases would slow down each step on the document.
+/// More leases would slow down each update on the document.
 #[tokio::test]
 async fn g1_a_name_has_at_most_1024_leases() {
-    let scene = Scene::new().await;
-    scene.hold_limited(NO_LIMIT).await;
+    let fixture = Fixture::new().await;
+    fixture.hold_limited(NO_LIMIT).await;
     let leases = (1..1_024).map(|n| {
         doc! { "k": format!("o{n:032x}"), "v": {
             "c": "c", "ttl": 30_000_i64, "a": "$$NOW", "k": "own", "m": "", "n": i64::from(NO_LIMIT),
@@ -211,28 +211,30 @@ async fn g1_a_name_has_at_most_1024_leases() {
     });
     let leases: Vec<_> = leases.collect();
     let all = doc! { "$concatArrays": [{ "$objectToArray": "$h" }, leases] };
-    scene.set(doc! { "h": { "$arrayToObject": all } }).await;
-    assert_eq!(scene.attempt(&of_limit(NO_LIMIT)).await, AcquireReply::Busy);
-    queued(scene.intro(&of_limit(NO_LIMIT)).await);
+    fixture.set(doc! { "h": { "$arrayToObject": all } }).await;
+    assert_eq!(fixture.try_acquire(&with_limit(NO_LIMIT)).await, AcquireReply::Busy);
+    queued(fixture.enqueue(&with_limit(NO_LIMIT)).await);
 }
 
 #[tokio::test]
 async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
-    for (limit, rest) in [(5, Duration::ZERO), (NO_LIMIT, TTL)] {
-        let scene = Scene::new().await;
-        let (older, older_token) = scene.hold_limited(limit).await;
-        let healthy = [scene.hold_limited(limit).await, scene.hold_limited(limit).await];
-        let (newer, newer_token) = scene.hold_limited(limit).await;
-        scene.set_end_of(&older, -1).await;
-        scene.set_end_of(&newer, -1).await;
+    for (limit, cooldown) in [(5, Duration::ZERO), (NO_LIMIT, TTL)] {
+        let fixture = Fixture::new().await;
+        let (older, older_token) = fixture.hold_limited(limit).await;
+        let healthy = [fixture.hold_limited(limit).await, fixture.hold_limited(limit).await];
+        let (newer, newer_token) = fixture.hold_limited(limit).await;
+        fixture.set_expiry_of(&older, -1).await;
+        fixture.set_expiry_of(&newer, -1).await;
         // The second round repeats each release, as after a lost reply.
         for (holder, token) in healthy.iter().chain(&healthy) {
-            let verdict = answered(|| scene.mongo.release_after(holder, *token, false, rest)).await;
-            assert_eq!(verdict.unwrap(), ReleaseReply::Released);
+            let reply =
+                retry_request(|| fixture.mongo.release_after(holder, *token, false, cooldown))
+                    .await;
+            assert_eq!(reply.unwrap(), ReleaseReply::Released);
         }
         // A tombstone alone doesn't prove a release.
-        let verdict = scene.mongo.release(&older, Some(older_token), true).await;
-        assert_eq!(verdict.unwrap(), ReleaseReply::Unknown);
-        assert_eq!(scene.release(&newer, newer_token).await, ReleaseReply::Lost);
+        let reply = fixture.mongo.release(&older, Some(older_token), true).await;
+        assert_eq!(reply.unwrap(), ReleaseReply::Unknown);
+        assert_eq!(fixture.release(&newer, newer_token).await, ReleaseReply::Lost);
     }
 }

@@ -1,8 +1,8 @@
-//! Tests for every branch of every step, against real servers.
+//! Tests for every branch of every pipeline, against real servers.
 //!
-//! A step that waited on the server has an old `$$NOW`. It differs from a punctual step only by the
-//! document that it finds. So these tests first write the result of a newer step into the document,
-//! and then send the old step.
+//! An update that waited on the server has an old `$$NOW`. It differs from any other only by the
+//! document that it finds. So these tests first write the result of a newer update into the
+//! document, and then send the delayed update.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -42,20 +42,20 @@ const TTL: Duration = Duration::from_secs(30);
 
 /// A test's own collection on the shared server, a client's backend, and direct access to the
 /// documents.
-struct Scene {
+struct Fixture {
     url: String,
     collection: String,
-    mongo: Patient,
+    mongo: RetryingBackend,
     registry: Arc<Registry>,
     raw: Collection<Document>,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         Self::at(&url("FENCELOCK_TEST_MONGODB_URL")).await
     }
 
-    /// Creates a scene on a server that is not a replica set.
+    /// Creates a fixture on a server that is not a replica set.
     async fn standalone() -> Self {
         Self::at(&url("FENCELOCK_TEST_MONGODB_STANDALONE_URL")).await
     }
@@ -65,27 +65,28 @@ impl Scene {
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let collection = format!("protocol.test-{}-{count}", std::process::id());
         let (mongo, registry) = connect(url, &collection).await;
-        let store = &mongo.shared.store;
+        let store = &mongo.inner.store;
         let raw = store.database.collection(&store.collection);
-        Scene { url: url.to_owned(), collection, mongo, registry, raw }
+        Fixture { url: url.to_owned(), collection, mongo, registry, raw }
     }
 
     /// Connects another client to the same collection.
-    async fn client(&self) -> Patient {
+    async fn client(&self) -> RetryingBackend {
         connect(&self.url, &self.collection).await.0
     }
 
     /// Returns the document of the lock `n`.
     async fn document(&self) -> Document {
-        let found = at_last(async || self.raw.find_one(doc! { "_id": "n" }).await).await;
+        let found = retry_driver_call(async || self.raw.find_one(doc! { "_id": "n" }).await).await;
         found.expect("a document")
     }
 
-    /// Changes the document with a pipeline, like a step of another client.
+    /// Changes the document with a pipeline, like an update of another client.
     async fn set(&self, fields: Document) {
         let pipeline = vec![doc! { "$set": fields }];
-        let changed =
-            at_last(async || self.raw.update_one(doc! { "_id": "n" }, pipeline.clone()).await);
+        let changed = retry_driver_call(async || {
+            self.raw.update_one(doc! { "_id": "n" }, pipeline.clone()).await
+        });
         let changed = changed.await;
         assert_eq!(changed.matched_count, 1);
     }
@@ -95,8 +96,8 @@ impl Scene {
         self.set(doc! { field: { "$add": ["$$NOW", from_now] } }).await;
     }
 
-    /// Sets the end of all leases to the server's time plus `from_now` milliseconds.
-    async fn set_end(&self, from_now: i64) {
+    /// Sets the expiry of all leases to the server's time plus `from_now` milliseconds.
+    async fn set_expiry(&self, from_now: i64) {
         let end = doc! { "$add": ["$$NOW", from_now] };
         let leases = doc! { "$map": { "input": { "$objectToArray": "$h" }, "in": {
             "k": "$$this.k", "v": { "$mergeObjects": ["$$this.v", { "u": end.clone() }] },
@@ -106,7 +107,7 @@ impl Scene {
 
     /// Ends all leases, as if the holders had died.
     async fn expire(&self) {
-        self.set_end(-1).await;
+        self.set_expiry(-1).await;
     }
 
     async fn insert(&self, document: Document) {
@@ -115,24 +116,24 @@ impl Scene {
 
     /// Returns the server's time in milliseconds.
     async fn now(&self) -> i64 {
-        let hello = self.mongo.shared.store.database.run_command(doc! { "hello": 1 });
+        let hello = self.mongo.inner.store.database.run_command(doc! { "hello": 1 });
         hello.await.unwrap().get_datetime("localTime").unwrap().timestamp_millis()
     }
 
     /// Returns the milliseconds until the holder's lease ends.
-    async fn left(&self) -> i64 {
+    async fn ttl_left(&self) -> i64 {
         time(&self.document().await, "u") - self.now().await
     }
 
-    async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+    async fn enqueue(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
         self.mongo.acquire(waiter, AcquireMode::Enqueue).await.unwrap()
     }
 
-    async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+    async fn poll(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
         self.mongo.acquire(waiter, AcquireMode::Poll).await.unwrap()
     }
 
-    async fn attempt(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+    async fn try_acquire(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
         self.mongo.acquire(waiter, AcquireMode::Try).await.unwrap()
     }
 
@@ -140,21 +141,21 @@ impl Scene {
         self.mongo.release(waiter, Some(token), false).await.unwrap()
     }
 
-    async fn leave(&self, waiter: &Arc<LockRequest>) {
+    async fn withdraw(&self, waiter: &Arc<LockRequest>) {
         self.mongo.release(waiter, None, false).await.unwrap();
     }
 
     /// Acquires the lock with a new waiter.
     async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
         let waiter = waiter("n", ttl);
-        let token = granted(self.intro(&waiter).await);
+        let token = granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
-    /// Makes the next step use the short form, even if an earlier request was sent twice.
-    fn use_short_form(&self) {
+    /// Makes the next update use the fast path, even if an earlier request was sent twice.
+    fn use_fast_path(&self) {
         let name = Name::new("n").unwrap();
-        let uncontended = &self.mongo.shared.uncontended;
+        let uncontended = &self.mongo.inner.uncontended;
         // The first call has no effect if the lock was contended since the last release.
         uncontended.add(&name);
         uncontended.add(&name);
@@ -176,10 +177,10 @@ impl Scene {
 }
 
 /// A backend that repeats unanswered requests, as the protocol allows. On a busy or paused machine,
-/// a missing answer is no fault. The result is the same (G8).
-struct Patient(MongoDb);
+/// a missing reply is normal. The result is the same (G8).
+struct RetryingBackend(MongoDb);
 
-impl Deref for Patient {
+impl Deref for RetryingBackend {
     type Target = MongoDb;
 
     fn deref(&self) -> &MongoDb {
@@ -187,9 +188,9 @@ impl Deref for Patient {
     }
 }
 
-impl Patient {
+impl RetryingBackend {
     async fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> Result<AcquireReply> {
-        answered(|| self.0.acquire(waiter, mode)).await
+        retry_request(|| self.0.acquire(waiter, mode)).await
     }
 
     async fn release(
@@ -198,11 +199,11 @@ impl Patient {
         token: Option<Token>,
         tombstone: bool,
     ) -> Result<ReleaseReply> {
-        answered(|| self.0.release(waiter, token, tombstone)).await
+        retry_request(|| self.0.release(waiter, token, tombstone)).await
     }
 
     async fn renew(&self, leases: Vec<Renewal>) -> Result<Vec<Result<RenewReply>>> {
-        let renewed = answered(|| {
+        let renewed = retry_request(|| {
             let renewing = self.0.renew(leases.clone());
             Box::pin(async { renewing.await?.into_iter().collect::<Result<Vec<_>>>() })
         });
@@ -210,30 +211,30 @@ impl Patient {
     }
 }
 
-async fn answered<T>(send: impl Fn() -> ReplyFuture<T>) -> Result<T> {
+async fn retry_request<T>(send: impl Fn() -> ReplyFuture<T>) -> Result<T> {
     let start = Instant::now();
     loop {
         match send().await {
             Err(error) if error.is_transient() && start.elapsed() < HANG_TIMEOUT => {
                 tokio::time::sleep(ms(10)).await;
             }
-            answer => return answer,
+            reply => return reply,
         }
     }
 }
 
 /// Repeats a request of the test itself until it succeeds, because an election can take long.
-async fn at_last<T>(ask: impl AsyncFn() -> mongodb::error::Result<T>) -> T {
+async fn retry_driver_call<T>(ask: impl AsyncFn() -> mongodb::error::Result<T>) -> T {
     let start = Instant::now();
     loop {
         match ask().await {
             Err(_) if start.elapsed() < HANG_TIMEOUT => tokio::time::sleep(ms(10)).await,
-            answer => return answer.unwrap(),
+            reply => return reply.unwrap(),
         }
     }
 }
 
-impl Drop for Scene {
+impl Drop for Fixture {
     /// Drops the collection, unless the runtime has already ended.
     fn drop(&mut self) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -252,7 +253,7 @@ fn url(variable: &str) -> String {
 }
 
 fn settings(collection: &str) -> Settings {
-    // These tests check the content of an answer, not the speed of a busy machine.
+    // These tests check the content of a reply, not the speed of a busy machine.
     let options = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
     options.collection(collection).into_settings(BackendKind::MongoDb).unwrap()
 }
@@ -262,7 +263,7 @@ async fn try_connect(url: &str, settings: &Settings) -> Result<MongoDb> {
     MongoDb::connect(&target, settings, Arc::<Registry>::default()).await
 }
 
-async fn connect(url: &str, collection: &str) -> (Patient, Arc<Registry>) {
+async fn connect(url: &str, collection: &str) -> (RetryingBackend, Arc<Registry>) {
     let registry = Arc::<Registry>::default();
     let (target, _) = BackendUrl::parse(url).unwrap();
     let start = Instant::now();
@@ -275,21 +276,21 @@ async fn connect(url: &str, collection: &str) -> (Patient, Arc<Registry>) {
             {
                 tokio::time::sleep(ms(10)).await;
             }
-            mongo => return (Patient(mongo.unwrap()), registry),
+            mongo => return (RetryingBackend(mongo.unwrap()), registry),
         }
     }
 }
 
 fn waiter(name: &str, ttl: Duration) -> Arc<LockRequest> {
-    place_of(name, ttl, "host=test pid=1 lang=rust")
+    waiter_with_metadata(name, ttl, "host=test pid=1 lang=rust")
 }
 
-fn place_of(name: &str, ttl: Duration, metadata: &str) -> Arc<LockRequest> {
-    limited(name, ttl, metadata, 1)
+fn waiter_with_metadata(name: &str, ttl: Duration, metadata: &str) -> Arc<LockRequest> {
+    waiter_with_limit(name, ttl, metadata, 1)
 }
 
 /// Returns a waiter that allows at most `limit` leases of the name at the same time.
-fn limited(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<LockRequest> {
+fn waiter_with_limit(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<LockRequest> {
     Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new(name).unwrap(),
@@ -300,7 +301,7 @@ fn limited(name: &str, ttl: Duration, metadata: &str, limit: u32) -> Arc<LockReq
 }
 
 /// Returns the path of a field of this waiter in the queue.
-fn entry(waiter: &LockRequest, field: &str) -> String {
+fn queue_field(waiter: &LockRequest, field: &str) -> String {
     format!("q.o{}.{field}", waiter.owner)
 }
 
@@ -324,8 +325,8 @@ fn number(document: &Document, field: &str) -> u64 {
 }
 
 #[track_caller]
-fn granted(look: AcquireReply) -> Token {
-    testing::granted(look).0
+fn granted(reply: AcquireReply) -> Token {
+    testing::granted(reply).0
 }
 
 /// Asserts that `value` is `of` or somewhat less.

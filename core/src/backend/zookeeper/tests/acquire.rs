@@ -5,112 +5,116 @@ use super::*;
 use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_the_list_is_asked_for_after_the_node_is_created() {
-    let scene = Scene::new().await;
-    let (first, _) = scene.hold(TTL).await;
-    scene.release(&first).await;
-    scene.proxy.log();
-    scene.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
+async fn g5_the_list_request_follows_the_create_request() {
+    let fixture = Fixture::new().await;
+    let (first, _) = fixture.hold(TTL).await;
+    fixture.release(&first).await;
+    fixture.proxy.log();
+    fixture.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
     let waiter = waiter(TTL);
-    let asked = tokio::spawn(scene.acquire(&waiter, AcquireMode::Enqueue));
-    scene.proxy.holds().await;
-    // The client sends both requests at once, without waiting for an answer in between.
-    let mut requests = scene.proxy.requests();
+    let asked = tokio::spawn(fixture.acquire(&waiter, AcquireMode::Enqueue));
+    fixture.proxy.holds().await;
+    // The client sends both requests at once, without waiting for a reply in between.
+    let mut requests = fixture.proxy.requests();
     wait_until("the list", || {
-        requests.extend(scene.proxy.requests());
+        requests.extend(fixture.proxy.requests());
         std::future::ready(requests.contains(&Op::List))
     })
     .await;
     assert_eq!(requests, [Op::Create, Op::List]);
-    scene.proxy.open();
+    fixture.proxy.open();
     granted(expect_soon("a grant", asked).await.unwrap().unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g3_the_token_is_the_transaction_that_created_the_node() {
     for layout in ["curator", "kazoo", "plain"] {
-        let scene = Scene::with_layout(layout).await;
-        let (waiter, token) = scene.hold(TTL).await;
-        let [node] = scene.nodes().await.try_into().unwrap();
-        let path = format!("{}/{node}", scene.directory());
-        let stat = scene.raw.check_stat(&path).await.unwrap().unwrap();
+        let fixture = Fixture::with_layout(layout).await;
+        let (waiter, token) = fixture.hold(TTL).await;
+        let [node] = fixture.nodes().await.try_into().unwrap();
+        let path = format!("{}/{node}", fixture.directory());
+        let stat = fixture.raw.check_stat(&path).await.unwrap().unwrap();
         assert_eq!(token.get(), stat.czxid as u64, "{layout}");
-        scene.release(&waiter).await;
-        let (_, next) = scene.hold(TTL).await;
+        fixture.release(&waiter).await;
+        let (_, next) = fixture.hold(TTL).await;
         assert!(next > token);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_children_of_other_libraries_count_by_their_number() {
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     for prefix in ["", "lock-", "x__lock__", "_c_0-lock-"] {
-        let theirs = scene.foreign(prefix).await;
-        let waiting = scene.queue(TTL).await;
+        let theirs = fixture.create_foreign_node(prefix).await;
+        let waiting = fixture.add_waiter(TTL).await;
         let attempt = waiter(TTL);
-        let look =
-            expect_soon("an answer", scene.acquire(&attempt, AcquireMode::Try)).await.unwrap();
-        assert_eq!(look, AcquireReply::Busy, "{prefix}");
-        scene.raw.delete(&theirs, None).await.unwrap();
-        scene.turn(&waiting).await;
-        assert_eq!(scene.release(&waiting).await, ReleaseReply::Released);
+        let reply =
+            expect_soon("a reply", fixture.acquire(&attempt, AcquireMode::Try)).await.unwrap();
+        assert_eq!(reply, AcquireReply::Busy, "{prefix}");
+        fixture.raw.delete(&theirs, None).await.unwrap();
+        fixture.poll_until_granted(&waiting).await;
+        assert_eq!(fixture.release(&waiting).await, ReleaseReply::Released);
     }
-    wait_until("nothing left", || async { scene.nodes().await.is_empty() }).await;
+    wait_until("nothing left", || async { fixture.nodes().await.is_empty() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_children_that_are_no_waiters_do_not_count() {
-    let scene = Scene::new().await;
-    let (first, _) = scene.hold(TTL).await;
-    scene.release(&first).await;
+async fn g1_children_that_are_not_waiters_do_not_count() {
+    let fixture = Fixture::new().await;
+    let (first, _) = fixture.hold(TTL).await;
+    fixture.release(&first).await;
     let options = zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
     for name in ["foo", "x-1", "0000000000x", "9999999999"] {
-        scene.raw.create(&format!("{}/{name}", scene.directory()), b"", &options).await.unwrap();
+        fixture
+            .raw
+            .create(&format!("{}/{name}", fixture.directory()), b"", &options)
+            .await
+            .unwrap();
     }
-    let (waiter, _) = scene.hold(TTL).await;
-    scene.queue(TTL).await;
-    assert_eq!(scene.release(&waiter).await, ReleaseReply::Released);
+    let (waiter, _) = fixture.hold(TTL).await;
+    fixture.add_waiter(TTL).await;
+    assert_eq!(fixture.release(&waiter).await, ReleaseReply::Released);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_try_that_is_not_served_leaves_no_node() {
-    let scene = Scene::new().await;
-    let (holder, _) = scene.hold(TTL).await;
+async fn g7_a_failed_try_leaves_no_node() {
+    let fixture = Fixture::new().await;
+    let (holder, _) = fixture.hold(TTL).await;
     for _ in 0..10 {
         let attempt = waiter(TTL);
-        let look =
-            expect_soon("an answer", scene.acquire(&attempt, AcquireMode::Try)).await.unwrap();
-        assert_eq!(look, AcquireReply::Busy);
-        assert_eq!(scene.node(&attempt).await, None);
+        let reply =
+            expect_soon("a reply", fixture.acquire(&attempt, AcquireMode::Try)).await.unwrap();
+        assert_eq!(reply, AcquireReply::Busy);
+        assert_eq!(fixture.node_of(&attempt).await, None);
     }
-    assert_eq!(scene.nodes().await.len(), 1);
-    scene.release(&holder).await;
+    assert_eq!(fixture.nodes().await.len(), 1);
+    fixture.release(&holder).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
     for layout in ["curator", "plain"] {
-        let scene = Scene::with_layout(layout).await;
-        let (holder, _) = scene.hold(TTL).await;
-        scene.proxy.rule(|frame| match frame {
+        let fixture = Fixture::with_layout(layout).await;
+        let (holder, _) = fixture.hold(TTL).await;
+        fixture.proxy.rule(|frame| match frame {
             Frame::Request(Op::Create) => Fate::Hold,
             _ => Fate::Pass,
         });
-        let places: Vec<_> = (0..20).map(|_| waiter(TTL)).collect();
-        for waiter in &places {
-            drop(scene.acquire(waiter, AcquireMode::Enqueue));
+        let waiters: Vec<_> = (0..20).map(|_| waiter(TTL)).collect();
+        for waiter in &waiters {
+            drop(fixture.acquire(waiter, AcquireMode::Enqueue));
         }
-        scene.proxy.holds().await;
+        fixture.proxy.holds().await;
         let releases: Vec<_> =
-            places.iter().map(|waiter| scene.zookeeper.release(waiter, None, true)).collect();
-        scene.proxy.pass();
-        scene.proxy.open();
+            waiters.iter().map(|waiter| fixture.zookeeper.release(waiter, None, true)).collect();
+        fixture.proxy.pass();
+        fixture.proxy.open();
         for release in releases {
             expect_soon("the withdrawal", release).await.unwrap();
         }
-        assert_eq!(scene.nodes().await.len(), 1, "{layout}");
-        scene.release(&holder).await;
-        assert!(scene.zookeeper.shared.seats().is_empty());
+        assert_eq!(fixture.nodes().await.len(), 1, "{layout}");
+        fixture.release(&holder).await;
+        assert!(fixture.zookeeper.inner.nodes().is_empty());
     }
 }
 
@@ -118,12 +122,14 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_lives() {
     let count = std::env::var("FENCELOCK_TEST_CANCELS").map_or(60, |count| count.parse().unwrap());
-    let scene = Scene::new().await;
-    let url = scene.proxy.url(&format!("?fl.root={}", scene.root));
-    let patient = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
-    let client = expect_soon("a client", crate::Client::connect_with(&url, patient)).await.unwrap();
-    // With this delay, some acquires are cancelled while a request or its answer is on its way.
-    scene.proxy.delay(ms(5));
+    let fixture = Fixture::new().await;
+    let url = fixture.proxy.url(&format!("?fl.root={}", fixture.root));
+    let long_timeouts =
+        ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
+    let client =
+        expect_soon("a client", crate::Client::connect_with(&url, long_timeouts)).await.unwrap();
+    // With this delay, some acquires are cancelled while a request or its reply is in flight.
+    fixture.proxy.delay(ms(5));
     for _ in 0..count / 20 {
         let attempts = (0..20).map(|_| {
             let lock = client.lock("n").unwrap();
@@ -138,28 +144,28 @@ async fn g7_acquires_cancelled_at_any_moment_leave_no_node_while_the_client_live
         futures_util::future::join_all(attempts).await;
     }
     // This waiter comes after all cancelled ones, even those that don't have a node yet.
-    let lease = expect_soon("the turn", client.lock("n").unwrap().acquire()).await.unwrap();
+    let lease = expect_soon("the grant", client.lock("n").unwrap().acquire()).await.unwrap();
     lease.release().await.unwrap();
-    wait_until("the end of all nodes", || async { scene.nodes().await.is_empty() }).await;
+    wait_until("the end of all nodes", || async { fixture.nodes().await.is_empty() }).await;
     client.close().await;
 }
 
 /// The servers can remove an empty container at any moment, even between its creation and its first
 /// child.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_lock_whose_node_vanishes_again_and_again_is_made_anew() {
-    let scene = Scene::new().await;
+async fn g7_a_lock_directory_that_keeps_vanishing_is_created_again() {
+    let fixture = Fixture::new().await;
     let mut vanished = 0;
-    let (first, token) = scene.hold(TTL).await;
-    scene.release(&first).await;
+    let (first, token) = fixture.hold(TTL).await;
+    fixture.release(&first).await;
     let remove = async || {
-        scene.raw.delete(&scene.directory(), None).await.unwrap();
-        scene.raw.delete(&scene.root, None).await.unwrap();
+        fixture.raw.delete(&fixture.directory(), None).await.unwrap();
+        fixture.raw.delete(&fixture.root, None).await.unwrap();
     };
     remove().await;
     let holds = std::sync::Arc::new(std::sync::Mutex::new(0));
     let counted = holds.clone();
-    scene.proxy.rule(move |frame| match frame {
+    fixture.proxy.rule(move |frame| match frame {
         Frame::Request(Op::Create) => {
             *counted.lock().unwrap() += 1;
             if *counted.lock().unwrap() <= 3 { Fate::Hold } else { Fate::Pass }
@@ -167,27 +173,31 @@ async fn g7_a_lock_whose_node_vanishes_again_and_again_is_made_anew() {
         _ => Fate::Pass,
     });
     let waiter = waiter(TTL);
-    let asked = tokio::spawn(scene.acquire(&waiter, AcquireMode::Enqueue));
+    let asked = tokio::spawn(fixture.acquire(&waiter, AcquireMode::Enqueue));
     while vanished < 3 {
-        scene.proxy.holds().await;
+        fixture.proxy.holds().await;
         if vanished > 0 {
             remove().await;
         }
         vanished += 1;
-        scene.proxy.open();
+        fixture.proxy.open();
     }
     let next = granted(expect_soon("a grant", asked).await.unwrap().unwrap());
     assert!(next > token, "the number restarts, the token does not");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g10_an_ephemeral_node_in_the_place_of_the_lock_is_a_conflict() {
-    let scene = Scene::new().await;
+async fn g10_an_ephemeral_node_at_the_path_of_the_lock_is_a_conflict() {
+    let fixture = Fixture::new().await;
     let acls = zk::Acls::anyone_all();
-    scene.raw.create(&scene.root, b"", &zk::CreateMode::Container.with_acls(acls)).await.unwrap();
+    fixture
+        .raw
+        .create(&fixture.root, b"", &zk::CreateMode::Container.with_acls(acls))
+        .await
+        .unwrap();
     let ephemeral = zk::CreateMode::Ephemeral.with_acls(acls);
-    scene.raw.create(&scene.directory(), b"", &ephemeral).await.unwrap();
-    let error = expect_soon("an answer", scene.acquire(&waiter(TTL), AcquireMode::Enqueue))
+    fixture.raw.create(&fixture.directory(), b"", &ephemeral).await.unwrap();
+    let error = expect_soon("a reply", fixture.acquire(&waiter(TTL), AcquireMode::Enqueue))
         .await
         .unwrap_err();
     assert_eq!(error.kind().code(), "CONFLICT", "{error}");

@@ -6,12 +6,12 @@ use crate::diagnostics::info::LockState;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g6_inspect_shows_foreign_holders_and_waiters() {
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
-    let theirs = scene.foreign("lock-").await;
-    let waiting = scene.queue(TTL).await;
-    let behind = scene.foreign("x__lock__").await;
-    let info = expect_soon("an answer", scene.zookeeper.inspect(&name)).await.unwrap();
+    let theirs = fixture.create_foreign_node("lock-").await;
+    let waiting = fixture.add_waiter(TTL).await;
+    let behind = fixture.create_foreign_node("x__lock__").await;
+    let info = expect_soon("a reply", fixture.zookeeper.inspect(&name)).await.unwrap();
     let node = |path: &str| path.rsplit('/').next().unwrap().to_owned();
     assert_eq!((info.state, info.owner), (LockState::Foreign, Some(node(&theirs))));
     assert_eq!((info.token, info.held, info.ttl_left), (None, None, None));
@@ -21,56 +21,56 @@ async fn g6_inspect_shows_foreign_holders_and_waiters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g6_list_leaves_out_what_is_no_lock() {
-    let scene = Scene::new().await;
-    let (holder, _) = scene.hold(TTL).await;
+async fn g6_list_skips_nodes_that_are_not_locks() {
+    let fixture = Fixture::new().await;
+    let (holder, _) = fixture.hold(TTL).await;
     let acls = zk::Acls::anyone_all();
     for name in ["empty", "%zz", "~fl-x"] {
-        let path = format!("{}/{name}", scene.root);
-        scene.raw.create(&path, b"", &zk::CreateMode::Persistent.with_acls(acls)).await.unwrap();
+        let path = format!("{}/{name}", fixture.root);
+        fixture.raw.create(&path, b"", &zk::CreateMode::Persistent.with_acls(acls)).await.unwrap();
     }
-    let listed = expect_soon("an answer", scene.zookeeper.list()).await.unwrap();
+    let listed = expect_soon("a reply", fixture.zookeeper.list()).await.unwrap();
     let names: Vec<_> = listed.into_iter().map(|info| info.name).collect();
     assert_eq!(names, ["n"]);
-    scene.release(&holder).await;
+    fixture.release(&holder).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g6_a_forced_release_ends_the_holder_whoever_it_is() {
-    let scene = Scene::new().await;
+async fn g6_a_forced_release_also_ends_a_foreign_holder() {
+    let fixture = Fixture::new().await;
     let name = Name::new("n").unwrap();
     let force =
-        async || expect_soon("an answer", scene.zookeeper.force_release(&name)).await.unwrap();
+        async || expect_soon("a reply", fixture.zookeeper.force_release(&name)).await.unwrap();
     assert!(!force().await);
-    scene.foreign("lock-").await;
-    let waiting = scene.queue(TTL).await;
+    fixture.create_foreign_node("lock-").await;
+    let waiting = fixture.add_waiter(TTL).await;
     assert!(force().await);
-    scene.turn(&waiting).await;
+    fixture.poll_until_granted(&waiting).await;
     assert!(force().await);
     assert!(!force().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
-    let scene = Scene::new().await;
-    let closed = scene.other().await;
+    let fixture = Fixture::new().await;
+    let closed = fixture.other_client().await;
     let holder = waiter(TTL);
     granted(closed.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
-    let waiting = scene.queue(TTL).await;
+    let waiting = fixture.add_waiter(TTL).await;
     expect_soon("the end", closed.close()).await.unwrap();
-    scene.turn(&waiting).await;
+    fixture.poll_until_granted(&waiting).await;
     assert_eq!(closed.acquire(&holder, AcquireMode::Poll).await.unwrap(), AcquireReply::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_client_that_is_dropped_ends_its_sessions() {
-    let scene = Scene::new().await;
-    let dropped = scene.other().await;
+    let fixture = Fixture::new().await;
+    let dropped = fixture.other_client().await;
     let holder = waiter(TTL);
     granted(dropped.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
-    let waiting = scene.queue(TTL).await;
+    let waiting = fixture.add_waiter(TTL).await;
     drop(dropped);
-    scene.turn(&waiting).await;
+    fixture.poll_until_granted(&waiting).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +80,7 @@ async fn g10_connecting_says_what_is_wrong_slow() {
         ("zookeeper://127.0.0.1:1/".to_owned(), "UNAVAILABLE", "127.0.0.1:1"),
         (format!("zookeeper://{}/no/such/node", server()), "INVALID_ARGUMENT", "/no/such/node"),
     ] {
-        let error = expect_soon("an answer", try_connect(&url)).await.err().expect("an error");
+        let error = expect_soon("a reply", try_connect(&url)).await.err().expect("an error");
         assert_eq!(error.kind().code(), code, "{url}: {error}");
         assert!(error.to_string().contains(says), "{url}: {error}");
     }

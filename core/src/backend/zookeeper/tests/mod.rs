@@ -1,7 +1,7 @@
 //! Tests for the protocol, step by step, on a real ensemble. Each rule that carries a guarantee has
 //! a test that fails without the rule.
 //!
-//! `core/tests/contract` tests the client's reaction to the answers.
+//! `core/tests/contract` tests the client's reaction to the replies.
 //! `core/tests/zookeeper_deployments` tests servers that die or lose each other.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use zookeeper_client as zk;
 
 use self::proxy::Proxy;
 use super::ZooKeeper;
-use super::heartbeat::Keeper;
+use super::heartbeat::Heartbeat;
 use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
 use crate::backend::{Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
@@ -39,7 +39,7 @@ mod waiting;
 
 const TTL: Duration = ms(30_000);
 /// A client's backend behind its own proxy, and a separate session for direct access to the nodes.
-struct Scene {
+struct Fixture {
     proxy: Proxy,
     zookeeper: ZooKeeper,
     registry: Arc<Registry>,
@@ -47,7 +47,7 @@ struct Scene {
     root: String,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         Self::with_layout("curator").await
     }
@@ -55,7 +55,7 @@ impl Scene {
     async fn with_layout(layout: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let root = format!("/scene-{}-{count}", std::process::id());
+        let root = format!("/test-{}-{count}", std::process::id());
         let proxy = Proxy::start(server()).await;
         let options = format!("?fl.root={root}&fl.node_layout={layout}");
         let (target, settings) = parsed(&proxy.url(&options));
@@ -64,11 +64,11 @@ impl Scene {
         let zookeeper = expect_soon("a session", connecting).await.unwrap();
         let raw =
             zk::Client::connector().with_session_timeout(TTL).connect(&server()).await.unwrap();
-        Scene { proxy, zookeeper, registry, raw, root }
+        Fixture { proxy, zookeeper, registry, raw, root }
     }
 
     /// Connects another client to the same root, without the proxy.
-    async fn other(&self) -> ZooKeeper {
+    async fn other_client(&self) -> ZooKeeper {
         connect(&format!("zookeeper://{}/?fl.root={}", server(), self.root)).await
     }
 
@@ -87,19 +87,19 @@ impl Scene {
     }
 
     /// Returns the node of this waiter, if it has one.
-    async fn node(&self, waiter: &LockRequest) -> Option<String> {
+    async fn node_of(&self, waiter: &LockRequest) -> Option<String> {
         let owner = waiter.owner.to_string();
         self.nodes().await.into_iter().find(|node| node.contains(&owner))
     }
 
     /// Deletes the node of a waiter, like an administrator.
     async fn delete_node_of(&self, waiter: &LockRequest) {
-        let node = self.node(waiter).await.expect("its node");
+        let node = self.node_of(waiter).await.expect("its node");
         self.raw.delete(&format!("{}/{node}", self.directory()), None).await.unwrap();
     }
 
     /// Creates a node like another library or another session, and returns its full path.
-    async fn foreign(&self, prefix: &str) -> String {
+    async fn create_foreign_node(&self, prefix: &str) -> String {
         let directory = self.directory();
         let acls = zk::Acls::anyone_all();
         for path in [&self.root, &directory] {
@@ -117,46 +117,46 @@ impl Scene {
         self.zookeeper.acquire(waiter, mode)
     }
 
-    async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        expect_soon("an answer", self.acquire(waiter, AcquireMode::Enqueue)).await.unwrap()
+    async fn enqueue(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        expect_soon("a reply", self.acquire(waiter, AcquireMode::Enqueue)).await.unwrap()
     }
 
-    async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
-        expect_soon("an answer", self.acquire(waiter, AcquireMode::Poll)).await.unwrap()
+    async fn poll(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+        expect_soon("a reply", self.acquire(waiter, AcquireMode::Poll)).await.unwrap()
     }
 
     /// Acquires the lock with a new waiter.
     async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
         let waiter = waiter(ttl);
-        let token = granted(self.intro(&waiter).await);
+        let token = granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
     /// Adds a new waiter behind the holder.
-    async fn queue(&self, ttl: Duration) -> Arc<LockRequest> {
+    async fn add_waiter(&self, ttl: Duration) -> Arc<LockRequest> {
         let waiter = waiter(ttl);
-        queued(self.intro(&waiter).await);
+        queued(self.enqueue(&waiter).await);
         waiter
     }
 
-    /// Looks until this waiter gets the lock.
-    async fn turn(&self, waiter: &Arc<LockRequest>) -> Token {
+    /// Polls until this waiter gets the lock.
+    async fn poll_until_granted(&self, waiter: &Arc<LockRequest>) -> Token {
         let start = Instant::now();
         loop {
-            match self.again(waiter).await {
+            match self.poll(waiter).await {
                 AcquireReply::Granted(token, _) => return token,
                 AcquireReply::Queued(_) if start.elapsed() < HANG_TIMEOUT => {
                     tokio::time::sleep(ms(2)).await
                 }
-                look => panic!("no turn: {look:?}"),
+                reply => panic!("not granted: {reply:?}"),
             }
         }
     }
 
     /// Returns the session of a waiter.
-    fn keeper(&self, waiter: &LockRequest) -> Arc<Keeper> {
-        let seats = self.zookeeper.shared.seats();
-        seats[&waiter.owner].keeper().expect("a session")
+    fn heartbeat(&self, waiter: &LockRequest) -> Arc<Heartbeat> {
+        let nodes = self.zookeeper.inner.nodes();
+        nodes[&waiter.owner].heartbeat().expect("a session")
     }
 
     async fn release(&self, waiter: &Arc<LockRequest>) -> crate::protocol::messages::ReleaseReply {
@@ -174,8 +174,9 @@ fn server() -> String {
 
 fn parsed(url: &str) -> (BackendUrl, Settings) {
     let (target, options) = BackendUrl::parse(url).unwrap();
-    let patient = ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
-    (target, options.or(patient).into_settings(BackendKind::ZooKeeper).unwrap())
+    let long_timeouts =
+        ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
+    (target, options.or(long_timeouts).into_settings(BackendKind::ZooKeeper).unwrap())
 }
 
 async fn try_connect(url: &str) -> crate::Result<ZooKeeper> {
@@ -188,11 +189,11 @@ async fn connect(url: &str) -> ZooKeeper {
 }
 
 fn waiter(ttl: Duration) -> Arc<LockRequest> {
-    limited(1, ttl)
+    waiter_with_limit(1, ttl)
 }
 
 /// Returns a waiter that allows at most `limit` leases of the name at the same time.
-fn limited(limit: u32, ttl: Duration) -> Arc<LockRequest> {
+fn waiter_with_limit(limit: u32, ttl: Duration) -> Arc<LockRequest> {
     Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new("n").unwrap(),
@@ -203,8 +204,8 @@ fn limited(limit: u32, ttl: Duration) -> Arc<LockRequest> {
 }
 
 #[track_caller]
-fn granted(look: AcquireReply) -> Token {
-    let (token, term) = testing::granted(look);
+fn granted(reply: AcquireReply) -> Token {
+    let (token, term) = testing::granted(reply);
     assert!(matches!(term, Validity::Until(_)), "{term:?}");
     token
 }

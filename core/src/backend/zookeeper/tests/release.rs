@@ -1,4 +1,4 @@
-//! Tests for releases, with lost answers and deleted nodes.
+//! Tests for releases, with lost replies and deleted nodes.
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
@@ -6,35 +6,35 @@ use crate::protocol::messages::ReleaseReply;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_release_that_did_not_arrive_is_sent_again() {
-    let scene = Scene::new().await;
-    let (waiter, _) = scene.hold(TTL).await;
-    scene.proxy.once(Frame::Request(Op::Delete), Fate::Cut);
-    assert_eq!(scene.release(&waiter).await, ReleaseReply::Released);
-    assert!(scene.nodes().await.is_empty());
+    let fixture = Fixture::new().await;
+    let (waiter, _) = fixture.hold(TTL).await;
+    fixture.proxy.once(Frame::Request(Op::Delete), Fate::Cut);
+    assert_eq!(fixture.release(&waiter).await, ReleaseReply::Released);
+    assert!(fixture.nodes().await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g8_a_release_whose_reply_was_lost_is_told_the_truth() {
-    let scene = Scene::new().await;
-    let (waiter, _) = scene.hold(TTL).await;
-    scene.proxy.once(Frame::Answer(Op::Delete), Fate::Cut);
-    assert_eq!(scene.release(&waiter).await, ReleaseReply::Released);
-    assert!(scene.nodes().await.is_empty());
+async fn g8_a_release_whose_reply_was_lost_replies_released() {
+    let fixture = Fixture::new().await;
+    let (waiter, _) = fixture.hold(TTL).await;
+    fixture.proxy.once(Frame::Answer(Op::Delete), Fate::Cut);
+    assert_eq!(fixture.release(&waiter).await, ReleaseReply::Released);
+    assert!(fixture.nodes().await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g8_a_release_of_a_node_that_somebody_deleted_says_lost() {
-    let scene = Scene::new().await;
-    let (waiter, _) = scene.hold(TTL).await;
-    scene.delete_node_of(&waiter).await;
-    assert_eq!(scene.release(&waiter).await, ReleaseReply::Lost);
+async fn g8_a_release_of_a_deleted_node_replies_lost() {
+    let fixture = Fixture::new().await;
+    let (waiter, _) = fixture.hold(TTL).await;
+    fixture.delete_node_of(&waiter).await;
+    assert_eq!(fixture.release(&waiter).await, ReleaseReply::Lost);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_release_that_nobody_waits_for_is_done_all_the_same() {
-    let scene = Scene::new().await;
-    let (waiter, _) = scene.hold(TTL).await;
-    scene.proxy.once(Frame::Request(Op::Delete), Fate::Cut);
-    drop(scene.zookeeper.release(&waiter, None, false));
-    wait_until("the release", || async { scene.nodes().await.is_empty() }).await;
+async fn g7_a_release_completes_even_if_its_future_is_dropped() {
+    let fixture = Fixture::new().await;
+    let (waiter, _) = fixture.hold(TTL).await;
+    fixture.proxy.once(Frame::Request(Op::Delete), Fate::Cut);
+    drop(fixture.zookeeper.release(&waiter, None, false));
+    wait_until("the release", || async { fixture.nodes().await.is_empty() }).await;
 }

@@ -27,7 +27,7 @@ impl tracing::Subscriber for Warnings {
     fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
 
     fn event(&self, event: &tracing::Event<'_>) {
-        let mut text = Text::default();
+        let mut text = EventText::default();
         event.record(&mut text);
         self.0.lock().unwrap().push(text.0);
     }
@@ -38,17 +38,17 @@ impl tracing::Subscriber for Warnings {
 }
 
 #[derive(Default)]
-struct Text(String);
+struct EventText(String);
 
-impl Visit for Text {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         self.0.push_str(&format!("{}={value:?} ", field.name()));
     }
 }
 
-/// Changes the ensemble's answer, so that it grants a timeout of `millis`.
-fn grant(scene: &Scene, millis: i32) {
-    scene.proxy.edit(move |frame, body| {
+/// Changes the ensemble's reply, so that it grants a timeout of `millis`.
+fn grant_timeout(fixture: &Fixture, millis: i32) {
+    fixture.proxy.edit(move |frame, body| {
         if frame == Frame::Answer(Op::Connect) {
             body[4..8].copy_from_slice(&millis.to_be_bytes());
         }
@@ -56,60 +56,60 @@ fn grant(scene: &Scene, millis: i32) {
 }
 
 #[tokio::test]
-async fn g2_a_session_that_the_ensemble_keeps_for_another_time_is_warned_of_and_counts_the_shorter_slow()
- {
+async fn g2_another_session_timeout_logs_a_warning_and_the_shorter_time_counts_slow() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
-    let scene = Scene::new().await;
-    let told = || std::mem::take(&mut *warnings.0.lock().unwrap());
-    assert!(!told().iter().any(|text| text.contains("asked_ms")), "30 s are granted");
+    let fixture = Fixture::new().await;
+    let take_warnings = || std::mem::take(&mut *warnings.0.lock().unwrap());
+    assert!(!take_warnings().iter().any(|text| text.contains("asked_ms")), "30 s are granted");
     for (ttl, granted_ms, longest) in [(5_000, 4_000, 4_000), (6_000, 9_000, 6_000)] {
-        grant(&scene, granted_ms);
-        let (waiter, _) = scene.hold(ms(ttl)).await;
-        let said = told();
+        grant_timeout(&fixture, granted_ms);
+        let (waiter, _) = fixture.hold(ms(ttl)).await;
+        let logged = take_warnings();
         let expected = format!("asked_ms={ttl} granted_ms={granted_ms} ");
-        assert!(said.iter().any(|text| text.contains(&expected)), "{said:?}");
-        let left = crate::runtime::clock::Instant::now().until(scene.keeper(&waiter).deadline());
+        assert!(logged.iter().any(|text| text.contains(&expected)), "{logged:?}");
+        let left =
+            crate::runtime::clock::Instant::now().until(fixture.heartbeat(&waiter).deadline());
         assert!(left < ms(longest), "{left:?}");
-        scene.release(&waiter).await;
+        fixture.release(&waiter).await;
     }
 }
 
-/// Some imitations of ZooKeeper answer a reconnect with another session, and the client crate
-/// accepts it.
+/// Some ZooKeeper-compatible servers reply to a reconnect with another session, and the client
+/// crate accepts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_another_session_after_a_reconnect_is_none_of_ours() {
-    let scene = Scene::new().await;
-    let (holder, token) = scene.hold(TTL).await;
-    let keeper = scene.keeper(&holder);
-    scene.proxy.edit(|frame, body| {
+async fn g1_another_session_after_a_reconnect_is_abandoned() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let heartbeat = fixture.heartbeat(&holder);
+    fixture.proxy.edit(|frame, body| {
         if frame == Frame::Request(Op::Connect) {
             // Without a session id and a password, the server creates a new session.
             body[16..24].fill(0);
             body[28..44].fill(0);
         }
     });
-    scene.proxy.cut();
-    expect_soon("the end of the session", keeper.over()).await;
-    assert_eq!(scene.again(&holder).await, AcquireReply::Gone);
+    fixture.proxy.cut();
+    expect_soon("the end of the session", heartbeat.stopped()).await;
+    assert_eq!(fixture.poll(&holder).await, AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
-    let mut renewed = expect_soon("a renewal", scene.zookeeper.renew(vec![lease])).await.unwrap();
+    let mut renewed = expect_soon("a renewal", fixture.zookeeper.renew(vec![lease])).await.unwrap();
     assert_eq!(renewed.pop().unwrap().unwrap(), RenewReply::Lost);
-    scene.proxy.edit(|_, _| {});
-    // The old session ends by itself, and its node comes first until then. A waiter that still
-    // gets the old session has to start again.
+    fixture.proxy.edit(|_, _| {});
+    // The old session ends by itself, and its node comes first until then. A waiter that still gets
+    // the old session has to start again.
     let mut next = waiter(TTL);
-    while scene.intro(&next).await == AcquireReply::Gone {
+    while fixture.enqueue(&next).await == AcquireReply::Gone {
         next = waiter(TTL);
     }
-    queued(scene.again(&next).await);
-    assert_ne!(scene.keeper(&next).session.id(), keeper.session.id());
+    queued(fixture.poll(&next).await);
+    assert_ne!(fixture.heartbeat(&next).session.id(), heartbeat.session.id());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not_slow() {
-    let scene = Scene::new().await;
-    let (used, _) = scene.hold(ms(6_000)).await;
+async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
+    let fixture = Fixture::new().await;
+    let (used, _) = fixture.hold(ms(6_000)).await;
     let unused = Arc::new(LockRequest {
         owner: OwnerId::random(),
         name: Name::new("other").unwrap(),
@@ -117,16 +117,16 @@ async fn g7_a_session_that_nobody_uses_is_closed_and_one_in_use_is_not_slow() {
         limit: 1,
         metadata: "".into(),
     });
-    granted(scene.intro(&unused).await);
-    let (kept, idle) = (scene.keeper(&used), scene.keeper(&unused));
-    let (session, lines) = (idle.session.id(), idle.session.lines());
+    granted(fixture.enqueue(&unused).await);
+    let (kept, idle) = (fixture.heartbeat(&used), fixture.heartbeat(&unused));
+    let (session, watcher) = (idle.session.id(), idle.session.connection_watcher());
     let start = Instant::now();
-    scene.release(&unused).await;
-    expect_soon("the end of the upkeep", idle.over()).await;
+    fixture.release(&unused).await;
+    expect_soon("the end of the heartbeat", idle.stopped()).await;
     drop(idle);
-    expect_soon("the end of the session", lines.ended()).await;
+    expect_soon("the end of the session", watcher.session_ended()).await;
     assert!(start.elapsed() >= ms(10_000), "{:?}", start.elapsed());
     assert!(kept.is_connected() && crate::runtime::clock::Instant::now() < kept.deadline());
-    let again = scene.queue(ms(4_000)).await;
-    assert_ne!(scene.keeper(&again).session.id(), session);
+    let again = fixture.add_waiter(ms(4_000)).await;
+    assert_ne!(fixture.heartbeat(&again).session.id(), session);
 }

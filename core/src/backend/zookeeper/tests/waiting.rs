@@ -1,40 +1,40 @@
-//! Tests for waiting waiters: the nodes that they watch, and the end of these nodes.
+//! Tests for queued waiters: the nodes that they watch, and the deletion of these nodes.
 
 use super::proxy::{Fate, Frame, Op};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
-    let scene = Scene::new().await;
-    let other = scene.other().await;
+    let fixture = Fixture::new().await;
+    let other = fixture.other_client().await;
     let holder = waiter(TTL);
     granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
-    let waiting = scene.queue(TTL).await;
-    wait_until("the watch", || async { scene.proxy.log().contains(&Frame::Answer(Op::Exists)) })
+    let waiting = fixture.add_waiter(TTL).await;
+    wait_until("the watch", || async { fixture.proxy.log().contains(&Frame::Answer(Op::Exists)) })
         .await;
-    scene.proxy.log();
+    fixture.proxy.log();
     other.release(&holder, None, false).await.unwrap();
-    scene.turn(&waiting).await;
-    assert_eq!(scene.proxy.requests(), [Op::List]);
+    fixture.poll_until_granted(&waiting).await;
+    assert_eq!(fixture.proxy.requests(), [Op::List]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_waiter_whose_node_was_deleted_with_its_predecessor_holds_nothing() {
-    let scene = Scene::new().await;
-    scene.hold(TTL).await;
-    let waiting = scene.queue(TTL).await;
-    wait_until("the watch", || async { scene.proxy.log().contains(&Frame::Answer(Op::Exists)) })
+    let fixture = Fixture::new().await;
+    fixture.hold(TTL).await;
+    let waiting = fixture.add_waiter(TTL).await;
+    wait_until("the watch", || async { fixture.proxy.log().contains(&Frame::Answer(Op::Exists)) })
         .await;
-    let mut all = scene.raw.new_multi_writer();
-    for node in scene.nodes().await {
-        all.add_delete(&format!("{}/{node}", scene.directory()), None).unwrap();
+    let mut all = fixture.raw.new_multi_writer();
+    for node in fixture.nodes().await {
+        all.add_delete(&format!("{}/{node}", fixture.directory()), None).unwrap();
     }
     all.commit().await.unwrap();
-    let end = expect_soon("the end of the place", async {
+    let end = expect_soon("the end of the queue entry", async {
         loop {
-            match scene.again(&waiting).await {
+            match fixture.poll(&waiting).await {
                 AcquireReply::Queued(_) => tokio::time::sleep(ms(2)).await,
-                look => break look,
+                reply => break reply,
             }
         }
     });
@@ -42,94 +42,94 @@ async fn g1_a_waiter_whose_node_was_deleted_with_its_predecessor_holds_nothing()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_waiter_whose_predecessor_gives_up_waits_for_the_holder() {
-    let scene = Scene::new().await;
-    let (holder, _) = scene.hold(TTL).await;
-    let between = scene.queue(TTL).await;
-    let last = scene.queue(TTL).await;
+async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
+    let fixture = Fixture::new().await;
+    let (holder, _) = fixture.hold(TTL).await;
+    let between = fixture.add_waiter(TTL).await;
+    let last = fixture.add_waiter(TTL).await;
     let watches = async |count| {
-        let mut answers = 0;
+        let mut replies = 0;
         wait_until("the watches", || {
-            let log = scene.proxy.log();
-            answers += log.iter().filter(|frame| **frame == Frame::Answer(Op::Exists)).count();
-            std::future::ready(answers == count)
+            let log = fixture.proxy.log();
+            replies += log.iter().filter(|frame| **frame == Frame::Answer(Op::Exists)).count();
+            std::future::ready(replies == count)
         })
         .await;
     };
     watches(2).await;
-    scene.release(&between).await;
+    fixture.release(&between).await;
     // Now the last waiter watches the holder.
     watches(1).await;
-    queued(scene.again(&last).await);
-    scene.release(&holder).await;
-    scene.turn(&last).await;
+    queued(fixture.poll(&last).await);
+    fixture.release(&holder).await;
+    fixture.poll_until_granted(&last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_predecessor_that_goes_between_list_and_watch_is_not_waited_for() {
-    let scene = Scene::new().await;
-    let theirs = scene.foreign("lock-").await;
-    scene.proxy.once(Frame::Request(Op::Exists), Fate::Hold);
-    let waiting = scene.queue(TTL).await;
-    scene.proxy.holds().await;
-    scene.raw.delete(&theirs, None).await.unwrap();
-    scene.proxy.open();
-    scene.turn(&waiting).await;
+async fn g4_a_predecessor_that_vanishes_between_list_and_watch_is_not_waited_for() {
+    let fixture = Fixture::new().await;
+    let theirs = fixture.create_foreign_node("lock-").await;
+    fixture.proxy.once(Frame::Request(Op::Exists), Fate::Hold);
+    let waiting = fixture.add_waiter(TTL).await;
+    fixture.proxy.holds().await;
+    fixture.raw.delete(&theirs, None).await.unwrap();
+    fixture.proxy.open();
+    fixture.poll_until_granted(&waiting).await;
 }
 
 /// The client crate restores its watches by itself. Here, the event from the restored watch is lost
 /// too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_after_a_reconnect_the_predecessor_is_asked_for_anew() {
-    let scene = Scene::new().await;
-    let theirs = scene.foreign("lock-").await;
-    let waiting = scene.queue(TTL).await;
-    wait_until("the watch", || async { scene.proxy.log().contains(&Frame::Answer(Op::Exists)) })
+async fn g4_after_a_reconnect_the_predecessor_is_watched_again() {
+    let fixture = Fixture::new().await;
+    let theirs = fixture.create_foreign_node("lock-").await;
+    let waiting = fixture.add_waiter(TTL).await;
+    wait_until("the watch", || async { fixture.proxy.log().contains(&Frame::Answer(Op::Exists)) })
         .await;
-    scene.proxy.rule(|frame| match frame {
+    fixture.proxy.rule(|frame| match frame {
         Frame::Answer(Op::Event) => Fate::Lose,
         _ => Fate::Pass,
     });
-    scene.raw.delete(&theirs, None).await.unwrap();
+    fixture.raw.delete(&theirs, None).await.unwrap();
     wait_until("the lost event", || async {
-        scene.proxy.log().contains(&Frame::Answer(Op::Event))
+        fixture.proxy.log().contains(&Frame::Answer(Op::Event))
     })
     .await;
-    queued(scene.again(&waiting).await);
-    scene.proxy.cut();
-    scene.turn(&waiting).await;
+    queued(fixture.poll(&waiting).await);
+    fixture.proxy.cut();
+    fixture.poll_until_granted(&waiting).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_reconnect_with_the_holder_still_there_goes_on_waiting() {
-    let scene = Scene::new().await;
-    let theirs = scene.foreign("lock-").await;
-    let waiting = scene.queue(TTL).await;
+async fn g4_a_waiter_keeps_waiting_for_the_holder_after_a_reconnect() {
+    let fixture = Fixture::new().await;
+    let theirs = fixture.create_foreign_node("lock-").await;
+    let waiting = fixture.add_waiter(TTL).await;
     for _ in 0..5 {
-        scene.proxy.log();
-        scene.proxy.cut();
+        fixture.proxy.log();
+        fixture.proxy.cut();
         wait_until("the new watch", || async {
-            scene.proxy.log().contains(&Frame::Answer(Op::Exists))
+            fixture.proxy.log().contains(&Frame::Answer(Op::Exists))
         })
         .await;
-        queued(scene.again(&waiting).await);
+        queued(fixture.poll(&waiting).await);
     }
-    scene.raw.delete(&theirs, None).await.unwrap();
-    scene.turn(&waiting).await;
+    fixture.raw.delete(&theirs, None).await.unwrap();
+    fixture.poll_until_granted(&waiting).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g5_a_waiter_whose_node_was_deleted_starts_again() {
-    let scene = Scene::new().await;
-    let (holder, _) = scene.hold(TTL).await;
-    let between = scene.queue(TTL).await;
-    let waiting = scene.queue(TTL).await;
-    scene.delete_node_of(&waiting).await;
-    scene.release(&between).await;
-    wait_until("the end of the place", || async {
-        scene.again(&waiting).await == AcquireReply::Gone
+    let fixture = Fixture::new().await;
+    let (holder, _) = fixture.hold(TTL).await;
+    let between = fixture.add_waiter(TTL).await;
+    let waiting = fixture.add_waiter(TTL).await;
+    fixture.delete_node_of(&waiting).await;
+    fixture.release(&between).await;
+    wait_until("the end of the queue entry", || async {
+        fixture.poll(&waiting).await == AcquireReply::Gone
     })
     .await;
-    assert!(scene.node(&waiting).await.is_none());
-    scene.release(&holder).await;
+    assert!(fixture.node_of(&waiting).await.is_none());
+    fixture.release(&holder).await;
 }
