@@ -1,0 +1,21 @@
+//! Real servers and a fault proxy for tests.
+//!
+//! Each server listens on a free loopback port, and ends when you drop it or your process dies.
+//! Functions block the calling thread, and need no async runtime.
+
+#![allow(clippy::unwrap_used, reason = "a test fails if its fixture fails")]
+
+mod background;
+pub mod mongodb;
+mod network;
+mod port;
+pub mod process;
+pub mod programs;
+pub mod proxy;
+pub mod redis;
+mod tls;
+pub mod zookeeper;
+
+pub use network::Network;
+pub use port::Port;
+pub use tls::CertificateAuthority;

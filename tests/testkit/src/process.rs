@@ -1,0 +1,206 @@
+//! Server processes that a test can freeze, kill and restart.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{Access, access, statvfs};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use tempfile::TempDir;
+
+/// The limit for each wait. On a busy machine, several elections may fail before one succeeds.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_START_ATTEMPTS: u32 = 3;
+const MIN_FREE_MEMORY_BYTES: u64 = 1 << 30;
+
+/// A shell script that cleans up if this process dies without running destructors, as on SIGKILL.
+///
+/// Each input line is the server's current pid, or empty after a kill. The input ends when this
+/// process dies. The arguments are the stop signal and the server's folder.
+const REAPER: &str = r#"
+    while read -r line; do pid=$line; done
+    [ -z "$pid" ] || kill "-$1" "$pid"
+    sleep 1
+    rm -rf "$2"
+"#;
+
+/// A server process with its data folder. Dropping it ends the process and removes the folder.
+pub struct ServerProcess {
+    command: Command,
+    child: Child,
+    stop_signal: Signal,
+    reaper: Child,
+    is_running: AtomicBool,
+    dir: TempDir,
+}
+
+/// The error of a server that exited before it was ready. It contains the end of the server's log.
+pub struct EarlyExit(String);
+
+impl ServerProcess {
+    /// Starts a server in `dir`. Its output goes to the file `log` there.
+    pub fn start(command: Command, dir: TempDir) -> Self {
+        Self::start_with_stop_signal(command, dir, Signal::KILL)
+    }
+
+    /// Starts a server that would leave something behind after SIGKILL.
+    pub fn start_with_stop_signal(mut command: Command, dir: TempDir, stop_signal: Signal) -> Self {
+        let mut reaper = Command::new("sh");
+        reaper.args(["-c", REAPER, "reaper", &stop_signal.as_raw().to_string()]).arg(dir.path());
+        let reaper =
+            spawn(reaper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()));
+        let log = File::options().create(true).append(true).open(dir.path().join("log")).unwrap();
+        command.current_dir(&dir).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        let child = spawn(&mut command);
+        let is_running = AtomicBool::new(true);
+        let server = ServerProcess { command, child, stop_signal, reaper, is_running, dir };
+        server.tell_reaper(&server.pid().to_string());
+        server
+    }
+
+    /// Returns the process id.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Returns the data folder.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Sends SIGSTOP. The server keeps its connections but doesn't reply.
+    pub fn freeze(&self) {
+        freeze(&self.child);
+        self.is_running.store(false, Ordering::SeqCst);
+    }
+
+    /// Sends SIGCONT.
+    pub fn thaw(&self) {
+        thaw(&self.child);
+        self.is_running.store(true, Ordering::SeqCst);
+    }
+
+    /// Sends the stop signal, and waits for the exit. The data folder stays.
+    pub fn kill(&mut self) {
+        if !self.has_exited() {
+            let _ = kill_process(Pid::from_child(&self.child), self.stop_signal);
+            let _ = self.child.wait();
+        }
+        self.tell_reaper("");
+        self.is_running.store(false, Ordering::SeqCst);
+    }
+
+    /// Kills the process, and starts it again with the same command.
+    pub fn restart(&mut self) {
+        self.kill();
+        self.child = spawn(&mut self.command);
+        self.tell_reaper(&self.pid().to_string());
+        self.is_running.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns true if the test has neither killed nor frozen the process.
+    pub fn is_running(&self) -> bool {
+        self.is_running.load(Ordering::SeqCst)
+    }
+
+    /// Waits until `is_ready` returns true. Panics with the end of the log after a timeout.
+    pub fn wait_until(&mut self, mut is_ready: impl FnMut() -> bool) -> Result<(), EarlyExit> {
+        let start = Instant::now();
+        while !is_ready() {
+            self.check_alive()?;
+            assert!(start.elapsed() < WAIT_TIMEOUT, "{}", self.describe("isn't ready in time"));
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Fails if the process has exited.
+    pub fn check_alive(&mut self) -> Result<(), EarlyExit> {
+        if self.has_exited() { Err(EarlyExit(self.describe("has exited"))) } else { Ok(()) }
+    }
+
+    fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
+    fn describe(&self, problem: &str) -> String {
+        let log = std::fs::read(self.dir().join("log")).unwrap_or_default();
+        let log = String::from_utf8_lossy(&log);
+        let skipped = log.lines().count().saturating_sub(15);
+        let tail: String = log.lines().skip(skipped).map(|line| format!("\n{line:.400}")).collect();
+        format!("{} {problem}; the end of its log:{tail}", self.command.get_program().display())
+    }
+
+    fn tell_reaper(&self, pid: &str) {
+        let _ = self.reaper.stdin.as_ref().unwrap().write_all(format!("{pid}\n").as_bytes());
+    }
+}
+
+impl Drop for ServerProcess {
+    fn drop(&mut self) {
+        self.kill();
+        let _ = self.reaper.kill();
+        let _ = self.reaper.wait();
+    }
+}
+
+impl std::fmt::Debug for EarlyExit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Starts a process in its own group, so that Ctrl-C in the terminal doesn't reach it.
+fn spawn(command: &mut Command) -> Child {
+    let child = command.process_group(0).spawn();
+    child.unwrap_or_else(|e| panic!("can't start {}: {e}", command.get_program().display()))
+}
+
+/// Calls `start` again if a server exits early, because another program may have taken its port.
+pub fn start_with_retries<T>(mut start: impl FnMut() -> Result<T, EarlyExit>) -> T {
+    let started = (1..MAX_START_ATTEMPTS).find_map(|_| start().ok());
+    started.unwrap_or_else(|| start().unwrap_or_else(|exit| panic!("{exit:?}")))
+}
+
+/// Sends SIGSTOP to a child, and waits until it has stopped. On a busy machine, that takes a while.
+pub fn freeze(child: &Child) {
+    let pid = Pid::from_child(child);
+    kill_process(pid, Signal::STOP).unwrap();
+    // EXITED also ends the wait if the child dies. NOWAIT leaves the child to be reaped later.
+    let change = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pid(pid), change).unwrap();
+}
+
+/// Sends SIGCONT to a child.
+pub fn thaw(child: &Child) {
+    kill_process(Pid::from_child(child), Signal::CONT).unwrap();
+}
+
+/// Creates a folder for the data of a server. Its path is short enough for a Unix socket.
+///
+/// The folder is on a memory file system, because on a disk every write waits for fsync. A small
+/// memory file system, as in a container, would fill up and isn't used.
+pub fn data_dir() -> TempDir {
+    let memory = "/dev/shm";
+    let is_usable = access(memory, Access::WRITE_OK).is_ok()
+        && statvfs(memory).is_ok_and(|fs| fs.f_bavail * fs.f_frsize > MIN_FREE_MEMORY_BYTES);
+    let parent = if is_usable { memory.into() } else { std::env::temp_dir() };
+    tempfile::Builder::new().prefix("fencelock-").tempdir_in(parent).unwrap()
+}
+
+/// Calls `poll` until it returns a value. Panics with `what` after a timeout.
+pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(value) = poll() {
+            return value;
+        }
+        assert!(start.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}");
+        std::thread::sleep(2 * POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,134 @@
+//! A primary with replicas and three sentinels.
+
+use std::collections::HashMap;
+use std::net::TcpStream;
+use std::process::Command;
+
+use redis::{Connection, FromRedisValue, RedisResult};
+
+use super::{FAST_REPLICATION, RedisServer};
+use crate::process::{EarlyExit, ServerProcess, data_dir, start_with_retries, wait_for};
+use crate::{Port, programs};
+
+/// The name under which the sentinels monitor the primary.
+pub const SERVICE: &str = "orders";
+/// The password of the sentinels that [`RedisSentinel::start_with_auth`] starts.
+pub const PASSWORD: &str = "sesame";
+const SENTINELS: usize = 3;
+
+/// A Redis Sentinel deployment.
+pub struct RedisSentinel {
+    /// The data servers. The first one is the initial primary.
+    pub servers: Vec<RedisServer>,
+    sentinels: Vec<SentinelProcess>,
+}
+
+struct SentinelProcess {
+    process: ServerProcess,
+    port: Port,
+}
+
+impl RedisSentinel {
+    /// Starts a deployment, and waits until all sentinels know each other and the replicas.
+    pub fn start(replicas: usize) -> Self {
+        Self::start_with(replicas, "")
+    }
+
+    /// Starts a primary without replicas, and sentinels that require [`PASSWORD`].
+    pub fn start_with_auth() -> Self {
+        Self::start_with(0, &format!("requirepass {PASSWORD}"))
+    }
+
+    fn start_with(replicas: usize, config: &str) -> Self {
+        let mut servers = vec![RedisServer::start_with(FAST_REPLICATION)];
+        let port = servers[0].port();
+        let primary = format!("127.0.0.1 {port}");
+        let arguments = [FAST_REPLICATION, &["--replicaof", &primary]].concat();
+        servers.extend((0..replicas).map(|_| RedisServer::start_with(&arguments)));
+        for replica in &servers[1..] {
+            replica.wait_for_replication_info("master_link_status:up");
+        }
+        let start_sentinel = |_| start_with_retries(|| SentinelProcess::try_start(port, config));
+        let sentinels: Vec<_> = (0..SENTINELS).map(start_sentinel).collect();
+        for sentinel in &sentinels {
+            wait_for("sentinels that know each other and the replicas", || {
+                let info: HashMap<String, String> =
+                    query(sentinel.port.number(), &["SENTINEL", "MASTER", SERVICE]).ok()?;
+                let is_complete = info["num-other-sentinels"] == (SENTINELS - 1).to_string()
+                    && info["num-slaves"] == replicas.to_string();
+                is_complete.then_some(())
+            });
+        }
+        RedisSentinel { servers, sentinels }
+    }
+
+    /// Returns a URL with all sentinels.
+    pub fn url(&self) -> String {
+        let sentinels: Vec<_> = self.sentinels.iter().map(|s| s.port.host()).collect();
+        format!("redis-sentinel://{}/{SERVICE}", sentinels.join(","))
+    }
+
+    /// Returns the port of the primary, according to the first sentinel that replies.
+    pub fn primary(&self) -> u16 {
+        let command = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE];
+        let mut replies = self.sentinels.iter().map(|s| query(s.port.number(), &command));
+        let (_host, port): (String, u16) = replies.find_map(Result::ok).unwrap();
+        port
+    }
+
+    /// Sends SIGSTOP to all sentinels.
+    pub fn freeze_sentinels(&self) {
+        self.sentinels.iter().for_each(|sentinel| sentinel.process.freeze());
+    }
+
+    /// Sends SIGSTOP to one sentinel.
+    pub fn freeze_sentinel(&self, index: usize) {
+        self.sentinels[index].process.freeze();
+    }
+
+    /// Sends SIGCONT to all sentinels.
+    pub fn thaw_sentinels(&self) {
+        self.sentinels.iter().for_each(|sentinel| sentinel.process.thaw());
+    }
+
+    /// Sends a command to the first sentinel.
+    pub fn query_sentinel<T: FromRedisValue>(&self, command: &[&str]) -> T {
+        let reply = query(self.sentinels[0].port.number(), command);
+        reply.unwrap_or_else(|e| panic!("{command:?}: {e}"))
+    }
+}
+
+impl SentinelProcess {
+    fn try_start(primary_port: u16, extra_config: &str) -> Result<Self, EarlyExit> {
+        let (port, dir) = (Port::reserve(), data_dir());
+        let config = format!(
+            "port {}\nbind 127.0.0.1\nsentinel monitor {SERVICE} 127.0.0.1 {primary_port} 2\n\
+             sentinel down-after-milliseconds {SERVICE} 700\n\
+             sentinel failover-timeout {SERVICE} 3000\n{extra_config}\n",
+            port.number(),
+        );
+        std::fs::write(dir.path().join("sentinel.conf"), config).unwrap();
+        let mut command = Command::new(programs::redis_server());
+        command.args(["sentinel.conf", "--sentinel"]);
+        let mut process = ServerProcess::start(command, dir);
+        process.wait_until(|| TcpStream::connect(port.host()).is_ok())?;
+        Ok(SentinelProcess { process, port })
+    }
+}
+
+/// Sends a command to the server or sentinel on this port.
+pub fn query<T: FromRedisValue>(port: u16, command: &[&str]) -> RedisResult<T> {
+    redis::Cmd::new().arg(command).query(&mut connect(port)?)
+}
+
+/// Connects to the server or sentinel on this port, with [`PASSWORD`] if it requires one.
+pub fn connect(port: u16) -> RedisResult<Connection> {
+    let open = |credentials: &str| {
+        redis::Client::open(format!("redis://{credentials}127.0.0.1:{port}/"))?.get_connection()
+    };
+    let mut connection = open("")?;
+    match redis::cmd("PING").query::<String>(&mut connection) {
+        Err(error) if error.code() == Some("NOAUTH") => open(&format!(":{PASSWORD}@")),
+        _ => Ok(connection),
+    }
+}

@@ -1,0 +1,7 @@
+//! ZooKeeper: a single server, an ensemble, and a proxy that knows the protocol.
+
+mod ensemble;
+mod server;
+
+pub use self::ensemble::ZooKeeperEnsemble;
+pub use self::server::ZooKeeperServer;
