@@ -129,6 +129,11 @@
 #define FENCELOCK_INTERNAL 11
 
 /**
+ * Makes an acquire use the lock's own timeout; see fencelock_lock_options_set_timeout_ms().
+ */
+#define FENCELOCK_DEFAULT_TIMEOUT INT64_MIN
+
+/**
  * The lock is free.
  */
 #define FENCELOCK_STATE_FREE 0
@@ -456,6 +461,14 @@ fencelock_lock_options *fencelock_lock_options_new(void);
 void fencelock_lock_options_free(fencelock_lock_options *options);
 
 /**
+ * Sets how long an acquire waits if you pass it FENCELOCK_DEFAULT_TIMEOUT. Any other timeout of the
+ * call overrides this option, and fencelock_try_acquire() ignores it.
+ *
+ * @param timeout_ms Milliseconds, up to 10 years; 0 = one attempt; -1 = forever, the default.
+ */
+void fencelock_lock_options_set_timeout_ms(fencelock_lock_options *options, int64_t timeout_ms);
+
+/**
  * Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters
  * wait this long.
  *
@@ -630,8 +643,9 @@ void fencelock_lock_free(fencelock_lock *lock);
  *
  * @param lock The lock.
  * @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
- * but neither queues nor overtakes a waiter. The call returns by the timeout + 50 ms, even if
- * the server does not answer; with 0, by the request timeout + 50 ms.
+ * but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
+ * returns by the timeout + 50 ms, even if the server does not answer; with 0, by the request
+ * timeout + 50 ms.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
  * on failure.
  * @param[out] err See fencelock_error.

@@ -107,6 +107,10 @@ def bounds_time(step: Object) -> bool:
     """Returns whether the step has a time limit, or a range of times, that a stall could exceed."""
     if step.get("error") in ("INVALID_ARGUMENT", "UNSUPPORTED", "CLOSED"):
         return False
+    if step["do"] in ("lock", "lock_all") and "timeout_ms" in step:
+        # A short timeout of a lock is there to expire, like an expected TIMEOUT.
+        is_short = isinstance(step["timeout_ms"], int) and step["timeout_ms"] < SILENCE_MS
+        step = step | {"timeout_ms": 0} if is_short else step
     if step.get("error") == "TIMEOUT":
         return bool(step.get("timeout_ms", 0) >= SILENCE_MS)
     words = step | step.get("shows", {})

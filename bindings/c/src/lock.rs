@@ -4,7 +4,7 @@ use std::ffi::{CString, c_char};
 use std::ptr;
 use std::sync::OnceLock;
 
-use fencelock::{Caller, Error, ErrorKind, LockOptions};
+use fencelock::{CallTimeout, Caller, Error, ErrorKind, LockOptions, Result};
 use fencelock_shared::handles::Handled;
 use fencelock_shared::operation::wait;
 use fencelock_shared::{Cancel, operation};
@@ -117,13 +117,25 @@ pub extern "C" fn fencelock_lock_free(lock: *mut fencelock_lock) {
     free(lock);
 }
 
+/// Makes an acquire use the lock's own timeout; see fencelock_lock_options_set_timeout_ms().
+pub const FENCELOCK_DEFAULT_TIMEOUT: i64 = i64::MIN;
+
+/// Converts the `timeout_ms` of an acquire.
+pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
+    if millis == FENCELOCK_DEFAULT_TIMEOUT {
+        return Ok(CallTimeout::NotGiven);
+    }
+    Ok(limit(millis)?.map_or(CallTimeout::Forever, CallTimeout::After))
+}
+
 /// Waits for the lock. Blocks the calling thread. Signals are handled meanwhile and do not end the
 /// wait. To end it from another thread, use fencelock_acquire_async() or fencelock_client_close().
 ///
 /// @param lock The lock.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
-/// but neither queues nor overtakes a waiter. The call returns by the timeout + 50 ms, even if
-/// the server does not answer; with 0, by the request timeout + 50 ms.
+/// but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
+/// returns by the timeout + 50 ms, even if the server does not answer; with 0, by the request
+/// timeout + 50 ms.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
 /// on failure.
 /// @param[out] err See fencelock_error.
@@ -143,10 +155,10 @@ pub unsafe extern "C" fn fencelock_acquire(
     call(err, || {
         let lease = lease.required("lease", ptr::null_mut())?;
         let lock = place::get(lock.cast_const())?;
-        let limit = limit(timeout_ms)?;
+        let timeout = call_timeout(timeout_ms)?;
         lease.give(Lease::new(wait(lock.lock.acquire(
             Caller::here(),
-            limit.into(),
+            timeout,
             Cancel::default().cancelled(),
         ))?))
     })

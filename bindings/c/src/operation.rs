@@ -8,10 +8,10 @@ use fencelock_shared::handles::Handled;
 use fencelock_shared::operation::start;
 use fencelock_shared::{Cancel, Runtime, codes, operation};
 
-use crate::call::{call, catch, free, limit, missing};
+use crate::call::{call, catch, free, missing};
 use crate::errors::{self, FENCELOCK_OK, fencelock_code, fencelock_error};
 use crate::lease::{Lease, fencelock_lease};
-use crate::lock::fencelock_lock;
+use crate::lock::{call_timeout, fencelock_lock};
 use crate::place::{self, Opaque, Place};
 
 /// An acquire in the background. Made by fencelock_acquire_async(), freed by the caller with
@@ -104,7 +104,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
     call(err, || {
         op.put(ptr::null_mut());
         let lock = place::get(lock.cast_const())?;
-        let limit = limit(timeout_ms)?;
+        let timeout = call_timeout(timeout_ms)?;
         let function = callback.ok_or_else(|| missing("callback"))?;
         let callback = Callback { function, user_data };
         let runtime = Runtime::current()?;
@@ -113,7 +113,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
             op.give(Operation(cancel.clone()))?;
         }
         // `Caller::default()`, because no thread waits for this lock.
-        let waiting = lock.lock.acquire(Caller::default(), limit.into(), cancel.cancelled());
+        let waiting = lock.lock.acquire(Caller::default(), timeout, cancel.cancelled());
         // The exit ends the wait, and must leave time for the callback.
         let under_way = runtime.enter();
         start(waiting, move |outcome| {

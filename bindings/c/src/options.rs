@@ -11,7 +11,7 @@ use fencelock::{ClientOptions, LockOptions, Result};
 use fencelock_shared::duration;
 use fencelock_shared::handles::Handled;
 
-use crate::call::{free, value};
+use crate::call::{free, limit, value};
 use crate::place::{self, Opaque};
 use crate::text::{Text, invalid};
 
@@ -297,6 +297,18 @@ pub extern "C" fn fencelock_lock_options_new() -> *mut fencelock_lock_options {
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_options_free(options: *mut fencelock_lock_options) {
     free(options);
+}
+
+/// Sets how long an acquire waits if you pass it FENCELOCK_DEFAULT_TIMEOUT. Any other timeout of the
+/// call overrides this option, and fencelock_try_acquire() ignores it.
+///
+/// @param timeout_ms Milliseconds, up to 10 years; 0 = one attempt; -1 = forever, the default.
+#[unsafe(no_mangle)]
+pub extern "C" fn fencelock_lock_options_set_timeout_ms(
+    options: *mut fencelock_lock_options,
+    timeout_ms: i64,
+) {
+    set(options, |o: LockOptions| Ok(o.timeout(limit(timeout_ms)?)));
 }
 
 /// Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters

@@ -184,9 +184,11 @@ static void do_close(struct world *world, struct outcome *outcome) {
     outcome->code = fencelock_client_close(find(world, CLIENT, "client")->object, &outcome->error);
 }
 
-static void do_lock(struct world *world, struct outcome *outcome) {
+static fencelock_lock_options *lock_options(const struct world *world) {
     fencelock_lock_options *options = fencelock_lock_options_new();
     const json_t *value;
+    if ((value = json_object_get(world->step, "timeout_ms")) != NULL)
+        fencelock_lock_options_set_timeout_ms(options, time_of(world, value));
     if ((value = json_object_get(world->step, "ttl_ms")) != NULL)
         fencelock_lock_options_set_ttl_ms(options, time_of(world, value));
     if ((value = json_object_get(world->step, "max_hold_ms")) != NULL)
@@ -202,11 +204,17 @@ static void do_lock(struct world *world, struct outcome *outcome) {
     char *metadata = maybe_text(world, world->step, "metadata");
     if (metadata != NULL)
         fencelock_lock_options_set_metadata(options, metadata);
+    free(metadata);
+    return options;
+}
+
+static void do_lock(struct world *world, struct outcome *outcome) {
+    fencelock_lock_options *options = lock_options(world);
     char *name = text_of(json_object_get(world->step, "name"));
     fencelock_lock *lock;
     outcome->code = fencelock_lock_new(find(world, CLIENT, "client")->object, name, options, &lock,
                                        &outcome->error);
-    free(name), free(metadata);
+    free(name);
     fencelock_lock_options_free(options);
     if (outcome->code == FENCELOCK_OK)
         keep(world, LOCK, word_of(world, "as"), lock);
@@ -218,16 +226,19 @@ static void do_lock_all(struct world *world, struct outcome *outcome) {
     const char **names = calloc(number + 1, sizeof *names);
     for (size_t i = 0; i < number; i++)
         names[i] = json_string_value(json_array_get(list, i));
+    fencelock_lock_options *options = lock_options(world);
     fencelock_lock *lock;
-    outcome->code = fencelock_lock_all_new(find(world, CLIENT, "client")->object, names, number, NULL,
-                                           &lock, &outcome->error);
+    outcome->code = fencelock_lock_all_new(find(world, CLIENT, "client")->object, names, number,
+                                           options, &lock, &outcome->error);
+    fencelock_lock_options_free(options);
     free(names);
     if (outcome->code == FENCELOCK_OK)
         keep(world, LOCK, word_of(world, "as"), lock);
 }
 
 static int64_t timeout_of(const struct world *world) {
-    return has(world, "timeout_ms") ? time_of(world, json_object_get(world->step, "timeout_ms")) : -1;
+    const json_t *value = json_object_get(world->step, "timeout_ms");
+    return value != NULL ? time_of(world, value) : FENCELOCK_DEFAULT_TIMEOUT;
 }
 
 static void do_acquire(struct world *world, struct outcome *outcome) {

@@ -1,6 +1,6 @@
 //! Waiting for the lock, with the options of flock(1).
 
-use fencelock::{Client, ErrorKind, Lease, LockOptions};
+use fencelock::{CallTimeout, Client, ErrorKind, Lease, LockOptions};
 use rustix::process::Signal;
 use tokio::sync::oneshot;
 
@@ -37,12 +37,12 @@ pub(crate) async fn acquire(
     patience: &Patience,
     signals: &mut Signals,
 ) -> Result<Outcome, Failure> {
-    let lock = client.lock_with(name, options)?;
+    let lock = client.lock_with(name, options.timeout(patience.limit()))?;
     let (told, mut interrupted) = oneshot::channel();
     let interruption = async {
         let _ = told.send(signals.next_end().await);
     };
-    let acquired = lock.acquire_unless(patience.limit().into(), interruption).await;
+    let acquired = lock.acquire_unless(CallTimeout::NotGiven, interruption).await;
     // A signal at the last moment counts too, so that the command doesn't start in vain.
     if let Ok(signal) = interrupted.try_recv() {
         if let Ok(lease) = acquired {

@@ -2,17 +2,17 @@
 
 // Checks the types of arguments. The core checks their values.
 
-const { InvalidArgument } = require('./errors.js')
+const { InvalidArgumentError } = require('./errors.js')
 
 function refuse(value, what, wanted) {
   const found = value === null ? 'null' : typeof value
-  throw new InvalidArgument(`${what} must be ${wanted}, not ${found}`)
+  throw new InvalidArgumentError(`${what} must be ${wanted}, not ${found}`)
 }
 
 function text(value, what) {
   if (typeof value !== 'string') refuse(value, what, 'a string')
   // Half a surrogate pair would silently become another name on its way to UTF-8.
-  if (!value.isWellFormed()) throw new InvalidArgument(`${what} cannot be written as UTF-8`)
+  if (!value.isWellFormed()) throw new InvalidArgumentError(`${what} cannot be written as UTF-8`)
   return value
 }
 
@@ -44,7 +44,7 @@ function options(given, known) {
   for (const [key, value] of Object.entries(given)) {
     if (!Object.hasOwn(known, key)) {
       const allowed = Object.keys(known).join(', ')
-      throw new InvalidArgument(`unknown option ${key}; expected ${allowed}`)
+      throw new InvalidArgumentError(`unknown option ${key}; expected ${allowed}`)
     }
     if (value !== undefined && value !== null) read[key] = known[key](value, key)
   }

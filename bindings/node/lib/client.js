@@ -3,7 +3,7 @@
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync, closeAtExit } = require('./calls.js')
-const { Closed } = require('./errors.js')
+const { ClosedError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lock } = require('./lock.js')
 
@@ -24,6 +24,7 @@ const CLIENT = {
   sentinelPassword: check.text,
 }
 const LOCK = {
+  timeout: check.number,
   ttl: check.number,
   renew: check.flag,
   maxHold: check.number,
@@ -54,9 +55,9 @@ function arguments_(url, options) {
   return [to, { connectTimeout, requestTimeout, texts: Object.fromEntries(texts) }]
 }
 
-/** Throws any error but `Closed`, because an ending process closes all clients by itself. */
+/** Throws any error but `ClosedError`, because an ending process closes all clients by itself. */
 function refuseUnlessClosed(error) {
-  if (!(error instanceof Closed)) throw error
+  if (!(error instanceof ClosedError)) throw error
 }
 
 /** The connections to one backend. See index.d.ts next to this file. */

@@ -12,17 +12,17 @@ class FencelockError extends Error {
 
 /** A class for each kind of error of the core. */
 const CLASSES = Object.entries({
-  LockTimeout: 'TIMEOUT',
-  LockLost: 'LOST',
-  Cancelled: 'CANCELLED',
-  Closed: 'CLOSED',
-  Forked: 'FORKED',
-  InvalidArgument: 'INVALID_ARGUMENT',
-  Unsupported: 'UNSUPPORTED',
-  Unavailable: 'UNAVAILABLE',
-  AuthFailed: 'AUTH_FAILED',
-  Conflict: 'CONFLICT',
-  Internal: 'INTERNAL',
+  LockTimeoutError: 'TIMEOUT',
+  LockLostError: 'LOST',
+  CancelledError: 'CANCELLED',
+  ClosedError: 'CLOSED',
+  ForkedError: 'FORKED',
+  InvalidArgumentError: 'INVALID_ARGUMENT',
+  UnsupportedError: 'UNSUPPORTED',
+  UnavailableError: 'UNAVAILABLE',
+  AuthFailedError: 'AUTH_FAILED',
+  ConflictError: 'CONFLICT',
+  InternalError: 'INTERNAL',
 }).map(([name, code]) => {
   const kind = { [name]: class extends FencelockError {} }[name]
   kind.code = code
@@ -39,7 +39,7 @@ const byCode = new Map(CLASSES.map((kind) => [kind.code, kind]))
 
 /** Returns the error for a failure of the native module, thrown or returned. */
 function fromNative({ code, message, cause, holder = null, ahead = null }) {
-  const Kind = byCode.get(code) ?? byName.Internal
+  const Kind = byCode.get(code) ?? byName.InternalError
   const of = cause === undefined || cause === null ? undefined : { cause: asError(cause) }
   const error = new Kind(message, of)
   if (code === 'TIMEOUT') Object.assign(error, { holder: holder && fromJson(holder), ahead })

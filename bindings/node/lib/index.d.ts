@@ -18,7 +18,10 @@ export interface ClientOptions {
   prefix?: string
   /** The number of replicas that must confirm a lease before it counts (Redis), default 0. */
   replicas?: number
-  /** The longest ttl of a lock, the same for all clients (experimental Redis quorum): 3 s to 24 h, default 30 000. */
+  /**
+   * The longest ttl of a lock, the same for all clients (experimental Redis quorum): 3 s to 24 h,
+   * default 30 000.
+   */
   longestTtl?: number
   /** The collection with the locks (MongoDB), default `fencelock.locks`. */
   collection?: string
@@ -43,6 +46,11 @@ export interface ClientOptions {
 
 /** Options of a lock. Times are in milliseconds. */
 export interface LockOptions {
+  /**
+   * How long `acquire`, `using` and `transaction` wait, unless the call has its own `timeout`: 0 to
+   * 10 years, default forever. 0 = one attempt. `tryAcquire` ignores this option.
+   */
+  timeout?: number
   /**
    * The time for which the backend keeps a lease without renewal: 100 ms to 24 h, default 30 000.
    */
@@ -77,8 +85,8 @@ export interface LockOptions {
 /** The time limit of a wait. */
 export interface WaitOptions {
   /**
-   * Milliseconds, at most 10 years. Without it, the call waits forever. 0 = one attempt, which can
-   * succeed.
+   * Milliseconds, at most 10 years. 0 = one attempt, which can succeed. The default is the lock's
+   * {@link LockOptions.timeout}.
    */
   timeout?: number
 }
@@ -98,7 +106,8 @@ export interface AcquireOptions extends WaitOptions {
  * Without a URL, it reads the environment variable FENCELOCK_URL. It makes one handshake and fails
  * fast. These options override those in the URL (`fl.prefix=…` and so on).
  *
- * Rejects with InvalidArgument, Unsupported, AuthFailed, or Unavailable within the connect timeout.
+ * Rejects with InvalidArgumentError, UnsupportedError, AuthFailedError, or UnavailableError within
+ * the connect timeout.
  */
 export function connect(url?: string | null, options?: ClientOptions): Promise<Client>
 
@@ -114,7 +123,8 @@ export class Client implements AsyncDisposable, Disposable {
   private constructor()
 
   /**
-   * Creates a lock. No I/O. Throws InvalidArgument, or Unsupported if the backend lacks an option.
+   * Creates a lock. No I/O. Throws InvalidArgumentError, or UnsupportedError if the backend lacks
+   * an option.
    */
   lock(name: string, options?: LockOptions): Lock
 
@@ -129,8 +139,8 @@ export class Client implements AsyncDisposable, Disposable {
   lockAll(names: readonly string[], options?: LockOptions): Lock
 
   /**
-   * Returns the state of one name in the backend. Rejects with Unavailable and the other errors of
-   * `acquire`.
+   * Returns the state of one name in the backend. Rejects with UnavailableError and the other
+   * errors of `acquire`.
    */
   inspect(name: string): Promise<LockInfo>
 
@@ -162,8 +172,8 @@ export class Client implements AsyncDisposable, Disposable {
   forceRelease(name: string): Promise<boolean>
 
   /**
-   * Releases all leases, ends all waits with Closed, and closes the connections, within 500 ms. You
-   * can close a client twice.
+   * Releases all leases, ends all waits with ClosedError, and closes the connections, within 500
+   * ms. You can close a client twice.
    */
   close(): Promise<void>
 
@@ -193,8 +203,9 @@ export class Lock {
   /**
    * Waits for the lock. The process stays alive during the wait.
    *
-   * Rejects with LockTimeout, Unavailable, AuthFailed, Conflict, Unsupported, Closed,
-   * InvalidArgument, or the signal's reason. A failed acquire leaves nothing behind.
+   * Rejects with LockTimeoutError, UnavailableError, AuthFailedError, ConflictError,
+   * UnsupportedError, ClosedError, InvalidArgumentError, or the signal's reason. A failed acquire
+   * leaves nothing behind.
    */
   acquire(options?: AcquireOptions): Promise<Lease>
 
@@ -204,8 +215,8 @@ export class Lock {
   /**
    * Runs `body` with the lock held, then releases the lock. Returns the result of `body`.
    *
-   * If the lease was lost, the call rejects with LockLost. If `body` threw an error too, the call
-   * rejects with that error, and the loss is its last `cause`.
+   * If the lease was lost, the call rejects with LockLostError. If `body` threw an error too, the
+   * call rejects with that error, and the loss is its last `cause`.
    *
    * If the backend doesn't answer the release, you get a warning instead of an error. The release
    * then continues in the background until the deadline.
@@ -281,20 +292,22 @@ export class Lease implements AsyncDisposable, Disposable {
   readonly remaining: number
 
   /**
-   * A signal that is aborted with a LockLost when the lease is lost. That happens by the deadline,
-   * even if the server doesn't answer, as soon as the event loop is free. A release never aborts
-   * it.
+   * A signal that is aborted with a LockLostError when the lease is lost. That happens by the
+   * deadline, even if the server doesn't answer, as soon as the event loop is free. A release never
+   * aborts it.
    */
   readonly signal: AbortSignal
 
-  /** Throws LockLost unless the lock is held. Use it between two steps of your work. No I/O. */
+  /**
+   * Throws LockLostError unless the lock is held. Use it between two steps of your work. No I/O.
+   */
   check(): void
 
   /**
    * Sets the lease to a full ttl from now. You need it only with `renew: false`.
    *
-   * Rejects with LockLost when the lock is no longer yours, and with Closed. Rejects with
-   * Unavailable when the backend doesn't answer; the lease then lasts until its deadline.
+   * Rejects with LockLostError when the lock is no longer yours, and with ClosedError. Rejects with
+   * UnavailableError when the backend doesn't answer; the lease then lasts until its deadline.
    */
   renew(): Promise<void>
 
@@ -302,8 +315,8 @@ export class Lease implements AsyncDisposable, Disposable {
    * Runs a database transaction under this lease, which may have several.
    * See {@link Lock.transaction}.
    *
-   * Rejects with LockLost if another holder has been in the database since the lease began. In that
-   * case, this transaction has written nothing.
+   * Rejects with LockLostError if another holder has been in the database since the lease began. In
+   * that case, this transaction has written nothing.
    */
   // biome-ignore lint/suspicious/noExplicitAny: this package doesn't depend on the drivers
   transaction<T, Connection = any>(
@@ -315,8 +328,8 @@ export class Lease implements AsyncDisposable, Disposable {
    * Releases the lock and hands it to the next waiter. `held` is false from the call on. You may
    * call it again: after a success it does nothing, after an error it asks the backend again.
    *
-   * Rejects with LockLost when the lease had ended before. Rejects with Unavailable when the
-   * backend doesn't answer; the release then continues in the background until the deadline.
+   * Rejects with LockLostError when the lease had ended before. Rejects with UnavailableError when
+   * the backend doesn't answer; the release then continues in the background until the deadline.
    */
   release(): Promise<void>
 
@@ -478,7 +491,7 @@ export class FencelockError extends Error {
 }
 
 /** The wait for the lock reached its time limit. It leaves nothing behind. */
-export class LockTimeout extends FencelockError {
+export class LockTimeoutError extends FencelockError {
   /** `TIMEOUT`, always. */
   readonly code: 'TIMEOUT'
   /**
@@ -492,61 +505,61 @@ export class LockTimeout extends FencelockError {
 /**
  * The lease passed its deadline, or the backend reports that the lock is no longer yours. Final.
  */
-export class LockLost extends FencelockError {
+export class LockLostError extends FencelockError {
   /** `LOST`, always. */
   readonly code: 'LOST'
 }
 
 /** The call was cancelled. An aborted acquire rejects with the signal's reason instead. */
-export class Cancelled extends FencelockError {
+export class CancelledError extends FencelockError {
   /** `CANCELLED`, always. */
   readonly code: 'CANCELLED'
 }
 
 /** The client has been closed, or the process is ending. */
-export class Closed extends FencelockError {
+export class ClosedError extends FencelockError {
   /** `CLOSED`, always. */
   readonly code: 'CLOSED'
 }
 
 /** An error that never occurs in Node, because Node doesn't fork its process. */
-export class Forked extends FencelockError {
+export class ForkedError extends FencelockError {
   /** `FORKED`, always. */
   readonly code: 'FORKED'
 }
 
 /** A name, option, timeout or URL is not allowed. The message lists the allowed values. */
-export class InvalidArgument extends FencelockError {
+export class InvalidArgumentError extends FencelockError {
   /** `INVALID_ARGUMENT`, always. */
   readonly code: 'INVALID_ARGUMENT'
 }
 
 /** This version doesn't support the server, the URL scheme or the stored layout. */
-export class Unsupported extends FencelockError {
+export class UnsupportedError extends FencelockError {
   /** `UNSUPPORTED`, always. */
   readonly code: 'UNSUPPORTED'
 }
 
 /** The backend didn't answer, or can't serve locks now. */
-export class Unavailable extends FencelockError {
+export class UnavailableError extends FencelockError {
   /** `UNAVAILABLE`, always. */
   readonly code: 'UNAVAILABLE'
 }
 
 /** The backend rejected the credentials, or they lack a permission that the lock needs. */
-export class AuthFailed extends FencelockError {
+export class AuthFailedError extends FencelockError {
   /** `AUTH_FAILED`, always. */
   readonly code: 'AUTH_FAILED'
 }
 
 /** The backend has something else in the place of the lock. It was left untouched. */
-export class Conflict extends FencelockError {
+export class ConflictError extends FencelockError {
   /** `CONFLICT`, always. */
   readonly code: 'CONFLICT'
 }
 
 /** A fault of fencelock. */
-export class Internal extends FencelockError {
+export class InternalError extends FencelockError {
   /** `INTERNAL`, always. */
   readonly code: 'INTERNAL'
 }

@@ -2,7 +2,7 @@
 
 const { inspect } = require('node:util')
 const { bridge, call, callSync, ended, warn } = require('./calls.js')
-const { Closed, Forked, LockLost, Unavailable } = require('./errors.js')
+const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('./errors.js')
 const { transaction } = require('./transaction.js')
 
 /** A held lock. See index.d.ts next to this file. */
@@ -68,7 +68,7 @@ class Lease {
       release: () => {}, // the owner of the lease does that
       refused: () => {
         const what = 'another holder has been in the database since this lease began'
-        throw new LockLost(
+        throw new LockLostError(
           `lock ${JSON.stringify(this.name)}: ${what}; the transaction was rolled back`,
         )
       },
@@ -135,7 +135,7 @@ class Loss {
   tell() {
     if (this.signal.aborted) return
     const what = 'the lease is lost; others may hold the lock now, so stop what it protects'
-    this.#abort.abort(new LockLost(`lock ${JSON.stringify(this.#name)}: ${what}`))
+    this.#abort.abort(new LockLostError(`lock ${JSON.stringify(this.#name)}: ${what}`))
   }
 }
 
@@ -150,8 +150,8 @@ async function leave(lease) {
 
 function judge(error) {
   // The lease belongs to another process, or closing the client has released it.
-  if (error instanceof Forked || error instanceof Closed) return undefined
-  if (error instanceof Unavailable) {
+  if (error instanceof ForkedError || error instanceof ClosedError) return undefined
+  if (error instanceof UnavailableError) {
     warn(`${error.message}; the release goes on in the background`)
     return undefined
   }
@@ -176,7 +176,7 @@ async function using(lease, body) {
 function attach(thrown, loss) {
   if (loss === undefined) return
   // The body threw this very loss.
-  if (thrown instanceof LockLost && thrown.message === loss.message) return
+  if (thrown instanceof LockLostError && thrown.message === loss.message) return
   const seen = new Set()
   let last = thrown
   while (last?.cause instanceof Error && !seen.has(last)) {

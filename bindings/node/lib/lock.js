@@ -89,7 +89,7 @@ class Lock {
     callSync(() => this.#native.checkTransaction())
     const holder = {
       name: this.name,
-      timeout,
+      timeout: timeout ?? this.#native.timeout ?? undefined,
       signal,
       acquire: (timeout) => this.acquire({ timeout, signal }),
       // The release runs in the background. The commit is valid, and an error now would make the

@@ -8,7 +8,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { callSync } = require('./calls.js')
-const { Conflict, LockLost, LockTimeout, Unsupported } = require('./errors.js')
+const { ConflictError, LockLostError, LockTimeoutError, UnsupportedError } = require('./errors.js')
 
 /** Milliseconds for which a call without a time limit tries again to begin its transaction. */
 const PATIENCE = 5000
@@ -63,7 +63,7 @@ const mysql = {
     await connection.query('RELEASE SAVEPOINT fencelock').catch((cause) => {
       if (cause.code !== 'ER_SP_DOES_NOT_EXIST') throw cause
       const what = 'the transaction has ended before its commit, as after a deadlock'
-      throw new LockLost(`${what}; what came later was rolled back`, { cause })
+      throw new LockLostError(`${what}; what came later was rolled back`, { cause })
     })
     await connection.commit()
   },
@@ -119,11 +119,11 @@ async function transaction(holder, pool, body) {
         const what =
           'not acquired in time; the transaction of an earlier holder is still open in the database'
         if (left() === 0) {
-          throw new LockTimeout(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
+          throw new LockTimeoutError(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
         }
       } else if (NO_TABLE.includes(error?.code)) {
         const what = `its database has no table for the fence. Create it: ${native.fenceTable(database.name)}`
-        throw new Unsupported(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
+        throw new UnsupportedError(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
       } else if (!RESTART.includes(error?.code) || !patient) throw error
     } finally {
       released = holder.release(lease)
@@ -166,7 +166,7 @@ async function conflict(database, pool, name, token, cause) {
   const what =
     `the database has seen the token ${row?.token}, and a new lease has only ${token}. If the locks or ` +
     'the database were moved, stop all holders and delete the rows of fencelock_fence'
-  return new Conflict(`lock ${JSON.stringify(name)}: ${what}`, { cause })
+  return new ConflictError(`lock ${JSON.stringify(name)}: ${what}`, { cause })
 }
 
 module.exports = { transaction }

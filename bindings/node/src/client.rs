@@ -27,6 +27,7 @@ pub(crate) struct ConnectOptions {
 /// Options of a lock. Times are in milliseconds.
 #[napi(object, object_to_js = false)]
 pub struct NewLock {
+    pub timeout: Option<f64>,
     pub ttl: Option<f64>,
     pub renew: Option<bool>,
     pub max_hold: Option<f64>,
@@ -56,7 +57,7 @@ impl ConnectOptions {
 
 impl NewLock {
     fn read(self) -> fencelock::Result<LockOptions> {
-        let mut options = LockOptions::new();
+        let mut options = LockOptions::new().timeout(convert::wait(self.timeout)?);
         if let Some(ttl) = convert::time(self.ttl, "ttl", duration::TTL)? {
             options = options.ttl(ttl);
         }

@@ -13,9 +13,9 @@ pub(crate) fn time(value: Option<f64>, what: &str, allowed: &str) -> Result<Opti
     value.map(|millis| duration::from_float_millis(millis, what, allowed)).transpose()
 }
 
-/// Converts the time limit of a wait. `None` = wait forever.
+/// Converts the timeout of a lock or a call, if one is given.
 pub(crate) fn wait(value: Option<f64>) -> Result<Option<Duration>> {
-    let limit = time(value, "timeout", "0 to 10 years, or undefined = forever")?;
+    let limit = time(value, "timeout", duration::WAIT)?;
     fencelock::check_timeout(limit)?;
     Ok(limit)
 }

@@ -21,13 +21,19 @@ impl Lock {
         self.0.name()
     }
 
+    /// Returns the lock's own timeout in milliseconds, if it has one.
+    #[napi(getter)]
+    pub fn timeout(&self) -> Option<f64> {
+        self.0.timeout().map(|timeout| timeout.as_secs_f64() * 1e3)
+    }
+
     /// Throws unless a transaction can run under the lock.
     #[napi(catch_unwind)]
     pub fn check_transaction(&self) -> Result<(), Thrown> {
         self.0.check_transaction().map_err(|e| thrown(&e))
     }
 
-    /// Waits for the lock, forever without a `timeout`. `unit` and `trace` describe the caller; see
+    /// Waits for the lock. `timeout` overrides the lock's own. `unit` and `trace` describe the caller; see
     /// `caller.js`.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // for JavaScript, where most are optional

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fencelock from '../index.mjs'
 
-const { connect, InvalidArgument } = fencelock
+const { connect, InvalidArgumentError } = fencelock
 
 const invalid = (...parts) => {
   return (error) => {
-    assert.ok(error instanceof InvalidArgument, error)
+    assert.ok(error instanceof InvalidArgumentError, error)
     assert.equal(error.code, 'INVALID_ARGUMENT')
     for (const part of parts) assert.ok(error.message.includes(part), error.message)
     return true

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import ts from 'typescript'
-import { connect, LockLost, LockTimeout, Unavailable } from '../index.mjs'
+import { connect, LockLostError, LockTimeoutError, UnavailableError } from '../index.mjs'
 import { BACKENDS, LIMIT, lost, onEach, ownRedis, slow, uniqueName, waitUntil } from './support.mjs'
 
 const SHORT = { ttl: 200, renew: false }
@@ -53,8 +53,8 @@ test('g7 the body does not run when the lock was not obtained', async () => {
     const lock = client.lock('a')
     const lease = await lock.acquire()
     const body = () => assert.fail('it ran')
-    await assert.rejects(lock.using(body, { timeout: 20 }), LockTimeout)
-    await assert.rejects(lock.using(body, { timeout: 0 }), LockTimeout)
+    await assert.rejects(lock.using(body, { timeout: 20 }), LockTimeoutError)
+    await assert.rejects(lock.using(body, { timeout: 0 }), LockTimeoutError)
     const signal = AbortSignal.timeout(20)
     await assert.rejects(lock.using(body, { signal }), { name: 'TimeoutError' })
     await lease.release()
@@ -64,7 +64,7 @@ test('g7 the body does not run when the lock was not obtained', async () => {
 onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_, url, name) => {
   await using_(url, async (client) => {
     const lock = client.lock(name, SHORT)
-    await assert.rejects(lock.using(lost, { timeout: LIMIT }), LockLost)
+    await assert.rejects(lock.using(lost, { timeout: LIMIT }), LockLostError)
 
     const first = new Error('first')
     const mine = new Error('mine', { cause: first })
@@ -75,7 +75,7 @@ onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_
     const [{ reason }] = await Promise.allSettled([lock.using(throwing, { timeout: LIMIT })])
     assert.equal(reason, mine)
     assert.equal(reason.cause, first)
-    assert.ok(first.cause instanceof LockLost)
+    assert.ok(first.cause instanceof LockLostError)
 
     // If the body throws the loss itself, nothing is attached to the error.
     const knowing = async (lease) => {
@@ -83,7 +83,7 @@ onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_
       lease.signal.throwIfAborted()
     }
     const [{ reason: told }] = await Promise.allSettled([lock.using(knowing, { timeout: LIMIT })])
-    assert.ok(told instanceof LockLost)
+    assert.ok(told instanceof LockLostError)
     assert.equal(told.cause, undefined)
   })
 })
@@ -96,7 +96,7 @@ test('g2 of two nested blocks whose leases are lost, the outer loss is attached 
     }
     const outer = client.lock('outer', SHORT).using(inner, { timeout: LIMIT })
     const [{ reason }] = await Promise.allSettled([outer])
-    assert.ok(reason instanceof LockLost)
+    assert.ok(reason instanceof LockLostError)
     assert.match(reason.message, /"inner"/)
     assert.match(reason.cause.message, /"outer"/)
   })
@@ -127,8 +127,8 @@ test('g2 disposers throw what leaving a block throws', async () => {
 
     const short = await client.lock('a', SHORT).acquire()
     await lost(short)
-    await assert.rejects(short[Symbol.asyncDispose](), LockLost)
-    assert.throws(() => short[Symbol.dispose](), LockLost)
+    await assert.rejects(short[Symbol.asyncDispose](), LockLostError)
+    assert.throws(() => short[Symbol.dispose](), LockLostError)
 
     // Closing the client has released the lease.
     const open = await client.lock('a').acquire()
@@ -188,7 +188,7 @@ test('g2 `await using` tells a loss, together with what the block threw', async 
   const { leave } = await compiledBlocks()
   const client = await connect('memory:')
   const lock = client.lock('a', SHORT)
-  await assert.rejects(leave(lock, lost), LockLost)
+  await assert.rejects(leave(lock, lost), LockLostError)
   const mine = new Error('mine')
   const throwing = async (lease) => {
     await lost(lease)
@@ -196,14 +196,14 @@ test('g2 `await using` tells a loss, together with what the block threw', async 
   }
   await assert.rejects(leave(lock, throwing), (error) => {
     assert.equal(error.name, 'SuppressedError')
-    assert.ok(error.error instanceof LockLost)
+    assert.ok(error.error instanceof LockLostError)
     assert.equal(error.suppressed, mine)
     return true
   })
   await client.close()
 })
 
-slow('g7 leaving never throws Unavailable; an explicit release does', async (t) => {
+slow('g7 leaving never throws UnavailableError; an explicit release does', async (t) => {
   const { url, freeze, thaw } = await ownRedis(t)
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName(), { ttl: 20_000 })
@@ -220,7 +220,7 @@ slow('g7 leaving never throws Unavailable; an explicit release does', async (t) 
 
   const lease = await lock.acquire({ timeout: LIMIT })
   freeze()
-  await assert.rejects(lease.release(), Unavailable)
+  await assert.rejects(lease.release(), UnavailableError)
   thaw()
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await lease.release() // asks the backend again

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connect, LockLost } from '../index.mjs'
+import { connect, LockLostError } from '../index.mjs'
 import {
   BACKENDS,
   backendUrl,
@@ -156,7 +156,7 @@ onEach(SHARED, 'a body that knows nothing of its loss is told at the end', async
   const lock = client.lock(name, { ttl: 300, renew: false })
   await assert.rejects(
     lock.using(() => busy(400)),
-    LockLost,
+    LockLostError,
   )
   await client.close()
 })

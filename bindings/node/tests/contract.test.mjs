@@ -17,7 +17,7 @@ import {
   waitUntil,
 } from './support.mjs'
 
-const { connect, LockLost, LockTimeout, Closed, Unavailable } = fencelock
+const { connect, LockLostError, LockTimeoutError, ClosedError, UnavailableError } = fencelock
 
 async function clients(t, url) {
   const both = await Promise.all([connect(url), connect(url)])
@@ -29,8 +29,8 @@ onEach(BACKENDS, 'g1 one lease at a time, and the waiter gets it', async (t, url
   const [client, other] = await clients(t, url)
   const lease = await client.lock(name).acquire()
   assert.equal(await other.lock(name).tryAcquire(), null)
-  await assert.rejects(other.lock(name).acquire({ timeout: 30 }), LockTimeout)
-  await assert.rejects(other.lock(name).acquire({ timeout: 0 }), LockTimeout)
+  await assert.rejects(other.lock(name).acquire({ timeout: 30 }), LockTimeoutError)
+  await assert.rejects(other.lock(name).acquire({ timeout: 0 }), LockTimeoutError)
   const waiting = other.lock(name).acquire({ timeout: LIMIT })
   await waitUntil(async () => (await client.inspect(name)).queue.length === 1)
   await lease.release()
@@ -66,17 +66,17 @@ onEach(BACKENDS, 'g1 the blocking form is the same lock', async (t, url, name) =
   const lease = lock.acquireSync({ timeout: LIMIT })
   assert.ok(lease.held && lease.remaining > 0)
   assert.equal(lock.tryAcquireSync(), null)
-  assert.throws(() => lock.acquireSync({ timeout: 20 }), LockTimeout)
-  assert.throws(() => lock.acquireSync({ timeout: 0 }), LockTimeout)
+  assert.throws(() => lock.acquireSync({ timeout: 20 }), LockTimeoutError)
+  assert.throws(() => lock.acquireSync({ timeout: 0 }), LockTimeoutError)
   assert.equal(await other.lock(name).tryAcquire(), null)
   await emptyQueue(other, name)
   lease.releaseSync()
   lease.releaseSync()
-  assert.throws(() => lease.check(), LockLost)
+  assert.throws(() => lease.check(), LockLostError)
   lock.tryAcquireSync().releaseSync()
   client.closeSync()
   client.closeSync()
-  assert.throws(() => lock.acquireSync(), Closed)
+  assert.throws(() => lock.acquireSync(), ClosedError)
 })
 
 onEach(SLOW, 'g2 a fixed lease ends at its ttl, which is told', async (t, url, name) => {
@@ -89,12 +89,12 @@ onEach(SLOW, 'g2 a fixed lease ends at its ttl, which is told', async (t, url, n
   lease.check()
   const next = await other.lock(name).acquire({ timeout: LIMIT })
   await lost(lease)
-  assert.ok(signal.reason instanceof LockLost)
+  assert.ok(signal.reason instanceof LockLostError)
   assert.ok(lease.lost && !lease.held)
   assert.equal(lease.remaining, 0)
-  assert.throws(() => lease.check(), LockLost)
-  await assert.rejects(lease.renew(), LockLost)
-  await assert.rejects(lease.release(), LockLost)
+  assert.throws(() => lease.check(), LockLostError)
+  await assert.rejects(lease.renew(), LockLostError)
+  await assert.rejects(lease.release(), LockLostError)
   await next.release()
 })
 
@@ -124,7 +124,7 @@ onEach(BACKENDS, 'g6 a force release is told to the former holder', async (t, ur
   const lease = await client.lock(name).tryAcquire()
   assert.equal(await other.forceRelease(name), true)
   assert.equal(await other.forceRelease(name), false)
-  await assert.rejects(lease.renew(), LockLost)
+  await assert.rejects(lease.renew(), LockLostError)
   assert.ok(lease.lost && lease.signal.aborted)
 })
 
@@ -163,11 +163,11 @@ onEach(SLOW, 'g7 close during 20 concurrent calls ends them all', async (t, url,
   await Promise.all([client.close(), client.close()])
   assert.ok(performance.now() - started < 5000)
   for (const { status, reason } of await ended) {
-    assert.ok(status === 'fulfilled' || reason instanceof Closed, reason)
+    assert.ok(status === 'fulfilled' || reason instanceof ClosedError, reason)
   }
   assert.ok(client.closed && !lease.held && !lease.lost)
-  await assert.rejects(client.lock(name).acquire(), Closed)
-  await assert.rejects(client.inspect(name), Closed)
+  await assert.rejects(client.lock(name).acquire(), ClosedError)
+  await assert.rejects(client.inspect(name), ClosedError)
   await lease.release() // closing the client has released it
   await waitUntil(async () => (await other.inspect(name)).state === 'free')
   await emptyQueue(other, name)
@@ -179,11 +179,11 @@ slow('g10 waits are limited whatever the server does', { timeout: 60_000 }, asyn
   const lock = client.lock(uniqueName())
   await frozen(async () => {
     const started = performance.now()
-    await assert.rejects(lock.tryAcquire(), Unavailable)
+    await assert.rejects(lock.tryAcquire(), UnavailableError)
     await assert.rejects(lock.acquire({ timeout: 0 }), fencelock.FencelockError)
     assert.ok(performance.now() - started < 2 * (700 + 50) + LATE)
     const again = performance.now()
-    await assert.rejects(lock.acquire({ timeout: 200 }), LockTimeout)
+    await assert.rejects(lock.acquire({ timeout: 200 }), LockTimeoutError)
     const took = performance.now() - again
     assert.ok(took >= 200 && took < 200 + 50 + LATE, `${took}`)
   })
@@ -204,7 +204,7 @@ slow('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async
     assert.ok(!lease.held)
     // The release fails without I/O.
     const release = performance.now()
-    await assert.rejects(lease.release(), LockLost)
+    await assert.rejects(lease.release(), LockLostError)
     assert.ok(performance.now() - release < LATE)
   })
   await lock.using(() => {}, { timeout: LIMIT })
@@ -213,7 +213,7 @@ slow('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async
 
 slow('nobody listening is told at once', async () => {
   const started = performance.now()
-  await assert.rejects(connect('redis://127.0.0.1:1/', { connectTimeout: 2000 }), Unavailable)
+  await assert.rejects(connect('redis://127.0.0.1:1/', { connectTimeout: 2000 }), UnavailableError)
   assert.ok(performance.now() - started < 2000 + LATE)
 })
 

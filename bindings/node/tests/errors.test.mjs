@@ -19,8 +19,8 @@ test('every kind of error has its class', () => {
   assert.deepEqual([...byCode.keys()].sort(), codes.sort())
   for (const code of codes) {
     const error = fromNative({ code, message: 'text', cause: 'cause' })
-    // Unknown codes become `Internal`. Only its own code may do so here.
-    assert.equal(error instanceof fencelock.Internal, code === 'INTERNAL')
+    // Unknown codes become `InternalError`. Only its own code may do so here.
+    assert.equal(error instanceof fencelock.InternalError, code === 'INTERNAL')
     assert.ok(error instanceof FencelockError && error instanceof Error)
     assert.deepEqual([error.code, error.message, error.cause.message], [code, 'text', 'cause'])
     assert.ok(
@@ -31,13 +31,13 @@ test('every kind of error has its class', () => {
     assert.match(String(error), new RegExp(`^${error.name}: text$`))
     assert.ok(!Object.hasOwn(fromNative({ code, message: 'text' }), 'cause'))
   }
-  assert.ok(fromNative({ code: 'NEW', message: 'text' }) instanceof fencelock.Internal)
+  assert.ok(fromNative({ code: 'NEW', message: 'text' }) instanceof fencelock.InternalError)
   const kinds = Object.values(fencelock).filter((kind) => kind?.prototype instanceof FencelockError)
   assert.deepEqual(new Set(kinds), new Set(byCode.values()))
 })
 
 test('a panic in native code is an INTERNAL error, and the process lives', async () => {
-  const fault = { name: 'Internal', code: 'INTERNAL', message: /asked for by a test/ }
+  const fault = { name: 'InternalError', code: 'INTERNAL', message: /asked for by a test/ }
   const warnings = []
   const listen = (warning) => warnings.push(warning.message)
   process.on('warning', listen)

@@ -66,7 +66,7 @@ process.once('exit', () => {
     try {
       late()
     } catch (error) {
-      if (error instanceof fencelock.Closed) continue
+      if (error instanceof fencelock.ClosedError) continue
     }
     console.error('it went on')
   }

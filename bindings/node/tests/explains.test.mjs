@@ -6,7 +6,7 @@ import { context, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
 import { BasicTracerProvider } from '@opentelemetry/sdk-trace-base'
-import { connect, LockTimeout } from 'fencelock'
+import { connect, LockTimeoutError } from 'fencelock'
 import { instrument } from 'fencelock/opentelemetry'
 import { slow, waitUntil as until } from './support.mjs'
 
@@ -28,7 +28,7 @@ test('a timeout names the holder and the place in the queue', async (t) => {
   const next = lock.acquire()
   await until(async () => (await client.inspect('product/123')).queue.length === 1)
   const check = (ahead) => (error) => {
-    assert.ok(error instanceof LockTimeout)
+    assert.ok(error instanceof LockTimeoutError)
     assert.match(error.message, /held by "nightly report"/)
     assert.deepEqual([error.holder.owner, error.holder.token], [lease.owner, lease.token])
     assert.equal(error.ahead, ahead)

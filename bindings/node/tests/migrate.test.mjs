@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Redis } from 'ioredis'
 import { Semaphore } from 'redis-semaphore'
-import { Conflict, connect } from '../index.mjs'
+import { ConflictError, connect } from '../index.mjs'
 import { directory, ownRedis, Program, serverUrl, uniqueName } from './support.mjs'
 
 const PAGE = readFileSync(new URL('../../../core/docs/migrate/redlock.md', import.meta.url), 'utf8')
@@ -119,6 +119,6 @@ test('a semaphore of redis-semaphore is a conflict', async (t) => {
   const name = uniqueName()
   const semaphore = new Semaphore(redis, name, 2)
   await semaphore.acquire()
-  await assert.rejects(client.lock(name).tryAcquire(), Conflict)
+  await assert.rejects(client.lock(name).tryAcquire(), ConflictError)
   await semaphore.release()
 })

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { Mutex } from 'redis-semaphore'
 import Redlock from 'redlock'
-import { connect, LockTimeout } from '../index.mjs'
+import { connect, LockTimeoutError } from '../index.mjs'
 import { directory, LIMIT, Program, serverUrl, uniqueName, waitUntil } from './support.mjs'
 
 const TTL = 600
@@ -68,7 +68,7 @@ for (const [peer, { prefix, attempt, program }] of Object.entries(PEERS)) {
     const release = await attempt(redis, lock.name)
     assert.equal(await lock.tryAcquire(), null)
     assert.equal(lock.tryAcquireSync(), null)
-    await assert.rejects(lock.acquire({ timeout: 50 }), LockTimeout)
+    await assert.rejects(lock.acquire({ timeout: 50 }), LockTimeoutError)
     assert.equal((await client.inspect(lock.name)).state, 'foreign')
     const waiting = lock.acquire({ timeout: LIMIT })
     await waitUntil(async () => (await client.inspect(lock.name)).queue.length === 1)

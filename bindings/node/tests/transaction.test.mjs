@@ -8,7 +8,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import callbacks from 'mysql2'
 import mysql from 'mysql2/promise'
 import pg from 'pg'
-import { Conflict, connect, LockLost, LockTimeout, Unsupported } from '../index.mjs'
+import {
+  ConflictError,
+  connect,
+  LockLostError,
+  LockTimeoutError,
+  UnsupportedError,
+} from '../index.mjs'
 import native from '../lib/native.js'
 import { DATABASE_KINDS, LIMIT, serverUrl, slow, uniqueName } from './support.mjs'
 
@@ -106,7 +112,7 @@ onEachDatabase(
     late.check = () => {}
     await assert.rejects(
       late.transaction(pool, (connection) => connection.query(SELL)),
-      (error) => error instanceof LockLost && /another holder has been/.test(error.message),
+      (error) => error instanceof LockLostError && /another holder has been/.test(error.message),
     )
     assert.equal(await stock(), 99)
   },
@@ -140,8 +146,10 @@ onEachDatabase(
       await client.forceRelease(lock.name)
       await assert.rejects(
         lock.transaction(pool, () => assert.fail('it is not in'), { timeout: 500 }),
-        (error) => error instanceof LockTimeout && error.cause !== undefined,
+        (error) => error instanceof LockTimeoutError && error.cause !== undefined,
       )
+      const limited = client.lock(lock.name, { timeout: 500 })
+      await assert.rejects(limited.transaction(pool, assert.fail), LockTimeoutError)
     })
   },
 )
@@ -163,7 +171,7 @@ onEachDatabase(
     for (const timeout of [0, 200]) {
       await assert.rejects(
         lock.transaction(pool, () => assert.fail('it is not in'), { timeout }),
-        (error) => error instanceof Conflict && /seen the token 9\d{18}/.test(error.message),
+        (error) => error instanceof ConflictError && /seen the token 9\d{18}/.test(error.message),
       )
       await assertReleased(lock)
     }
@@ -184,7 +192,8 @@ for (const kind of DATABASE_KINDS) {
     const { pool, lock } = await shop(t, kind)
     await assert.rejects(
       lock.transaction(pool, () => assert.fail('it is not in')),
-      (error) => error instanceof Unsupported && /CREATE TABLE fencelock_fence/.test(error.message),
+      (error) =>
+        error instanceof UnsupportedError && /CREATE TABLE fencelock_fence/.test(error.message),
     )
   })
 }
@@ -208,7 +217,7 @@ slow('what follows a deadlock is not committed', async (t) => {
     await connection.query('ROLLBACK') // MariaDB does the same after a deadlock
     await connection.query(SELL)
   }
-  await assert.rejects(lock.transaction(pool, body), LockLost)
+  await assert.rejects(lock.transaction(pool, body), LockLostError)
   assert.equal(await stock(), 100)
 })
 

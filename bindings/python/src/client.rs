@@ -55,10 +55,7 @@ impl Client {
                     options
                 }
                 "ttl" => options.ttl(seconds(duration::TTL)?),
-                "timeout" => {
-                    convert::wait(&value)?;
-                    options
-                }
+                "timeout" => options.timeout(convert::wait(&value)?),
                 "renew" => options.renew(convert::flag(&value, name)?),
                 "max_hold" => options.max_hold(seconds(convert::MAX_HOLD)?),
                 "min_hold" => options.min_hold(seconds(duration::MIN_HOLD)?),

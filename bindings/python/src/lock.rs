@@ -22,6 +22,11 @@ impl Lock {
         self.0.names().collect()
     }
 
+    #[getter]
+    fn timeout(&self) -> Option<f64> {
+        self.0.timeout().map(|timeout| timeout.as_secs_f64())
+    }
+
     fn check_transaction(&self) -> Result<(), Failure> {
         Ok(self.0.check_transaction()?)
     }
@@ -35,7 +40,7 @@ impl Lock {
     ) -> Result<Call, Failure> {
         let cancel = Cancel::default();
         let caller = operation::caller(unit, trace);
-        let work = self.0.acquire(caller, convert::wait(timeout)?.into(), cancel.cancelled());
+        let work = self.0.acquire(caller, convert::call_timeout(timeout)?, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))
     }
 

@@ -1,12 +1,14 @@
 """Names, numbers and URLs are checked before any I/O. The message lists the allowed values."""
 
 import math
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 
 import fencelock
 from fencelock import Client, InvalidArgument
+from support import wait_until
 
 
 @pytest.mark.parametrize("value", ["30", b"30", True, False, [], object(), None, 1j])
@@ -71,6 +73,17 @@ def test_g10_the_timeout_of_the_call_counts(client: Client, name: str) -> None:
             lock.acquire()
         with pytest.raises(fencelock.LockTimeout, match="not acquired within 1"):
             lock.acquire(timeout=0.1)
+
+
+def test_g10_none_at_the_call_waits_although_the_lock_has_a_timeout(
+    client: Client, name: str
+) -> None:
+    lock = client.lock(name, timeout=0)
+    with ThreadPoolExecutor() as pool:
+        with lock:
+            waiter = pool.submit(lambda: lock.acquire(timeout=None))
+            wait_until(lambda: len(client.inspect(name).queue) == 1)
+        waiter.result().release()
 
 
 def test_g10_other_options(client: Client) -> None:

@@ -97,10 +97,6 @@ def seconds(value: Any) -> float:
     return TIMES[value] if isinstance(value, str) else value / 1000
 
 
-def maybe_seconds(value: Any) -> float | None:
-    return None if value is None else seconds(value)
-
-
 def given(step: Object, **options: Callable[[Any], Any]) -> Object:
     """Returns the options of a step by their names in this package (without `_ms`)."""
     found = {key: convert(step[key]) for key, convert in options.items() if key in step}
@@ -193,21 +189,22 @@ class World:
         self.clients[step["client"]].close()
 
     def lock(self, step: Object) -> None:
-        times = dict.fromkeys(("ttl_ms", "max_hold_ms", "min_hold_ms"), seconds)
+        times = dict.fromkeys(("timeout_ms", "ttl_ms", "max_hold_ms", "min_hold_ms"), seconds)
         options = given(step, renew=bool, limit=int, shared=bool, metadata=str, **times)
         client = self.clients[step["client"]]
         self.locks[step["as"]] = client.lock(step["name"], **options)
 
     def lock_all(self, step: Object) -> None:
-        self.locks[step["as"]] = self.clients[step["client"]].lock_all(step["names"])
+        options = given(step, timeout_ms=seconds)
+        self.locks[step["as"]] = self.clients[step["client"]].lock_all(step["names"], **options)
 
     def keep(self, name: str, lease: Lease) -> None:
         self.all_tokens[name] = lease.token
         self.leases[name] = lease
 
     def acquire(self, step: Object) -> None:
-        limit = maybe_seconds(step.get("timeout_ms"))
-        self.keep(step["as"], self.locks[step["lock"]].acquire(timeout=limit))
+        options = given(step, timeout_ms=seconds)
+        self.keep(step["as"], self.locks[step["lock"]].acquire(**options))
 
     def try_acquire(self, step: Object) -> None:
         lease = self.locks[step["lock"]].try_acquire()
@@ -216,8 +213,8 @@ class World:
         expect(step, lease is not None)
 
     def start_acquire(self, step: Object) -> None:
-        limit = maybe_seconds(step.get("timeout_ms"))
-        work = self.locks[step["lock"]].acquire_async(timeout=limit)
+        options = given(step, timeout_ms=seconds)
+        work = self.locks[step["lock"]].acquire_async(**options)
         self.waiting[step["as"]] = self.loop.start(work)
 
     def await_acquire(self, step: Object) -> None:

@@ -30,6 +30,9 @@ pub struct LockOptions {
     pub metadata: Option<String>,
     /// The group under which `stats` counts the lock.
     pub group: Option<String>,
+    /// The timeout of an acquire that has none of its own, in seconds; forever by default.
+    #[uniffi(default = None)]
+    pub timeout: Option<f64>,
 }
 
 impl LockOptions {
@@ -38,6 +41,7 @@ impl LockOptions {
         let min_hold = seconds(self.min_hold, "min_hold", MIN_HOLD)?;
         let mut options =
             fencelock::LockOptions::new().renew(self.renew).max_hold(max_hold).min_hold(min_hold);
+        options = options.timeout(seconds(self.timeout, "timeout", WAIT)?);
         if let Some(limit) = self.limit {
             options = options.limit(limit);
         }
@@ -70,8 +74,8 @@ pub struct Lock {
 
 #[uniffi::export]
 impl Lock {
-    /// Prepares to wait for the lock. `timeout` is in seconds; without it, the wait can last
-    /// forever.
+    /// Prepares to wait for the lock. `timeout` is in seconds; without it, the lock's own
+    /// timeout applies.
     pub fn acquire(
         &self,
         timeout: Option<f64>,

@@ -2,7 +2,7 @@
 
 import { createRequire } from 'node:module'
 import { createInterface } from 'node:readline'
-import { connect, LockLost } from '../../../bindings/node/index.mjs'
+import { connect, LockLostError } from '../../../bindings/node/index.mjs'
 
 const require = createRequire(new URL('../../../bindings/node/package.json', import.meta.url))
 
@@ -80,7 +80,7 @@ for (let line = await lines.next(); !line.done; line = await lines.next()) {
       if (attempts) {
         console.error(`${way}: ${error}`)
         console.log('error', error.constructor.name)
-      } else if (error instanceof LockLost) await at('lost')
+      } else if (error instanceof LockLostError) await at('lost')
       else throw error
     }
   }

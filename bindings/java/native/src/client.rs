@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencelock::{ClientOptions, LockOptions};
-use fencelock_shared::duration::{CLIENT_TIMEOUT, MIN_HOLD, TTL};
+use fencelock_shared::duration::{CLIENT_TIMEOUT, MIN_HOLD, TTL, WAIT};
 use fencelock_shared::model::ToModel;
 use fencelock_shared::{OpenClient, operation};
 use jni::EnvUnowned;
@@ -58,10 +58,15 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
 ) -> JByteArray<'l> {
     at_once(&mut env, &out, |env| {
         let names = bytes::texts(env, &names)?;
-        let allowed =
-            [("ttl", TTL), ("max_hold", "a time longer than ttl, or none"), ("min_hold", MIN_HOLD)];
-        let [ttl, max_hold, min_hold] = bytes::times(env, &times, allowed)?;
-        let mut options = LockOptions::new().renew(renew).max_hold(max_hold).min_hold(min_hold);
+        let allowed = [
+            ("timeout", WAIT),
+            ("ttl", TTL),
+            ("max_hold", "a time longer than ttl, or none"),
+            ("min_hold", MIN_HOLD),
+        ];
+        let [timeout, ttl, max_hold, min_hold] = bytes::times(env, &times, allowed)?;
+        let mut options =
+            LockOptions::new().timeout(timeout).renew(renew).max_hold(max_hold).min_hold(min_hold);
         // Java has no optional `int`, so this value stands for a missing limit.
         if limit != jint::MIN {
             options = options.limit(operation::limit(limit.into())?);

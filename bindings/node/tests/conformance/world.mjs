@@ -21,6 +21,7 @@ const CONNECT = {
   node_layout: ['nodeLayout', plain],
 }
 const LOCK = {
+  timeout_ms: ['timeout', millis],
   ttl_ms: ['ttl', millis],
   renew: ['renew', plain],
   max_hold_ms: ['maxHold', millis],

@@ -9,8 +9,8 @@ import fencelock, {
   type Lease,
   type Lock,
   type LockInfo,
-  LockLost,
-  LockTimeout,
+  LockLostError,
+  LockTimeoutError,
 } from 'fencelock'
 
 const client: Client = await connect('redis://127.0.0.1/', { requestTimeout: 500, prefix: 'a:' })
@@ -52,10 +52,10 @@ maybe?.releaseSync()
 try {
   await lock.acquire({ timeout: 0 })
 } catch (error) {
-  if (error instanceof LockTimeout) {
+  if (error instanceof LockTimeoutError) {
     const code: 'TIMEOUT' = error.code
     console.log(code)
-  } else if (error instanceof LockLost || error instanceof FencelockError) {
+  } else if (error instanceof LockLostError || error instanceof FencelockError) {
     const code: ErrorCode = error.code
     console.log(code)
   }

@@ -59,7 +59,8 @@ class LockOptions(TypedDict, total=False):
     ttl: float
     """The time for which the backend keeps a lease without renewal, 100 ms to 24 h. Default 30."""
     timeout: float | None
-    """The time limit of ``acquire`` and the block. None = wait forever, 0 = one attempt."""
+    """How long ``acquire``, a block, a decorator and ``transaction`` wait. Default None: forever.
+    0 = one attempt. A ``timeout`` of the call overrides it, and ``try_acquire`` ignores it."""
     renew: bool
     """False = a fixed lease. It ends after ``ttl`` unless you call ``lease.renew()``."""
     max_hold: float | None
@@ -150,7 +151,7 @@ class Client:
 
     def _lock(self, function: str, names: builtins.list[str], options: LockOptions) -> Lock:
         given = _checked(function, options, LockOptions)
-        return Lock(self._native, self._native.lock(names, given), options.get("timeout"))
+        return Lock(self._native, self._native.lock(names, given))
 
     def inspect(self, name: str) -> LockInfo:
         """Returns the state of one name in the backend.

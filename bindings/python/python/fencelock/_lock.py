@@ -34,13 +34,12 @@ class Lock(Block):
     which then exclude each other. It isn't reentrant; ``Client.rlock`` is.
     """
 
-    __slots__ = ("__weakref__", "_client", "_native", "_timeout")
+    __slots__ = ("__weakref__", "_client", "_native")
 
-    def __init__(self, client: _native.Client, native: _native.Lock, timeout: float | None) -> None:
+    def __init__(self, client: _native.Client, native: _native.Lock) -> None:
         super().__init__(native.name)
         self._client = client
         self._native = native
-        self._timeout = timeout
 
     def acquire(self, *, timeout: float | Default | None = DEFAULT) -> Lease:
         """Waits for the lock, without the GIL. Ctrl-C works.
@@ -63,9 +62,9 @@ class Lock(Block):
         return Lease(await self._wait_async(timeout))
 
     def _wait(self, timeout: float | Default | None, make: Callable[[_native.Lease], Made]) -> Made:
-        limit = self._timeout if isinstance(timeout, Default) else timeout
-        call = self._here().acquire(limit, *caller())
-        if limit == 0 or not used_by_running_loop(self.name):
+        call = self._acquire_call(timeout)
+        is_one_attempt = (self._native.timeout if timeout is DEFAULT else timeout) == 0
+        if is_one_attempt or not used_by_running_loop(self.name):
             return received(call, lambda native: _linked(native, make))
         lease = received(self._try(), if_any(make))
         if lease is None:
@@ -76,11 +75,12 @@ class Lock(Block):
         return lease
 
     async def _wait_async(self, timeout: float | Default | None) -> _native.Lease:
-        limit = self._timeout if isinstance(timeout, Default) else timeout
-        call = self._here().acquire(limit, *caller())
-        native: _native.Lease = await run_acquire(call, self.name)
+        native: _native.Lease = await run_acquire(self._acquire_call(timeout), self.name)
         link(native)
         return native
+
+    def _acquire_call(self, timeout: float | Default | None) -> _native.Call:
+        return self._here().acquire(... if timeout is DEFAULT else timeout, *caller())
 
     def _try(self) -> _native.Call:
         return self._here().try_acquire(*caller())

@@ -7,14 +7,14 @@ __all__ = [
     "Client",
     "Completions",
     "Lease",
-    "Lock",
     "LeaseWatcher",
+    "Lock",
     "__version__",
     "close_all",
     "error_codes",
+    "fence_sql",
     "fence_table",
     "panic_for_test",
-    "fence_sql",
 ]
 
 BUCKETS: list[float]
@@ -53,6 +53,8 @@ class Lock:
     def name(self) -> str: ...
     @property
     def names(self) -> list[str]: ...
+    @property
+    def timeout(self) -> float | None: ...
     def check_transaction(self) -> None: ...
     def acquire(self, timeout: object, unit: int | None, trace: str | None) -> Call: ...
     def try_acquire(self, unit: int | None, trace: str | None) -> Call: ...

@@ -64,7 +64,7 @@ class OfLock:
         self._is_async = is_async
         self._lease: Any = None
         self.name: str = lock.name
-        self.timeout: float | None = lock._timeout
+        self.timeout: float | None = lock._native.timeout
 
     async def acquire(self, timeout: float | None) -> Held:
         if self._is_async:

@@ -116,8 +116,8 @@ public final class Fence {
      * @param <T> the type of the result
      * @param <E> an exception that the work can throw besides {@link SQLException}
      * @param lock the lock
-     * @param timeout the time limit for the lock and for an earlier holder's transaction; null =
-     *     forever
+     * @param timeout the time limit for the lock and for an earlier holder's transaction; null = the
+     *     lock's own {@link LockOptions#timeout timeout}
      * @param repeatable true if the work does nothing before it first raises the fence
      * @param body the work
      * @return the result of the work
@@ -129,10 +129,11 @@ public final class Fence {
             NamedLock lock, Duration timeout, boolean repeatable, Body<T, E> body)
             throws E, SQLException {
         lock.checkTransaction();
-        Limit limit = new Limit(timeout);
+        Limit limit = new Limit(timeout == null ? lock.timeout : timeout);
         return run(
                 () -> {
-                    RustLock held = timeout == null ? lock.acquire() : lock.acquire(limit.left());
+                    Duration left = limit.left();
+                    RustLock held = left == null ? lock.acquire() : lock.acquire(left);
                     return new Fence(held, limit, true, lock.holdCount() == 1, repeatable);
                 },
                 body);

@@ -8,9 +8,10 @@ import java.util.Objects;
  * them before any I/O.
  */
 public final class LockOptions {
-    private static final LockOptions DEFAULTS = 
-            new LockOptions(null, true, null, null, null, false, null, null);
+    private static final LockOptions DEFAULTS =
+            new LockOptions(null, null, true, null, null, null, false, null, null);
 
+    final Duration timeout;
     final Duration ttl;
     final boolean renew;
     final Duration maxHold;
@@ -21,6 +22,7 @@ public final class LockOptions {
     final String group;
 
     private LockOptions(
+            Duration timeout,
             Duration ttl,
             boolean renew,
             Duration maxHold,
@@ -29,6 +31,7 @@ public final class LockOptions {
             boolean shared,
             String metadata,
             String group) {
+        this.timeout = timeout;
         this.ttl = ttl;
         this.renew = renew;
         this.maxHold = maxHold;
@@ -49,6 +52,21 @@ public final class LockOptions {
     }
 
     /**
+     * Sets how long a call waits for the lock, unless the call has its own timeout. This applies to
+     * {@link NamedLock#acquire()}, {@link NamedLock#acquireAsync()}, transactions, {@link
+     * NamedLock#lock()} and {@link NamedLock#lockInterruptibly()}. They throw {@link
+     * LockTimeoutException} when the time is over. {@code tryAcquire} and {@code tryLock} ignore
+     * this option.
+     *
+     * @param timeout 0 to 10 years; zero makes one attempt; null = forever, as by default
+     * @return these options with this timeout
+     */
+    public LockOptions timeout(Duration timeout) {
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+    }
+
+    /**
      * Sets the time after which the backend ends a lease that isn't renewed. If a holder crashes,
      * others wait for this time.
      *
@@ -57,7 +75,8 @@ public final class LockOptions {
      */
     public LockOptions ttl(Duration ttl) {
         Objects.requireNonNull(ttl, "ttl");
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 
     /**
@@ -68,7 +87,8 @@ public final class LockOptions {
      * @return these options with that
      */
     public LockOptions renew(boolean renew) {
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 
     /**
@@ -79,7 +99,8 @@ public final class LockOptions {
      * @return these options with that limit
      */
     public LockOptions maxHold(Duration maxHold) {
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 
     /**
@@ -92,7 +113,8 @@ public final class LockOptions {
      * @return these options with that time
      */
     public LockOptions minHold(Duration minHold) {
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 
     /**
@@ -104,7 +126,8 @@ public final class LockOptions {
      * @return these options with that limit
      */
     public LockOptions limit(int limit) {
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 
     /**
@@ -114,7 +137,8 @@ public final class LockOptions {
      * @return these options for a reader
      */
     public LockOptions shared() {
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, true, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, true, metadata, group);
     }
 
     /**
@@ -126,7 +150,8 @@ public final class LockOptions {
      */
     public LockOptions metadata(String metadata) {
         Objects.requireNonNull(metadata, "metadata");
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 
     /**
@@ -138,6 +163,7 @@ public final class LockOptions {
      */
     public LockOptions group(String group) {
         Objects.requireNonNull(group, "group");
-        return new LockOptions(ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
     }
 }

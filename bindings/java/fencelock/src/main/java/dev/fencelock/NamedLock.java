@@ -59,17 +59,21 @@ public final class NamedLock implements Lock {
     private final boolean fixed;
     private final long handle;
 
+    /** The lock's own timeout, or null. A transaction also applies it to its wait in the database. */
+    final Duration timeout;
+
     NamedLock(Fencelock client, Claim claim, LockOptions options) {
         this.client = client;
         this.claim = claim;
         this.fixed = !options.renew;
+        this.timeout = options.timeout;
         byte[][] names = new byte[claim.names().size()][];
         for (int i = 0; i < names.length; i++) {
             names[i] = Arguments.utf8(claim.names().get(i), "name");
         }
         byte[] metadata = Arguments.utf8(options.metadata, "metadata");
         byte[] group = Arguments.utf8(options.group, "group");
-        long[] times = Arguments.times(options.ttl, options.maxHold, options.minHold);
+        long[] times = Arguments.times(timeout, options.ttl, options.maxHold, options.minHold);
         int limit = options.limit == null ? NONE : options.limit;
         long made =
                 Call.now(
@@ -102,9 +106,10 @@ public final class NamedLock implements Lock {
     // Blocks.
 
     /**
-     * Waits for the lock, forever if necessary.
+     * Waits for the lock, up to its {@link LockOptions#timeout timeout}. The default is forever.
      *
      * @return one hold, which its {@link RustLock#close} gives back
+     * @throws LockTimeoutException if the lock has a timeout, and that time is over
      * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
      *     behind
      * @throws LockLostException if this thread holds the lock already, and has lost it
@@ -215,8 +220,8 @@ public final class NamedLock implements Lock {
      * @param <T> the type of the result
      * @param <E> an exception that the body can throw besides {@link SQLException}
      * @param dataSource a pool; it lends no connection while you wait for the lock
-     * @param timeout the time limit for the lock and for an earlier holder's transaction; null =
-     *     forever
+     * @param timeout the time limit for the lock and for an earlier holder's transaction; null = the
+     *     lock's own {@link LockOptions#timeout timeout}
      * @param body the reads and writes
      * @return the result of the body
      * @throws E if the body throws it
@@ -252,8 +257,8 @@ public final class NamedLock implements Lock {
      *
      * @param <E> an exception that the body can throw besides {@link SQLException}
      * @param dataSource a pool; it lends no connection while you wait for the lock
-     * @param timeout the time limit for the lock and for an earlier holder's transaction; null =
-     *     forever
+     * @param timeout the time limit for the lock and for an earlier holder's transaction; null = the
+     *     lock's own {@link LockOptions#timeout timeout}
      * @param body the reads and writes
      * @throws E if the body throws it
      * @throws SQLException if the database fails
@@ -274,9 +279,13 @@ public final class NamedLock implements Lock {
     // The contract of java.util.concurrent.locks.Lock.
 
     /**
-     * Waits for the lock, forever if necessary. An interrupt doesn't end the wait; the thread's
-     * flag is set when this method returns.
+     * Waits for the lock. An interrupt doesn't end the wait; the thread's flag is set when this
+     * method returns.
      *
+     * <p>The wait has no limit, as {@link Lock#lock} specifies, unless you gave this lock a {@link
+     * LockOptions#timeout timeout}. The method never returns without the lock.
+     *
+     * @throws LockTimeoutException if the lock has a timeout, and that time is over
      * @throws LockLostException if this thread holds the lock already, and has lost it
      */
     @Override
@@ -287,8 +296,9 @@ public final class NamedLock implements Lock {
     }
 
     /**
-     * Waits for the lock, unless the thread is interrupted.
+     * Waits for the lock like {@link #lock()}, unless the thread is interrupted.
      *
+     * @throws LockTimeoutException if the lock has a timeout, and that time is over
      * @throws InterruptedException if the thread is interrupted, or was before; nothing is left
      *     behind
      * @throws LockLostException if this thread holds the lock already, and has lost it
@@ -465,8 +475,8 @@ public final class NamedLock implements Lock {
     // Futures. Their locks belong to no thread.
 
     /**
-     * Waits for the lock in the background, forever if necessary. The lock belongs to no thread:
-     * any thread may close it, and no thread can acquire it again.
+     * Waits for the lock in the background, up to its {@link LockOptions#timeout timeout}. The lock
+     * belongs to no thread: any thread may close it, and no thread can acquire it again.
      *
      * @return a future; cancelling it cancels the wait, and nothing is left behind. Your callbacks
      *     run on a thread of their own, or on one that is waiting for this very future

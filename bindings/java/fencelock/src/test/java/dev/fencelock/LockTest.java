@@ -18,6 +18,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReadWriteLock;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
@@ -76,6 +77,16 @@ class LockTest {
         assertFalse(lock.isHeldByCurrentThread());
         assertFree();
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    }
+
+    @Test
+    void lockThrowsAfterTheTimeoutOfTheLock() throws Exception {
+        open("memory").lock();
+        NamedLock limited = other.lock("a", LockOptions.defaults().timeout(SHORT));
+        assertThrows(LockTimeoutException.class, limited::lock);
+        assertThrows(LockTimeoutException.class, limited::lockInterruptibly);
+        assertFalse(limited.tryLock());
+        assertEquals(0, limited.holdCount());
     }
 
     @ParameterizedTest

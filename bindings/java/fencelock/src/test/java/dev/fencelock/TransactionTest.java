@@ -319,6 +319,8 @@ class TransactionTest {
                         () -> other.lock("product/1").runInTransaction(source, SHORT, Shop::sell));
         assertTrue(error.getMessage().contains("still open in the database"), error.getMessage());
         assertInstanceOf(SQLException.class, error.getCause());
+        NamedLock limited = other.lock("product/1", LockOptions.defaults().timeout(SHORT));
+        assertThrows(LockTimeoutException.class, () -> limited.runInTransaction(source, Shop::sell));
     }
 
     private static void join(Support.Threads threads) {

@@ -177,8 +177,8 @@ final class World implements AutoCloseable {
         clients.put(as(step), client);
     }
 
-    private void lock(JsonNode step) {
-        LockOptions options = LockOptions.defaults();
+    private static LockOptions lockOptions(JsonNode step) {
+        LockOptions options = LockOptions.defaults().timeout(maybeTime(step, "timeout_ms"));
         if (step.has("ttl_ms")) {
             options = options.ttl(time(step.get("ttl_ms")));
         }
@@ -200,11 +200,15 @@ final class World implements AutoCloseable {
         if (step.has("metadata")) {
             options = options.metadata(step.get("metadata").asText());
         }
-        locks.put(as(step), client(step).lock(step.get("name").asText(), options));
+        return options;
+    }
+
+    private void lock(JsonNode step) {
+        locks.put(as(step), client(step).lock(step.get("name").asText(), lockOptions(step)));
     }
 
     private void lockAll(JsonNode step) {
-        locks.put(as(step), client(step).lockAll(texts(step.get("names"))));
+        locks.put(as(step), client(step).lockAll(texts(step.get("names")), lockOptions(step)));
     }
 
     private static List<String> texts(JsonNode array) {

@@ -38,6 +38,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      *   control characters; by default host, process id and language
      * @param group the group under which [stats] counts the lock; by default the name up to its
      *   last slash
+     * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
+     *   timeout. 0 to 10 years; zero makes one attempt; null = forever
      * @throws InvalidArgumentException if a name or an option is not allowed
      */
     public fun lock(
@@ -50,7 +52,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         shared: Boolean = false,
         metadata: String? = null,
         group: String? = null,
-    ): Lock = lockAll(listOf(name), ttl, renew, maxHold, minHold, limit, shared, metadata, group)
+        timeout: Duration? = null,
+    ): Lock = lockAll(listOf(name), ttl, renew, maxHold, minHold, limit, shared, metadata, group, timeout)
 
     /**
      * Returns a lock over several names, which it acquires together or not at all. All clients
@@ -70,6 +73,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         shared: Boolean = false,
         metadata: String? = null,
         group: String? = null,
+        timeout: Duration? = null,
     ): Lock {
         val options = LockOptions(
             ttl?.seconds(),
@@ -81,6 +85,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             shared,
             metadata?.checked("metadata"),
             group?.checked("group"),
+            timeout?.seconds(),
         )
         val lock = calling { client.lock(names.map { it.checked("name") }, options) }
         return Lock(this, names.first(), lock)

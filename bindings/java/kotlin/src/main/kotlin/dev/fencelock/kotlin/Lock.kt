@@ -23,7 +23,8 @@ public class Lock internal constructor(
      * then drop the lease, and the lock stays held. Use [timeout] instead of `withTimeout`, or use
      * [withLock], which is always safe.
      *
-     * @param timeout the longest wait; zero makes one attempt, which can succeed; null = forever
+     * @param timeout the longest wait; zero makes one attempt, which can succeed; null = the
+     *   lock's own timeout, which is forever by default
      * @throws LockTimeoutException if the time is over
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
      * @throws UnavailableException if the backend never answered within the connect timeout, or for

@@ -30,7 +30,7 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
             "close" to { client(it).shutdown() },
             "lock" to { lock(it) },
             "lock_all" to { step ->
-                locks[step.name] = client(step).lockAll(step["names"].map(JsonNode::asText))
+                locks[step.name] = client(step).lockAll(step["names"].map(JsonNode::asText), timeout = step.limit)
             },
             "acquire" to { keep(it.name, lockOf(it).acquire(it.limit)) },
             "try_acquire" to { step ->
@@ -192,6 +192,7 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
             limit = step["limit"]?.asInt(),
             shared = step["shared"]?.asBoolean() ?: false,
             metadata = step["metadata"]?.let(JsonNode::asText),
+            timeout = step.limit,
         )
     }
 
