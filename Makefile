@@ -46,7 +46,7 @@ ifdef K
 PYTEST_K := -k '$(K)'
 NODE_K := --test-name-pattern='$(K)'
 CARGO_K := '$(K)'
-C_K := '$(K)'
+C_K := -R '$(K)'
 # Maven selects classes and methods. The conformance cases are neither, so they read the property
 # `cases`.
 MVN_K := -Dtest="*$(K)*,\#*$(K)*,ConformanceTest\#cases" -Dcases="$(K)" -Dsurefire.failIfNoSpecifiedTests=false
@@ -156,24 +156,17 @@ test-java: $(call dev,java) ## the Java tests and examples, with real servers, o
 	$(WITH_SERVERS) $(MVN_TEST) $(call tier,test,-Pexamples verify) -fae $(MVN_K)
 	$(if $(K)$(call tier,quick),,$(WITH_SERVERS) bindings/java/newest-jdk.sh $(MVN_TEST) -pl fencelock surefire:test)
 
-# The library with test hooks is a separate build from the installed one. AddressSanitizer watches
-# this library and the repository's crates in it. It only runs on the backends that stay fast
-# enough, because the C code and the C interface are the same on all backends. Its own memory grows,
-# so it doesn't run the test of flat memory. GCC 12's AddressSanitizer keeps allocator locks that
-# other threads held at a fork, so a child may hang in malloc. The tests of forks (G9) therefore run
-# without it.
+# The library with test hooks is a separate build from the installed one. AddressSanitizer checks
+# this library and the repository's crates in it.
 C_TESTS := bindings/c/tests/run.sh $(DEV_OUT) $(DEV_PREFIX)
 C_HOOKS := $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
-C_WATCHED := --without package. --without memory_is_flat \
-	--without '[file]' --without '[mongodb]' --without '[zookeeper]'
 test-c: tools-rust tools-c $(call tier,,tools-packages $(call dev,c)) ## the C tests, with real servers; again with AddressSanitizer
 	@mkdir -p $(LOGS)
 	cargo rustc $(C_HOOKS)
-	$(WITH_SERVERS) $(C_TESTS) plain --jobs 6 --junit $(LOGS)/test-c.xml $(C_K)
+	$(WITH_SERVERS) $(C_TESTS) plain -j 6 --output-junit $(LOGS)/test-c.xml $(C_K)
 ifeq ($(K)$(TIER),all)
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh cargo rustc $(C_HOOKS)
-	tests/services/run redis $(C_TESTS) asan \
-		--junit $(LOGS)/test-c-asan.xml $(C_WATCHED) --without processes.g9
+	tests/services/run redis $(C_TESTS) asan -j 4 --output-junit $(LOGS)/test-c-asan.xml
 endif
 
 test-cli: tools-rust ## the tests of the command, with real servers
@@ -350,15 +343,12 @@ bench: tools-bench ## measure against targets and peers, as ratios in one run; s
 	tests/bench/run.sh
 	tests/services/run redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py
 
-# Valgrind watches the whole library, with its dependencies. It runs one thread at a time, so the
-# requests of many threads would reach a server too late. Tests with many threads therefore only run
-# in memory.
+# Valgrind checks the whole library, with its dependencies.
 chaos: tools-chaos tools-c $(call dev,c python node java) interop ## faults at random moments against real servers; the C tests under valgrind
 	tests/chaos/run.sh
 	$(WITH_SERVERS) $(VENV)/python tests/e2e/transactions/chaos.py
 	cargo rustc $(C_HOOKS)
-	tests/services/run redis $(C_TESTS) valgrind --jobs 2 $(C_WATCHED) \
-		--without conformance --without '20_threads[redis]' --without 'threads_exclude_each_other[redis]'
+	tests/services/run redis $(C_TESTS) valgrind -j 2
 
 mutants: tools-rust ## break one rule of core at a time; a test must catch each. K selects by name
 	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')

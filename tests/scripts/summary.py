@@ -96,7 +96,9 @@ def junit(file: Path) -> Count:
         if (fault := inside.get("failure", inside.get("error"))) is not None:
             count.failed += 1
             name = f"{test.get('classname', file.stem)}::{test.get('name')}"
-            count.failures.append((name, fault.text or fault.get("message") or ""))
+            # CTest leaves the message empty, and only records the test's output.
+            said = fault.text or fault.get("message") or test.findtext("system-out", "")
+            count.failures.append((name, said))
         elif "skipped" in inside:
             count.skipped += 1
         else:

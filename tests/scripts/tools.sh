@@ -26,6 +26,7 @@ table() {
     need java "java javac javadoc jar" default-jdk-headless openjdk=17 at_least 17 javac --version
     need java mvn maven "maven=3.9 openjdk=17"
     need c pkg-config "pkg-config libjansson-dev" "pkg-config jansson" pkg-config --exists jansson
+    need c ctest cmake cmake at_least 3.21 ctest --version
     need c readelf binutils ""
     need packages "c++ clang" "g++ clang" ""
     need packages cmake cmake cmake

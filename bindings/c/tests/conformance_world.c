@@ -33,7 +33,7 @@ struct wait {
 };
 
 struct world {
-    const struct space *space;
+    const struct fixture *fixture;
     const json_t *step;
     size_t number;
     struct thing *things;
@@ -158,7 +158,7 @@ static char *url_of(const struct world *world) {
         return maybe_text(world, world->step, "url");
     char *query = maybe_text(world, world->step, "query");
     char *credentials = maybe_text(world, world->step, "credentials");
-    const char *url = world->space->url, *rest = strstr(url, "://");
+    const char *url = world->fixture->url, *rest = strstr(url, "://");
     size_t scheme = credentials && rest ? (size_t)(rest + 3 - url) : 0;
     size_t size = strlen(url) + (query ? strlen(query) : 0) + (credentials ? strlen(credentials) : 0) + 3;
     char *full = malloc(size);
@@ -483,7 +483,7 @@ static void do_redis(struct world *world, struct outcome *outcome) {
     for (size_t i = 0; i < number; i++)
         arguments[i] = json_string_value(json_array_get(list, i));
     char *name = text_of(json_object_get(world->step, "name"));
-    redis_command(world->space, word_of(world, "command"), name, arguments, number);
+    redis_command(world->fixture, word_of(world, "command"), name, arguments, number);
     free(name), free(arguments);
 }
 
@@ -587,8 +587,8 @@ static void end(struct world *world) {
     json_decref(world->tokens);
 }
 
-void execute(const struct space *space, const json_t *steps) {
-    struct world world = {.space = space, .tokens = json_object()};
+void run_steps(const struct fixture *fixture, const json_t *steps) {
+    struct world world = {.fixture = fixture, .tokens = json_object()};
     size_t index;
     json_t *step;
     json_array_foreach(steps, index, step) {

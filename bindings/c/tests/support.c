@@ -3,6 +3,7 @@
 #include <ftw.h>
 #include <netdb.h>
 #include <pthread.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,6 +12,16 @@
 #include <unistd.h>
 
 const char *const BACKENDS[] = {"memory", "file", "redis", "mongodb", "zookeeper", NULL};
+
+_Noreturn void fail_at(const char *file, int line, const char *format, ...) {
+    va_list values;
+    va_start(values, format);
+    fprintf(stderr, "%s:%d: ", file, line);
+    vfprintf(stderr, format, values);
+    fprintf(stderr, "\n");
+    va_end(values);
+    _exit(EXIT_FAILURE);
+}
 
 double now_s(void) {
     struct timespec now;
@@ -38,30 +49,30 @@ static const char *server_url(const char *variable) {
     return url;
 }
 
-void space_start(struct space *space, const char *backend) {
+void fixture_setup(struct fixture *fixture, const char *backend) {
     /* The servers outlive this process, so the process id is a part of the name. */
     static unsigned number;
     char name[96];
     snprintf(name, sizeof name, "c-%ld-%llu-%u", (long)getpid(),
              (unsigned long long)(now_s() * 1e6), number++);
-    memset(space, 0, sizeof *space);
+    memset(fixture, 0, sizeof *fixture);
     unsetenv("FENCELOCK_URL");
     if (strcmp(backend, "memory") == 0) {
-        snprintf(space->url, sizeof space->url, "memory:%s", name);
+        snprintf(fixture->url, sizeof fixture->url, "memory:%s", name);
     } else if (strcmp(backend, "file") == 0) {
-        strcpy(space->directory, "/tmp/fencelock-c-XXXXXX");
-        CHECK(mkdtemp(space->directory) != NULL);
-        snprintf(space->url, sizeof space->url, "file://%s/locks", space->directory);
+        strcpy(fixture->directory, "/tmp/fencelock-c-XXXXXX");
+        CHECK(mkdtemp(fixture->directory) != NULL);
+        snprintf(fixture->url, sizeof fixture->url, "file://%s/locks", fixture->directory);
     } else if (strcmp(backend, "redis") == 0) {
-        snprintf(space->server, sizeof space->server, "%s", server_url("FENCELOCK_TEST_REDIS_URL"));
-        snprintf(space->prefix, sizeof space->prefix, "%s:", name);
-        snprintf(space->url, sizeof space->url, "%s%cfl.prefix=%s", space->server,
-                 strchr(space->server, '?') ? '&' : '?', space->prefix);
+        snprintf(fixture->server, sizeof fixture->server, "%s", server_url("FENCELOCK_TEST_REDIS_URL"));
+        snprintf(fixture->prefix, sizeof fixture->prefix, "%s:", name);
+        snprintf(fixture->url, sizeof fixture->url, "%s%cfl.prefix=%s", fixture->server,
+                 strchr(fixture->server, '?') ? '&' : '?', fixture->prefix);
     } else {
         bool mongodb = strcmp(backend, "mongodb") == 0;
         const char *server =
             server_url(mongodb ? "FENCELOCK_TEST_MONGODB_URL" : "FENCELOCK_TEST_ZOOKEEPER_URL");
-        snprintf(space->url, sizeof space->url, "%s%c%s%s", server, strchr(server, '?') ? '&' : '?',
+        snprintf(fixture->url, sizeof fixture->url, "%s%c%s%s", server, strchr(server, '?') ? '&' : '?',
                  mongodb ? "fl.collection=fencelock." : "fl.root=/", name);
     }
 }
@@ -71,20 +82,20 @@ static int remove_entry(const char *path, const struct stat *status, int type, s
     return remove(path);
 }
 
-void space_end(struct space *space) {
-    if (space->directory[0] != '\0')
-        nftw(space->directory, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
+void fixture_teardown(struct fixture *fixture) {
+    if (fixture->directory[0] != '\0')
+        nftw(fixture->directory, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
 
 static void send_bulk(FILE *server, const char *prefix, const char *text) {
     fprintf(server, "$%zu\r\n%s%s\r\n", strlen(prefix) + strlen(text), prefix, text);
 }
 
-void redis_command(const struct space *space, const char *command, const char *name,
+void redis_command(const struct fixture *fixture, const char *command, const char *name,
                    const char *const *arguments, size_t number) {
     char host[256], port[16];
-    if (sscanf(space->server, "redis://%255[^:/]:%15[0-9]", host, port) != 2)
-        FAIL("no host and port in %s", space->server);
+    if (sscanf(fixture->server, "redis://%255[^:/]:%15[0-9]", host, port) != 2)
+        FAIL("no host and port in %s", fixture->server);
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM}, *address;
     CHECK_IS(getaddrinfo(host, port, &hints, &address), 0);
     int fd = socket(address->ai_family, SOCK_STREAM, 0);
@@ -93,7 +104,7 @@ void redis_command(const struct space *space, const char *command, const char *n
     FILE *server = fdopen(fd, "r+");
     fprintf(server, "*%zu\r\n", number + 2);
     send_bulk(server, "", command);
-    send_bulk(server, space->prefix, name);
+    send_bulk(server, fixture->prefix, name);
     for (size_t i = 0; i < number; i++)
         send_bulk(server, "", arguments[i]);
     fflush(server);
@@ -104,11 +115,11 @@ void redis_command(const struct space *space, const char *command, const char *n
     fclose(server);
 }
 
-void test_on_each_backend(const char *name, test_function run, int leaves) {
+void define_backend_tests(const char *name, test_function run) {
     for (const char *const *backend = BACKENDS; *backend != NULL; backend++) {
         char full[160];
         snprintf(full, sizeof full, "%s[%s]", name, *backend);
-        test_add(full, run, *backend, leaves, NULL);
+        define_test(full, run, *backend);
     }
 }
 

@@ -1,4 +1,4 @@
-/* Shared by the tests: a separate space in a backend for each test, and calls that must succeed. */
+/* Shared by the tests: a fixture for each test, and calls that must succeed. */
 #ifndef SUPPORT_H
 #define SUPPORT_H
 
@@ -7,7 +7,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "harness.h"
+#include "check.h"
 
 /* Functions of the library with test hooks. No header declares them. */
 fencelock_code fencelock_test_kind(size_t number, fencelock_error **err);
@@ -17,25 +17,31 @@ size_t fencelock_test_open(void);
 /* The names of the backends, such as "memory" and "file", ending with NULL. */
 extern const char *const BACKENDS[];
 
-/* An empty space of a backend, for one test. */
-struct space {
+/* An empty namespace in a backend, for one test. */
+struct fixture {
     char url[1024];
     /* For Redis: the server for raw commands, and the prefix of its keys. */
     char server[512], prefix[128];
-    /* For files: the directory, which space_end() deletes. */
+    /* For files: the directory, which fixture_teardown() deletes. */
     char directory[64];
 };
 
-void space_start(struct space *space, const char *backend);
-void space_end(struct space *space);
+void fixture_setup(struct fixture *fixture, const char *backend);
+void fixture_teardown(struct fixture *fixture);
 
-/* Sends COMMAND prefix+name ARGUMENTS... to the Redis server of a space. */
-void redis_command(const struct space *space, const char *command, const char *name,
+/* Sends COMMAND prefix+name ARGUMENTS... to the Redis server of a fixture. */
+void redis_command(const struct fixture *fixture, const char *command, const char *name,
                    const char *const *arguments, size_t number);
 
-/* Adds a test for each backend, as `name[backend]`. The test gets the name of the backend as its
- * argument. */
-void test_on_each_backend(const char *name, test_function run, int leaves);
+typedef void (*test_function)(const void *argument);
+
+/* Prints the name of a test, or runs the test and exits if it is the selected one. */
+void define_test(const char *name, test_function run, const void *argument);
+/* Defines `name[backend]` for each backend. The test gets the backend's name as its argument. */
+void define_backend_tests(const char *name, test_function run);
+
+#define TEST(group, function) define_test(#group "." #function, function, NULL)
+#define TEST_EACH_BACKEND(group, function) define_backend_tests(#group "." #function, function)
 
 /* A clock in seconds; a pause; a random number from 0 to limit - 1. */
 double now_s(void);
@@ -69,13 +75,13 @@ void wait_for_free(fencelock_client *client, const char *name);
 
 void check_nothing_is_open(void);
 
-/* Add the tests of each file. */
-void add_argument_tests(void);
-void add_lease_tests(void);
-void add_async_tests(void);
-void add_hostility_tests(void);
-void add_process_tests(void);
-void add_conformance_tests(void);
-void add_package_tests(void);
+/* Define the tests of each file. */
+void define_argument_tests(void);
+void define_lease_tests(void);
+void define_async_tests(void);
+void define_robustness_tests(void);
+void define_process_tests(void);
+void define_conformance_tests(const char *selected);
+void define_package_tests(void);
 
 #endif

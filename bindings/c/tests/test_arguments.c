@@ -1,4 +1,6 @@
 /* Invalid arguments: they cause errors, and never a crash. */
+#include <dlfcn.h>
+#include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -332,19 +334,39 @@ static void the_url_may_come_from_the_environment(const void *unused) {
     fencelock_client_free(client);
 }
 
-void add_argument_tests(void) {
-    test_add("arguments.every_kind_has_a_code", every_kind_has_a_code, NULL, CLEAN, NULL);
-    test_add("arguments.null_is_an_error", null_is_an_error, NULL, CLEAN, NULL);
-    test_add("arguments.freed_objects_are_errors", freed_objects_are_errors, NULL, CLEAN, NULL);
-    test_add("arguments.objects_of_another_type_are_errors", objects_of_another_type_are_errors, NULL,
-             CLEAN, NULL);
-    test_add("arguments.g10_texts_are_utf_8", g10_texts_are_utf_8, NULL, CLEAN, NULL);
-    test_add("arguments.g10_the_first_wrong_option_is_told", g10_the_first_wrong_option_is_told, NULL,
-             CLEAN, NULL);
-    test_add("arguments.options_serve_several_times", options_serve_several_times, NULL, CLEAN, NULL);
-    test_add("arguments.the_default_metadata_names_c", the_default_metadata_names_c, NULL, CLEAN, NULL);
-    test_add("arguments.a_timeout_names_the_holder_and_the_client_tells_of_itself",
-             a_timeout_names_the_holder_and_the_client_tells_of_itself, NULL, CLEAN, NULL);
-    test_add("arguments.the_url_may_come_from_the_environment", the_url_may_come_from_the_environment,
-             NULL, CLEAN, NULL);
+static void check_getters_exist(const char *prefix, json_t *fields) {
+    const char *field;
+    json_t *value;
+    CHECK(json_object_size(fields) > 0);
+    json_object_foreach(fields, field, value) {
+        char getter[96];
+        snprintf(getter, sizeof getter, "%s_%s%s", prefix, field, json_is_array(value) ? "_len" : "");
+        if (dlsym(RTLD_DEFAULT, getter) == NULL)
+            FAIL("%s is missing", getter);
+    }
+}
+
+/* Statistics and guarantees need no getters, because C gets their JSON. */
+static void every_field_of_the_model_has_a_getter(const void *unused) {
+    (void)unused;
+    json_t *sample = json_load_file(FENCELOCK_TESTS "/../../shared/tests/model.json", JSON_ALLOW_NUL, NULL);
+    json_t *lock = json_object_get(sample, "lock");
+    check_getters_exist("fencelock_info", lock);
+    check_getters_exist("fencelock_info_holder", json_array_get(json_object_get(lock, "holders"), 0));
+    check_getters_exist("fencelock_info_waiter", json_array_get(json_object_get(lock, "queue"), 0));
+    json_decref(sample);
+}
+
+void define_argument_tests(void) {
+    TEST(arguments, every_field_of_the_model_has_a_getter);
+    TEST(arguments, every_kind_has_a_code);
+    TEST(arguments, null_is_an_error);
+    TEST(arguments, freed_objects_are_errors);
+    TEST(arguments, objects_of_another_type_are_errors);
+    TEST(arguments, g10_texts_are_utf_8);
+    TEST(arguments, g10_the_first_wrong_option_is_told);
+    TEST(arguments, options_serve_several_times);
+    TEST(arguments, the_default_metadata_names_c);
+    TEST(arguments, a_timeout_names_the_holder_and_the_client_tells_of_itself);
+    TEST(arguments, the_url_may_come_from_the_environment);
 }

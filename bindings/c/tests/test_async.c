@@ -43,9 +43,9 @@ static fencelock_code wait_for_end(struct end *end) {
 }
 
 static void a_callback_is_called_once_with_the_outcome(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     struct end first = END, second = END, third = END;
     OK(fencelock_acquire_async(lock, -1, note, &first, NULL, &err));
@@ -70,13 +70,13 @@ static void a_callback_is_called_once_with_the_outcome(const void *backend) {
     OK(fencelock_client_close(client, &err));
     CHECK(first.calls == 1 && second.calls == 1 && third.calls == 1);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void g7_a_cancelled_wait_leaves_nothing(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *holder = acquired(lock);
     struct end end = END;
@@ -95,15 +95,15 @@ static void g7_a_cancelled_wait_leaves_nothing(const void *backend) {
     fencelock_lock_free(lock);
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 /* The holder releases and acquires the lock repeatedly, so that cancels meet waits, grants and
  * releases. */
 static void g7_300_cancels_at_random_moments_leave_nothing(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_with(client, "a", 20000, true);
     /* They outlive the loop, so that a second callback would still be counted. */
     static struct end ends[CANCELS];
@@ -129,7 +129,7 @@ static void g7_300_cancels_at_random_moments_leave_nothing(const void *backend) 
     }
     CHECK(cancelled > 0 && obtained > 0);
     wait_for_free(client, "a");
-    fencelock_client *another = connected(space.url);
+    fencelock_client *another = connected(fixture.url);
     fencelock_lock *theirs = lock_of(another, "a");
     fencelock_lease *lease;
     /* A request that a cancel overtook may bring a place back for a moment. A lost lease would stay
@@ -142,13 +142,13 @@ static void g7_300_cancels_at_random_moments_leave_nothing(const void *backend) 
     for (int i = 0; i < CANCELS; i++)
         CHECK_IS(ends[i].calls, 1);
     fencelock_client_free(another), fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void g7_closing_ends_waits_through_their_callbacks(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *holder = acquired(lock);
     struct end ends[] = {END, END, END, END};
@@ -162,7 +162,7 @@ static void g7_closing_ends_waits_through_their_callbacks(const void *backend) {
     fencelock_lease_free(holder);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 struct nested {
@@ -193,10 +193,10 @@ static void calls_the_library(fencelock_code code, fencelock_lease *lease, fence
 }
 
 static void a_callback_may_call_the_library(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
     struct nested nested = {.inner = END, .outer = END};
-    nested.client = connected(space.url);
+    nested.client = connected(fixture.url);
     nested.lock = lock_of(nested.client, "a");
     OK(fencelock_acquire_async(nested.lock, -1, calls_the_library, &nested, NULL, &err));
     CHECK_IS(wait_for_end(&nested.outer), FENCELOCK_OK);
@@ -204,7 +204,7 @@ static void a_callback_may_call_the_library(const void *backend) {
     fencelock_lock_free(nested.lock);
     OK(fencelock_client_close(nested.client, &err));
     fencelock_client_free(nested.client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 struct busy {
@@ -222,9 +222,9 @@ static void blocks(fencelock_code code, fencelock_lease *lease, fencelock_error 
 
 /* The callback keeps its thread busy for longer than the ttl. */
 static void a_busy_callback_stops_no_renewal(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_with(client, "a", 6000, true);
     struct busy busy = {.end = END};
     OK(fencelock_acquire_async(lock, -1, blocks, &busy, NULL, &err));
@@ -233,18 +233,14 @@ static void a_busy_callback_stops_no_renewal(const void *backend) {
     fencelock_lease_free(busy.end.lease);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
-void add_async_tests(void) {
-    test_on_each_backend("async.a_callback_is_called_once_with_the_outcome",
-                         a_callback_is_called_once_with_the_outcome, CLEAN);
-    test_on_each_backend("async.g7_a_cancelled_wait_leaves_nothing", g7_a_cancelled_wait_leaves_nothing,
-                         CLEAN);
-    test_on_each_backend("async.g7_300_cancels_at_random_moments_leave_nothing",
-                         g7_300_cancels_at_random_moments_leave_nothing, CLEAN);
-    test_on_each_backend("async.g7_closing_ends_waits_through_their_callbacks",
-                         g7_closing_ends_waits_through_their_callbacks, CLEAN);
-    test_on_each_backend("async.a_callback_may_call_the_library", a_callback_may_call_the_library, CLEAN);
-    test_on_each_backend("async.a_busy_callback_stops_no_renewal", a_busy_callback_stops_no_renewal, CLEAN);
+void define_async_tests(void) {
+    TEST_EACH_BACKEND(async, a_callback_is_called_once_with_the_outcome);
+    TEST_EACH_BACKEND(async, g7_a_cancelled_wait_leaves_nothing);
+    TEST_EACH_BACKEND(async, g7_300_cancels_at_random_moments_leave_nothing);
+    TEST_EACH_BACKEND(async, g7_closing_ends_waits_through_their_callbacks);
+    TEST_EACH_BACKEND(async, a_callback_may_call_the_library);
+    TEST_EACH_BACKEND(async, a_busy_callback_stops_no_renewal);
 }

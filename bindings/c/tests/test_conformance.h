@@ -8,7 +8,7 @@
 #include "support.h"
 
 /* Executes all steps, and fails the test on any difference. */
-void execute(const struct space *space, const json_t *steps);
+void run_steps(const struct fixture *fixture, const json_t *steps);
 
 /* Returns true if an info matches `shows`. Otherwise writes the difference to `why`. `tokens` maps
  * names to numbers. */

@@ -39,9 +39,9 @@ static void *racer(void *argument) {
 }
 
 static void g1_g3_threads_exclude_each_other(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    struct race race = {.client = connected(space.url)};
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    struct race race = {.client = connected(fixture.url)};
     pthread_t threads[THREADS];
     pthread_barrier_init(&race.barrier, NULL, THREADS);
     for (int i = 0; i < THREADS; i++)
@@ -52,7 +52,7 @@ static void g1_g3_threads_exclude_each_other(const void *backend) {
     CHECK_IS(race.counter, THREADS * TURNS);
     OK(fencelock_client_close(race.client, &err));
     fencelock_client_free(race.client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static int readable(int fd, int timeout_ms) {
@@ -63,9 +63,9 @@ static int readable(int fd, int timeout_ms) {
 }
 
 static void g2_the_lost_fd_is_readable_from_the_deadline_on(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_with(client, "a", 1000, false);
     fencelock_lease *lease = acquired(lock);
     int fd = fencelock_lease_lost_fd(lease);
@@ -93,13 +93,13 @@ static void g2_the_lost_fd_is_readable_from_the_deadline_on(const void *backend)
     fencelock_lock_free(again), fencelock_lock_free(lock);
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void the_lost_fd_is_not_readable_after_a_release(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *lease = acquired(lock);
     int fd = fencelock_lease_lost_fd(lease);
@@ -113,7 +113,7 @@ static void the_lost_fd_is_not_readable_after_a_release(const void *backend) {
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void *wait_until_lost(void *lease) {
@@ -143,9 +143,9 @@ static void waiting_for_the_loss_keeps_no_lease(const void *unused) {
 }
 
 static void g7_freeing_a_lease_releases_it(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     for (int i = 0; i < 3; i++)
         fencelock_lease_free(acquired(lock));
@@ -153,13 +153,13 @@ static void g7_freeing_a_lease_releases_it(const void *backend) {
     fencelock_lock_free(lock);
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void objects_may_be_freed_in_any_order(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_with(client, "a", 2000, true);
     fencelock_client_free(client);
     fencelock_lease *lease = acquired(lock);
@@ -171,15 +171,15 @@ static void objects_may_be_freed_in_any_order(const void *backend) {
     OK(fencelock_lease_renew(lease, &err));
     OK(fencelock_release(lease, &err));
     fencelock_lease_free(lease);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lease *lease, *second = (fencelock_lease *)(void *)&space;
+    fencelock_lease *lease, *second = (fencelock_lease *)(void *)&fixture;
     OK(fencelock_try_acquire(lock, &lease, &err));
     CODE(fencelock_try_acquire(lock, &second, &err), FENCELOCK_TIMEOUT);
     CHECK(second == NULL);
@@ -198,21 +198,15 @@ static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
     OK(fencelock_client_close(client, &err));
     CHECK(fencelock_client_is_closed(client));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
-void add_lease_tests(void) {
-    test_on_each_backend("leases.g1_g3_threads_exclude_each_other", g1_g3_threads_exclude_each_other,
-                         CLEAN);
-    test_on_each_backend("leases.g2_the_lost_fd_is_readable_from_the_deadline_on",
-                         g2_the_lost_fd_is_readable_from_the_deadline_on, CLEAN);
-    test_on_each_backend("leases.the_lost_fd_is_not_readable_after_a_release",
-                         the_lost_fd_is_not_readable_after_a_release, CLEAN);
-    test_add("leases.waiting_for_the_loss_keeps_no_lease", waiting_for_the_loss_keeps_no_lease, NULL,
-             CLEAN, NULL);
-    test_on_each_backend("leases.g7_freeing_a_lease_releases_it", g7_freeing_a_lease_releases_it, CLEAN);
-    test_on_each_backend("leases.objects_may_be_freed_in_any_order", objects_may_be_freed_in_any_order,
-                         CLEAN);
-    test_on_each_backend("leases.g5_try_acquire_is_a_failure_on_a_held_lock",
-                         g5_try_acquire_is_a_failure_on_a_held_lock, CLEAN);
+void define_lease_tests(void) {
+    TEST_EACH_BACKEND(leases, g1_g3_threads_exclude_each_other);
+    TEST_EACH_BACKEND(leases, g2_the_lost_fd_is_readable_from_the_deadline_on);
+    TEST_EACH_BACKEND(leases, the_lost_fd_is_not_readable_after_a_release);
+    TEST(leases, waiting_for_the_loss_keeps_no_lease);
+    TEST_EACH_BACKEND(leases, g7_freeing_a_lease_releases_it);
+    TEST_EACH_BACKEND(leases, objects_may_be_freed_in_any_order);
+    TEST_EACH_BACKEND(leases, g5_try_acquire_is_a_failure_on_a_held_lock);
 }

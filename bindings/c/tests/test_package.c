@@ -1,4 +1,4 @@
-/* Tests the installed package as a user finds it. The script `package` does the work. */
+/* Tests the installed package as a user finds it. package.sh does the work. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,10 +20,10 @@ static void check(const void *name) {
     CHECK(WIFEXITED(status) && WEXITSTATUS(status) == 0);
 }
 
-void add_package_tests(void) {
+void define_package_tests(void) {
     for (size_t i = 0; i < sizeof CHECKS / sizeof *CHECKS; i++) {
         char name[96];
         snprintf(name, sizeof name, "package.%s", CHECKS[i]);
-        test_add(name, check, CHECKS[i], CLEAN, NULL);
+        define_test(name, check, CHECKS[i]);
     }
 }

@@ -63,9 +63,9 @@ static void free_what_came(fencelock_code code, fencelock_lease *lease, fenceloc
 }
 
 static void g9_a_child_touches_nothing_of_its_parent(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *lease = acquired(lock);
     fencelock_op *op;
@@ -92,24 +92,24 @@ static void g9_a_child_touches_nothing_of_its_parent(const void *backend) {
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
     wait_for_open(0);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void g9_a_new_client_in_a_child_works(const void *backend) {
     bool zookeeper = strcmp(backend, "zookeeper") == 0, memory = strcmp(backend, "memory") == 0;
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *lease = acquired(lock);
     pid_t child = fork();
     if (child == 0) {
         fencelock_client *own;
         if (zookeeper) {
-            CODE(fencelock_connect(space.url, &own, &err), FENCELOCK_UNSUPPORTED);
+            CODE(fencelock_connect(fixture.url, &own, &err), FENCELOCK_UNSUPPORTED);
             leave();
         }
-        own = connected(space.url);
+        own = connected(fixture.url);
         fencelock_lock *same = lock_of(own, "a"), *another = lock_of(own, "b");
         fencelock_lease *none;
         if (!memory)
@@ -128,21 +128,21 @@ static void g9_a_new_client_in_a_child_works(const void *backend) {
     fencelock_lock_free(lock);
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void g4_a_killed_holder_blocks_for_its_ttl_at_most(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
     pid_t holder = fork();
     if (holder == 0) {
-        acquired(lock_with(connected(space.url), "a", 500, true));
+        acquired(lock_with(connected(fixture.url), "a", 500, true));
         raise(SIGKILL);
     }
     int status;
     CHECK_IS(waitpid(holder, &status, 0), holder);
     CHECK(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
-    fencelock_client *client = connected(space.url);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *lease;
     OK(fencelock_acquire(lock, 5000, &lease, &err));
@@ -151,7 +151,7 @@ static void g4_a_killed_holder_blocks_for_its_ttl_at_most(const void *backend) {
     fencelock_lock_free(lock);
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 struct forking {
@@ -291,16 +291,16 @@ static const leaving LEAVING[] = {with_a_held_lease,     with_a_renewal,
 /* Ends processes in many ways. Each must end quickly, silently and with code 0, and free the lock
  * at once. */
 static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
     for (size_t i = 0; i < sizeof LEAVING / sizeof *LEAVING; i++) {
         int before[2];
         CHECK_IS(pipe(before), 0);
         double begun = now_s();
         pid_t child = fork();
         if (child == 0) {
-            /* The harness treats any output as a failure. */
-            LEAVING[i](space.url);
+            /* CTest treats any output as a failure. */
+            LEAVING[i](fixture.url);
             double now = now_s();
             CHECK_IS(write(before[1], &now, sizeof now), sizeof now);
             exit(0);
@@ -318,7 +318,7 @@ static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
         if (now_s() - left > 2.5)
             FAIL("way %zu of leaving took %.2f s", i, now_s() - left);
     }
-    fencelock_client *client = connected(space.url);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *lease;
     double start = now_s();
@@ -328,20 +328,14 @@ static void g7_exit_is_quick_and_quiet_and_releases(const void *backend) {
     fencelock_lease_free(lease), fencelock_lock_free(lock);
     OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
-void add_process_tests(void) {
-    test_on_each_backend("processes.g4_a_killed_holder_blocks_for_its_ttl_at_most",
-                         g4_a_killed_holder_blocks_for_its_ttl_at_most, CLEAN);
-    test_on_each_backend("processes.g9_a_child_touches_nothing_of_its_parent",
-                         g9_a_child_touches_nothing_of_its_parent, CLEAN);
-    test_on_each_backend("processes.g9_a_new_client_in_a_child_works", g9_a_new_client_in_a_child_works,
-                         CLEAN);
-    test_add("processes.g9_a_child_forked_during_calls_does_not_hang",
-             g9_a_child_forked_during_calls_does_not_hang, NULL, CLEAN, NULL);
-    test_add("processes.g7_no_callback_starts_after_the_exit_handler",
-             g7_no_callback_starts_after_the_exit_handler, NULL, CLEAN, NULL);
-    test_on_each_backend("processes.g7_exit_is_quick_and_quiet_and_releases",
-                         g7_exit_is_quick_and_quiet_and_releases, CLEAN);
+void define_process_tests(void) {
+    TEST_EACH_BACKEND(processes, g4_a_killed_holder_blocks_for_its_ttl_at_most);
+    TEST_EACH_BACKEND(processes, g9_a_child_touches_nothing_of_its_parent);
+    TEST_EACH_BACKEND(processes, g9_a_new_client_in_a_child_works);
+    TEST(processes, g9_a_child_forked_during_calls_does_not_hang);
+    TEST(processes, g7_no_callback_starts_after_the_exit_handler);
+    TEST_EACH_BACKEND(processes, g7_exit_is_quick_and_quiet_and_releases);
 }

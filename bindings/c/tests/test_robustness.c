@@ -45,9 +45,9 @@ static void *caller(void *argument) {
 }
 
 static void run_crowd(const char *backend, bool frees) {
-    struct space space;
-    space_start(&space, backend);
-    struct crowd crowd = {.client = connected(space.url), .frees = frees};
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    struct crowd crowd = {.client = connected(fixture.url), .frees = frees};
     crowd.lock = lock_of(crowd.client, "a");
     pthread_t threads[CROWD];
     pthread_barrier_init(&crowd.barrier, NULL, CROWD + 1);
@@ -70,7 +70,7 @@ static void run_crowd(const char *backend, bool frees) {
     pthread_barrier_destroy(&crowd.barrier);
     fencelock_lock_free(crowd.lock);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void a_client_is_closed_during_calls_of_20_threads(const void *backend) {
@@ -87,9 +87,9 @@ static void *close_client(void *client) {
 }
 
 static void g7_closing_ends_waits(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url), *other = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url), *other = connected(fixture.url);
     fencelock_lock *theirs = lock_of(other, "a"), *ours = lock_of(client, "a");
     fencelock_lease *held = acquired(theirs), *none;
     pthread_t thread;
@@ -100,7 +100,7 @@ static void g7_closing_ends_waits(const void *backend) {
     fencelock_lock_free(ours), fencelock_lock_free(theirs);
     OK(fencelock_client_close(other, &err));
     fencelock_client_free(client), fencelock_client_free(other);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static volatile sig_atomic_t signals;
@@ -123,9 +123,9 @@ static void *wait_for_lock(void *argument) {
 
 /* The handler has no SA_RESTART, so system calls of the wait end with EINTR. */
 static void signals_do_not_end_a_wait(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *holder = acquired(lock);
     struct sigaction action = {.sa_handler = count_signal};
@@ -147,15 +147,15 @@ static void signals_do_not_end_a_wait(const void *backend) {
     fencelock_lease_free(holder), fencelock_lease_free(waiting.lease);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 /* The host has blocked a signal in its own threads. On a thread of the library, it would end the
  * process. */
 static void signals_of_the_process_are_left_to_the_host(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
-    fencelock_client *client = connected(space.url);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
+    fencelock_client *client = connected(fixture.url);
     fencelock_lock *lock = lock_of(client, "a");
     fencelock_lease *lease = acquired(lock);
     sigset_t set;
@@ -167,7 +167,7 @@ static void signals_of_the_process_are_left_to_the_host(const void *backend) {
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static void a_panic_becomes_an_error(const void *unused) {
@@ -209,10 +209,10 @@ static void never_logged(int32_t level, const char *message, void *data) {
 }
 
 static void warnings_reach_the_log(const void *backend) {
-    struct space space;
-    space_start(&space, backend);
+    struct fixture fixture;
+    fixture_setup(&fixture, backend);
     struct lines lines = {.mutex = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER};
-    lines.client = connected(space.url);
+    lines.client = connected(fixture.url);
     fencelock_set_log(never_logged, NULL);
     fencelock_set_log(keep_line, &lines);
     /* The ttl is short, so that the loss comes soon. With a shorter one, a busy machine could also
@@ -231,7 +231,7 @@ static void warnings_reach_the_log(const void *backend) {
     fencelock_lock_free(lock);
     OK(fencelock_client_close(lines.client, &err));
     fencelock_client_free(lines.client);
-    space_end(&space);
+    fixture_teardown(&fixture);
 }
 
 static long resident_kb(void) {
@@ -272,16 +272,13 @@ static void memory_is_flat(const void *unused) {
     fencelock_client_free(client);
 }
 
-void add_hostility_tests(void) {
-    test_on_each_backend("hostility.a_client_is_closed_during_calls_of_20_threads",
-                         a_client_is_closed_during_calls_of_20_threads, CLEAN);
-    test_on_each_backend("hostility.objects_are_freed_during_calls_of_20_threads",
-                         objects_are_freed_during_calls_of_20_threads, CLEAN);
-    test_on_each_backend("hostility.g7_closing_ends_waits", g7_closing_ends_waits, CLEAN);
-    test_on_each_backend("hostility.signals_do_not_end_a_wait", signals_do_not_end_a_wait, CLEAN);
-    test_on_each_backend("hostility.signals_of_the_process_are_left_to_the_host",
-                         signals_of_the_process_are_left_to_the_host, CLEAN);
-    test_add("hostility.a_panic_becomes_an_error", a_panic_becomes_an_error, NULL, CLEAN, NULL);
-    test_on_each_backend("hostility.warnings_reach_the_log", warnings_reach_the_log, CLEAN);
-    test_add("hostility.memory_is_flat", memory_is_flat, NULL, CLEAN, NULL);
+void define_robustness_tests(void) {
+    TEST_EACH_BACKEND(robustness, a_client_is_closed_during_calls_of_20_threads);
+    TEST_EACH_BACKEND(robustness, objects_are_freed_during_calls_of_20_threads);
+    TEST_EACH_BACKEND(robustness, g7_closing_ends_waits);
+    TEST_EACH_BACKEND(robustness, signals_do_not_end_a_wait);
+    TEST_EACH_BACKEND(robustness, signals_of_the_process_are_left_to_the_host);
+    TEST(robustness, a_panic_becomes_an_error);
+    TEST_EACH_BACKEND(robustness, warnings_reach_the_log);
+    TEST(robustness, memory_is_flat);
 }

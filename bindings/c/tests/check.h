@@ -1,27 +1,8 @@
-/*
- * Runs each test in its own process. A test that crashes, hangs or leaves threads behind doesn't
- * affect the others. Each test starts with a fresh library, because the process that starts them
- * never calls it.
- */
-#ifndef HARNESS_H
-#define HARNESS_H
+/* Assertions that work on any thread and in a forked child, because a failure ends the process. */
+#ifndef CHECK_H
+#define CHECK_H
 
-#include <stdarg.h>
-#include <stdbool.h>
-
-typedef void (*test_function)(const void *argument);
-
-/* The objects that a test may leave open. */
-enum { CLEAN = 0, LEAVES_OBJECTS = 1 };
-
-/* Adds a test. `name` is copied, and `argument` must stay valid. `skip` is the reason to skip the
- * test, or NULL. */
-void test_add(const char *name, test_function run, const void *argument, int leaves, const char *skip);
-
-/* usage: PROGRAM [--jobs N] [--junit FILE] [--list] [--without PART]... [PART OF A NAME]... */
-int tests_main(int argc, char **argv);
-
-/* Ends the test as failed. */
+/* Prints the message and exits with a failure. */
 _Noreturn void fail_at(const char *file, int line, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
