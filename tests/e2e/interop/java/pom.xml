@@ -14,6 +14,10 @@
   <artifactId>interop-peers</artifactId>
   <description>Other Java lock libraries, which the tests run next to fencelock.</description>
 
+  <properties>
+    <module.name>dev.fencelock.interop</module.name>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>org.apache.curator</groupId>
