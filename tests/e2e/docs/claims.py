@@ -33,7 +33,10 @@ class Claim:
 
 CLAIMS = [
     Claim(
-        "core/docs/fencing.md", ["python", "sql", "lua"], "tests/e2e/docs/test_fencing.py", "fencing.md"
+        "core/docs/fencing.md",
+        ["python", "sql", "lua"],
+        "tests/e2e/docs/test_fencing.py",
+        "fencing.md",
     ),
     Claim(
         "core/docs/transactions.md",

@@ -14,7 +14,7 @@ from pathlib import Path
 from pages import ROOT
 from redis import Redis
 
-AROUND = Path(__file__).parent / "around"
+STUBS = Path(__file__).parent / "stubs"
 # The installations that programs use. The tests of the packages replace them by their own.
 INTERPRETER = Path(sys.executable)
 NODE_PACKAGE = ROOT / "bindings" / "node"
@@ -67,7 +67,7 @@ def run(folder: Path, *command: str | Path, **variables: str) -> str:
 def python(code: str, folder: Path) -> str:
     program = folder / "page.py"
     database = "from database import *  # noqa\n" if "engine" in code else ""
-    program.write_text(f"from around import *  # noqa\n{database}{code}")
+    program.write_text(f"from stubs import *  # noqa\n{database}{code}")
     return run(folder, INTERPRETER, program)
 
 
@@ -79,7 +79,7 @@ def link_node_package(folder: Path) -> None:
 def node(code: str, folder: Path) -> str:
     link_node_package(folder)
     program = folder / "page.mjs"
-    program.write_text(f"import './around.mjs'\n{code}")
+    program.write_text(f"import './stubs.mjs'\n{code}")
     return run(folder, "node", program)
 
 
@@ -96,11 +96,11 @@ def java(code: str, folder: Path) -> str:
     imports = re.findall(r"^import .*;$", code, re.MULTILINE)
     body = re.sub(r"^import .*;$", "", code, flags=re.MULTILINE)
     program = folder / "Page.java"
-    lines = [*dict.fromkeys(imports), "class Page extends Around {"]
+    lines = [*dict.fromkeys(imports), "class Page extends Stubs {"]
     lines += ["public static void main(String[] arguments) throws Exception {", body, "}", "}"]
     program.write_text("\n".join(lines))
     path = f"{JAR}:{folder}"
-    run(folder, "javac", "-proc:none", "-cp", path, "-d", folder, "Around.java", program)
+    run(folder, "javac", "-proc:none", "-cp", path, "-d", folder, "Stubs.java", program)
     return run(folder, "java", "-cp", path, "Page")
 
 
@@ -108,7 +108,7 @@ def c(code: str, folder: Path) -> str:
     includes = re.findall(r"^#include .*$", code, re.MULTILINE)
     body = re.sub(r"^#include .*$", "", code, flags=re.MULTILINE)
     program = folder / "page.c"
-    lines = [*includes, '#include "around.h"', "int main(void) {", body, "return 0;", "}"]
+    lines = [*includes, '#include "stubs.h"', "int main(void) {", body, "return 0;", "}"]
     program.write_text("\n".join(lines))
     library = INSTALLED / "lib"
     flags = (
@@ -126,7 +126,7 @@ def shell(code: str, folder: Path) -> str:
 def sql(code: str, folder: Path) -> str:
     """Runs each statement once with a token, on fresh tables."""
     with sqlite3.connect(":memory:", isolation_level=None) as database:
-        database.executescript((AROUND / "tables.sql").read_text())
+        database.executescript((STUBS / "tables.sql").read_text())
         for statement in statements(code):
             database.execute(statement, {"token": 7})
     return ""
@@ -158,5 +158,5 @@ RUN: dict[str, Callable[[str, Path], str]] = {
 
 def run_page(language: str, code: str, folder: Path) -> str:
     """Runs the code in a folder with the reader's own functions and files."""
-    shutil.copytree(AROUND, folder, dirs_exist_ok=True)
+    shutil.copytree(STUBS, folder, dirs_exist_ok=True)
     return RUN[language](of_this_run(textwrap.dedent(code)), folder)

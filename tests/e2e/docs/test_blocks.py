@@ -36,7 +36,7 @@ def test_runs(page: str, language: str, tmp_path: Path) -> None:
     programs.run_page(language, code, tmp_path)
 
 
-def test_somebody_runs_each_block() -> None:
+def test_each_block_is_run() -> None:
     nobody = [
         str(block)
         for block in BLOCKS

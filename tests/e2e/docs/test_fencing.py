@@ -17,7 +17,7 @@ from redis import Redis
 PAGE = "core/docs/fencing.md"
 
 
-def refuses_late_writers(write: Callable[[int], bool]) -> None:
+def rejects_late_writers(write: Callable[[int], bool]) -> None:
     assert [write(5), write(5)] == [True, True]
     assert write(8)
     assert not write(5)
@@ -36,7 +36,7 @@ def keeps_the_greatest(write: Callable[[int], bool]) -> None:
 @pytest.fixture
 def database() -> Iterator[sqlite3.Connection]:
     with sqlite3.connect(":memory:", isolation_level=None) as database:
-        database.executescript((programs.AROUND / "tables.sql").read_text())
+        database.executescript((programs.STUBS / "tables.sql").read_text())
         yield database
 
 
@@ -47,7 +47,7 @@ def stock(database: sqlite3.Connection) -> int:
 def test_sql_one_row(database: sqlite3.Connection) -> None:
     prepare, update = programs.statements(pages.code(PAGE, "sql", "SQL, one row"))
     database.execute(prepare)
-    refuses_late_writers(lambda token: database.execute(update, {"token": token}).rowcount == 1)
+    rejects_late_writers(lambda token: database.execute(update, {"token": token}).rowcount == 1)
     assert stock(database) == 95
 
 
@@ -73,7 +73,7 @@ def test_sql_several_rows(database: sqlite3.Connection) -> None:
         database.execute("COMMIT")
         return True
 
-    refuses_late_writers(write)
+    rejects_late_writers(write)
     assert stock(database) == 95
     rows = database.execute("SELECT token FROM orders").fetchall()
     assert [token for (token,) in rows] == [5, 5, 8, 8, 9]
@@ -83,7 +83,7 @@ def test_redis() -> None:
     script = pages.code(PAGE, "lua", "Redis")
     keys = [f"fencing-{uuid.uuid4()}", f"fencing-{uuid.uuid4()}"]
     with Redis.from_url(programs.server("redis"), decode_responses=True) as client:
-        refuses_late_writers(lambda token: client.eval(script, 2, *keys, token, "new") == 1)
+        rejects_late_writers(lambda token: client.eval(script, 2, *keys, token, "new") == 1)
         assert client.eval(script, 2, *keys, 2**53 - 2, "newest") == 1
         assert client.eval(script, 2, *keys, 2**53 - 3, "late") == 0
         assert client.get(keys[0]) == "newest"
@@ -120,7 +120,7 @@ def test_mongodb(mongodb: dict[str, Any]) -> None:
     products.insert_one({"_id": "a", "stock": 6})
     assert not sell_one("a", 5)  # without the field, as the page warns
     mongodb["introduce_the_fence"]()
-    refuses_late_writers(lambda token: bool(sell_one("a", token)))
+    rejects_late_writers(lambda token: bool(sell_one("a", token)))
     assert sell_one("a", 9) and not sell_one("a", 9)
     assert products.find_one("a") == {"_id": "a", "stock": 0, "fence": 9}
 
@@ -143,7 +143,7 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Any]]:
 
 
 def test_object_store(s3: dict[str, Any]) -> None:
-    refuses_late_writers(lambda token: bool(s3["write"](s3["bucket"], "a", "data", token)))
+    rejects_late_writers(lambda token: bool(s3["write"](s3["bucket"], "a", "data", token)))
 
 
 @pytest.mark.parametrize("first", [True, False])

@@ -73,7 +73,7 @@ START = {"python": [sys.executable, "-c"], "js": ["node", "--input-type=module",
 def test_the_handler_of_term_releases(language: str) -> None:
     url, name = programs.server("redis"), f"operating-{uuid.uuid4()}"
     code = HOLD[language].replace("URL", repr(url)).replace("NAME", repr(name))
-    # Node finds the package by its place in this repository.
+    # Node finds the package by its path in this repository.
     code = code.replace("'fencelock'", repr(str(pages.ROOT / "bindings/node/index.mjs")))
     code = pages.code("core/docs/operate.md", language) + code
     command = [*START[language], code]

@@ -28,7 +28,9 @@ def test_options_in_code() -> None:
 
 
 def test_schemes() -> None:
-    arms = re.findall(r'((?:\|? *"[a-z+-]+"\s*)+)=> Ok\(BackendKind::', code("core/src/config/url.rs"))
+    arms = re.findall(
+        r'((?:\|? *"[a-z+-]+"\s*)+)=> Ok\(BackendKind::', code("core/src/config/url.rs")
+    )
     known = {scheme for arm in arms for scheme in re.findall(r'"([a-z+-]+)"', arm)}
     assert len(known) >= 8
     assert set(re.findall(r"`([a-z+-]+):", pages.text(PAGE).split("## URLs")[1])) == known

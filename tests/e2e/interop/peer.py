@@ -1,7 +1,7 @@
 """The common part of the peers in Python.
 
-A peer is called with HOSTS PATH, prints "ready", and obeys lines. "acquire MILLISECONDS" answers
-"true" or "false", "release" answers "released", and "count ROUNDS FILE" raises the number in the
+A peer is called with HOSTS PATH, prints "ready", and obeys lines. "acquire MILLISECONDS" replies
+"true" or "false", "release" replies "released", and "count ROUNDS FILE" raises the number in the
 file under the lock.
 """
 
@@ -27,10 +27,10 @@ def obey(lock: Lock) -> None:
     for line in sys.stdin:
         match line.split():
             case ["acquire", milliseconds]:
-                answer = str(lock.acquire(int(milliseconds) / 1000)).lower()
+                reply = str(lock.acquire(int(milliseconds) / 1000)).lower()
             case ["release"]:
                 lock.release()
-                answer = "released"
+                reply = "released"
             case ["count", rounds, file]:
                 for _ in range(int(rounds)):
                     lock.acquire(None)
@@ -38,10 +38,10 @@ def obey(lock: Lock) -> None:
                         increment(Path(file))
                     finally:
                         lock.release()
-                answer = "counted"
+                reply = "counted"
             case _:
                 raise ValueError(line)
-        print(answer, flush=True)
+        print(reply, flush=True)
 
 
 def increment(file: Path) -> None:

@@ -1,6 +1,6 @@
 """The Java code from the pages on replacing a lock compiles, and runs next to the old lock.
 
-The blocks are bodies of methods. ``AROUND`` makes a class of each, and ``pages/`` has the programs
+The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, and ``pages/`` has the programs
 that call them.
 """
 
@@ -22,7 +22,7 @@ REDIS = os.environ["FENCELOCK_TEST_REDIS_URL"].rstrip("/")
 ZOOKEEPER = os.environ["FENCELOCK_TEST_ZOOKEEPER_URL"].removeprefix("zookeeper://").split("/")[0]
 
 IMPORTS = "package page;\nimport dev.fencelock.*;\n"
-AROUND = {
+TEMPLATES = {
     "README.md": """
 public final class Release1 {
     public static void locked(
@@ -65,14 +65,14 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
     """Compiles all pages at once and returns the class path."""
     libraries = (INTEROP / "classpath").read_text(encoding="utf-8")
     sources, built = tmp_path_factory.mktemp("sources"), tmp_path_factory.mktemp("classes")
-    for page, around in AROUND.items():
+    for page, template in TEMPLATES.items():
         text = (ROOT / "core" / "docs" / "migrate" / page).read_text(encoding="utf-8")
         (code,) = re.findall(r"^```java\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
         code = code.replace("127.0.0.1:2181", ZOOKEEPER).replace(
             "fl.root=/locks", f"fl.root=/{NAME}"
         )
-        title = re.findall(r"class (\w+)", around)[0]
-        (sources / f"{title}.java").write_text(IMPORTS + around % code)
+        title = re.findall(r"class (\w+)", template)[0]
+        (sources / f"{title}.java").write_text(IMPORTS + template % code)
     path = f"{JAR}:{libraries}:{built}"
     files = [*sources.glob("*.java"), *(HERE / "pages").glob("*.java")]
     lint = ["-Xlint:all,-try,-processing,-classfile,-path", "-Werror", "-proc:none"]

@@ -20,7 +20,7 @@ SALES = int(os.environ.get("FENCELOCK_TEST_SALES", "4000"))
 
 
 def url(backend: str, space: str) -> str:
-    """Returns a URL with a space of its own, for a test that looks at all locks."""
+    """Returns a URL with a space of its own, for a test that lists all locks."""
     server = os.environ[f"FENCELOCK_TEST_{backend.upper()}_URL"]
     option = {"redis": "prefix", "mongodb": "collection", "zookeeper": "root"}[backend]
     value = {"redis": f"{space}:", "mongodb": f"{space}.locks", "zookeeper": f"/{space}"}[backend]
@@ -40,7 +40,7 @@ def deadlocks(at: str) -> list[Any]:
 def test_planted_deadlocks_of_two_languages_are_all_named(backend: str) -> None:
     at = url(backend, "deadlocks")
     other = subprocess.Popen(
-        ["node", HERE / "embrace.mjs", at, str(PLANTED)],
+        ["node", HERE / "deadlock.mjs", at, str(PLANTED)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -50,13 +50,13 @@ def test_planted_deadlocks_of_two_languages_are_all_named(backend: str) -> None:
         with fencelock.connect(at) as client:
             all_hold = threading.Barrier(PLANTED + 1)
 
-            def embrace(number: int) -> None:
+            def lock_both(number: int) -> None:
                 with client.lock(f"a{number}"):
                     all_hold.wait()
                     with pytest.raises(fencelock.Closed):
                         client.lock(f"b{number}").acquire()
 
-            threads = [threading.Thread(target=embrace, args=[n]) for n in range(PLANTED)]
+            threads = [threading.Thread(target=lock_both, args=[n]) for n in range(PLANTED)]
             for thread in threads:
                 thread.start()
             assert other.stdout.readline() == "held\n"
@@ -83,9 +83,9 @@ def test_a_busy_shop_without_deadlocks_has_none() -> None:
     at = url("redis", "shop")
     program = [sys.executable, str(HERE / "shop.py"), at, str(SALES // 2)]
     shops = [subprocess.Popen(program) for _ in range(2)]
-    looks = 0
+    searches = 0
     while any(shop.poll() is None for shop in shops):
         assert deadlocks(at) == []
-        looks += 1
+        searches += 1
     assert [shop.returncode for shop in shops] == [0, 0]
-    assert looks > 0
+    assert searches > 0

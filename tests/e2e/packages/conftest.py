@@ -1,4 +1,4 @@
-"""A clean place for each test, and the packages."""
+"""An empty folder for each test, and the packages."""
 
 import os
 import shutil
@@ -29,11 +29,11 @@ def dist() -> Path:
 
 
 @pytest.fixture
-def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Makes an empty folder with a new home. The environment only has variables for tools."""
     # Find these folders before the home changes, because rustup keeps its toolchains there.
     rust = {"CARGO_HOME": ".cargo", "RUSTUP_HOME": ".rustup"}
-    homes = {name: os.environ.get(name, str(Path.home() / place)) for name, place in rust.items()}
+    homes = {name: os.environ.get(name, str(Path.home() / home)) for name, home in rust.items()}
     found = [shutil.which(tool) for tool in TOOLS]
     folders = [str(Path(tool).parent) for tool in found if tool]
     for name in list(os.environ):

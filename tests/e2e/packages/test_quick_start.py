@@ -1,4 +1,4 @@
-"""Each package, installed in a clean place, runs the quick start of its own page."""
+"""Each package, installed in an empty folder, runs the quick start of its own page."""
 
 import os
 import re
@@ -32,45 +32,45 @@ def quick_start(language: str, page: str, folder: Path) -> str:
     return programs.run_page(language, code, folder / "program")
 
 
-def test_wheel(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    programs.run(place, sys.executable, "-m", "venv", "venv")
-    python = place / "venv" / "bin" / "python"
+def test_wheel(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    programs.run(workdir, sys.executable, "-m", "venv", "venv")
+    python = workdir / "venv" / "bin" / "python"
     wheel = one(dist, "fencelock-*.whl")
-    programs.run(place, python, "-m", "pip", "install", "--quiet", "--no-index", wheel)
+    programs.run(workdir, python, "-m", "pip", "install", "--quiet", "--no-index", wheel)
     monkeypatch.setattr(programs, "INTERPRETER", python)
-    quick_start("python", "bindings/python/README.md", place)
+    quick_start("python", "bindings/python/README.md", workdir)
 
 
-def test_sdist(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sdist(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Builds with the tool and the compiled crates of the other tests."""
     monkeypatch.setattr(programs, "LIMIT", 1800)
     monkeypatch.setenv("CARGO_TARGET_DIR", str(ROOT / "target"))
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
-    installed = str(place / "installed")
+    installed = str(workdir / "installed")
     options = ["--no-build-isolation", "--no-deps", "--no-index", "--target", installed]
     profile = "--config-settings=build-args=--profile=dev --offline"
     sdist = one(dist, "fencelock-[0-9]*.tar.gz")
-    programs.run(place, sys.executable, "-m", "pip", "install", *options, profile, sdist)
+    programs.run(workdir, sys.executable, "-m", "pip", "install", *options, profile, sdist)
     monkeypatch.setenv("PYTHONPATH", installed)
-    quick_start("python", "bindings/python/README.md", place)
+    quick_start("python", "bindings/python/README.md", workdir)
 
 
 @pytest.fixture
-def npm_package(dist: Path, place: Path) -> Path:
+def npm_package(dist: Path, workdir: Path) -> Path:
     """Installs the package with npm and returns its folder."""
-    (place / "package.json").write_text("{}")
+    (workdir / "package.json").write_text("{}")
     # The main package names one package for each platform. npm takes this one from the command
     # line.
     both = [one(dist, "fencelock-[0-9]*.tgz"), one(dist, "fencelock-linux-*.tgz")]
-    programs.run(place, "npm", "install", "--offline", "--no-audit", "--no-fund", *both)
-    return place / "node_modules" / "fencelock"
+    programs.run(workdir, "npm", "install", "--offline", "--no-audit", "--no-fund", *both)
+    return workdir / "node_modules" / "fencelock"
 
 
-def test_npm_package(npm_package: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_npm_package(npm_package: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(programs, "NODE_PACKAGE", npm_package)
-    quick_start("js", "bindings/node/README.md", place)
+    quick_start("js", "bindings/node/README.md", workdir)
     both = "import('fencelock').then((a) => console.log(a.Lock === require('fencelock').Lock))"
-    assert programs.run(place, "node", "-e", both) == "true\n"
+    assert programs.run(workdir, "node", "-e", both) == "true\n"
 
 
 # The settings from the page of the binding.
@@ -86,44 +86,44 @@ BUNDLERS = {
 
 @pytest.mark.parametrize("bundler", BUNDLERS)
 def test_npm_package_in_a_bundle(
-    npm_package: Path, place: Path, monkeypatch: pytest.MonkeyPatch, bundler: str
+    npm_package: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch, bundler: str
 ) -> None:
     """The bundle includes the native module."""
-    (place / "job.js").write_text(
+    (workdir / "job.js").write_text(
         "const { connectSync } = require('fencelock')\n"
         "console.log('held', connectSync('memory:').lock('a').acquireSync().held)\n"
     )
     monkeypatch.setenv("NODE_PATH", str(ROOT / "bindings/node/node_modules"))
-    programs.run(place, "node", "-e", BUNDLERS[bundler])
+    programs.run(workdir, "node", "-e", BUNDLERS[bundler])
     monkeypatch.delenv("NODE_PATH")
     shutil.rmtree(npm_package.parent)
-    (bundle,) = (place / "dist").glob("*.js")
-    assert "held true" in programs.run(place, "node", bundle)
+    (bundle,) = (workdir / "dist").glob("*.js")
+    assert "held true" in programs.run(workdir, "node", bundle)
 
 
-def test_jar(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_jar(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     version = re.search(r'^version = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
     assert version
-    jar = shutil.copy(dist / f"fencelock-{version[1]}.jar", place / "fencelock.jar")
+    jar = shutil.copy(dist / f"fencelock-{version[1]}.jar", workdir / "fencelock.jar")
     monkeypatch.setattr(programs, "JAR", jar)
-    quick_start("java", "bindings/java/README.md", place)
+    quick_start("java", "bindings/java/README.md", workdir)
 
 
-def test_kotlin_jar(dist: Path, place: Path) -> None:
+def test_kotlin_jar(dist: Path, workdir: Path) -> None:
     """Uses the compiler and the libraries that Maven has fetched to build the jar."""
     code = programs.of_this_run(pages.code("bindings/uniffi/README.md", "kotlin", "Kotlin"))
     imports, body = code.split("\n\n", 1)
-    around = "fun update(token: ULong) = check(token > 0uL)"
+    stubs = "fun update(token: ULong) = check(token > 0uL)"
     main = f"suspend fun main() {{\n{body}\n}}"
-    (place / "Start.kt").write_text(f"{imports}\n{around}\n{main}\n")
+    (workdir / "Start.kt").write_text(f"{imports}\n{stubs}\n{main}\n")
     library = ":".join([*libraries("kotlin-stdlib", "kotlinx-coroutines-core-jvm", "jna")])
     others = ["kotlin-script-runtime", "kotlin-reflect", "kotlin-daemon-embeddable", "annotations"]
     compiler = ":".join([library, *libraries("kotlin-compiler-embeddable", *others)])
     jar = one(dist, "fencelock-kotlin-[0-9].[0-9].[0-9].jar")
     compile_kotlin = "org.jetbrains.kotlin.cli.jvm.K2JVMCompiler"
-    options = ["-no-stdlib", "-no-reflect", "-cp", f"{library}:{jar}", "-d", str(place)]
-    programs.run(place, "java", "-cp", compiler, compile_kotlin, *options, place / "Start.kt")
-    programs.run(place, "java", "-cp", f"{place}:{library}:{jar}", "StartKt")
+    options = ["-no-stdlib", "-no-reflect", "-cp", f"{library}:{jar}", "-d", str(workdir)]
+    programs.run(workdir, "java", "-cp", compiler, compile_kotlin, *options, workdir / "Start.kt")
+    programs.run(workdir, "java", "-cp", f"{workdir}:{library}:{jar}", "StartKt")
 
 
 def libraries(*names: str) -> Iterator[str]:
@@ -135,41 +135,41 @@ def libraries(*names: str) -> Iterator[str]:
         yield str(numbers[max(numbers)])
 
 
-def test_c_archive(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    prefix = unpack(one(dist, "fencelock-c-*.tar.gz"), place)
+def test_c_archive(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    prefix = unpack(one(dist, "fencelock-c-*.tar.gz"), workdir)
     monkeypatch.setattr(programs, "INSTALLED", prefix)
-    quick_start("c", "bindings/c/README.md", place)
+    quick_start("c", "bindings/c/README.md", workdir)
 
 
-def test_c_archive_by_cmake(dist: Path, place: Path) -> None:
-    prefix = unpack(one(dist, "fencelock-c-*.tar.gz"), place)
-    (place / "main.c").write_text(
+def test_c_archive_by_cmake(dist: Path, workdir: Path) -> None:
+    prefix = unpack(one(dist, "fencelock-c-*.tar.gz"), workdir)
+    (workdir / "main.c").write_text(
         "#include <fencelock.h>\n#include <stdio.h>\n"
         "int main(void) { puts(fencelock_version()); }\n"
     )
-    (place / "CMakeLists.txt").write_text(
+    (workdir / "CMakeLists.txt").write_text(
         "cmake_minimum_required(VERSION 3.16)\nproject(clean C)\nfind_package(fencelock REQUIRED)\n"
         "add_executable(main main.c)\ntarget_link_libraries(main fencelock::fencelock)\n"
     )
-    programs.run(place, "cmake", "-S", ".", "-B", "build", f"-DCMAKE_PREFIX_PATH={prefix}")
-    programs.run(place, "cmake", "--build", "build")
-    assert programs.run(place, place / "build" / "main").strip() in prefix.name
+    programs.run(workdir, "cmake", "-S", ".", "-B", "build", f"-DCMAKE_PREFIX_PATH={prefix}")
+    programs.run(workdir, "cmake", "--build", "build")
+    assert programs.run(workdir, workdir / "build" / "main").strip() in prefix.name
 
 
-def test_command(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    prefix = unpack(one(dist, "fencelock-cli-*.tar.gz"), place)
+def test_command(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    prefix = unpack(one(dist, "fencelock-cli-*.tar.gz"), workdir)
     monkeypatch.setattr(programs, "INSTALLED", prefix)
-    assert "state     free" in quick_start("sh", "bindings/cli/README.md", place)
+    assert "state     free" in quick_start("sh", "bindings/cli/README.md", workdir)
     share = prefix / "share"
     assert "fencelock run" in (share / "man" / "man1" / "fencelock-run.1").read_text()
     completions = share / "bash-completion" / "completions" / "fencelock"
-    programs.run(place, "bash", "-euc", f"source {completions}; complete -p fencelock")
+    programs.run(workdir, "bash", "-euc", f"source {completions}; complete -p fencelock")
 
 
-def test_crates(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crates(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Builds the command from the crates alone, and the quick start of Rust with it."""
     folders = {
-        name: unpack(one(dist, f"{name}-[0-9]*.crate"), place)
+        name: unpack(one(dist, f"{name}-[0-9]*.crate"), workdir)
         for name in ("fencelock", "fencelock-shared", "fencelock-cli")
     }
     cli = folders["fencelock-cli"]
@@ -177,7 +177,7 @@ def test_crates(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     shutil.copy(ROOT / "Cargo.lock", cli / "Cargo.lock")
     workspace = (ROOT / "Cargo.toml").read_text()
     (profile,) = re.findall(r"^\[profile\.dev\]\n(?:.+\n)+", workspace, re.MULTILINE)
-    settings = place / "settings.toml"
+    settings = workdir / "settings.toml"
     settings.write_text(
         f"{profile}\n[patch.crates-io]\n"
         f'fencelock = {{ path = "{folders["fencelock"]}" }}\n'
@@ -199,5 +199,5 @@ def test_crates(dist: Path, place: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     cargo = ["cargo", "build", "--offline", "--config", str(settings), "--bins"]
     programs.run(cli, *cargo, "--target-dir", target)
     for number in range(len(starts)):
-        programs.run(place, target / "debug" / f"start{number}")
-    assert "fencelock 0." in programs.run(place, target / "debug" / "packed", "--version")
+        programs.run(workdir, target / "debug" / f"start{number}")
+    assert "fencelock 0." in programs.run(workdir, target / "debug" / "packed", "--version")

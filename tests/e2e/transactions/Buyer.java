@@ -169,13 +169,13 @@ class Buyer {
     }
 
     private static DataSource shop(String url) throws SQLException {
-        String place = url.substring(url.indexOf('@') + 1) + "?user=shop";
+        String address = url.substring(url.indexOf('@') + 1) + "?user=shop";
         if (url.startsWith("postgresql:")) {
             PGSimpleDataSource postgresql = new PGSimpleDataSource();
-            postgresql.setURL("jdbc:postgresql://" + place);
+            postgresql.setURL("jdbc:postgresql://" + address);
             return postgresql;
         }
-        return new MariaDbDataSource("jdbc:mariadb://" + place);
+        return new MariaDbDataSource("jdbc:mariadb://" + address);
     }
 
     private static RedissonClient redisson(URI locks, Duration ttl) {

@@ -32,8 +32,8 @@ pool[lend] = async () => {
 }
 
 async function query(connection, sql) {
-  const answer = await connection.query(sql)
-  return isPostgresql ? answer.rows : answer[0]
+  const result = await connection.query(sql)
+  return isPostgresql ? result.rows : result[0]
 }
 
 async function read(connection, product) {

@@ -109,4 +109,6 @@ def table(head: list[str], rows: list[list[str]]) -> str:
 
 
 def publish(section: str, report: str) -> None:
-    subprocess.run([ROOT / "tests/scripts/publish.py", section], input=report, text=True, check=True)
+    subprocess.run(
+        [ROOT / "tests/scripts/publish.py", section], input=report, text=True, check=True
+    )

@@ -34,12 +34,12 @@ final class ZkClientPeer implements Peer {
         while (true) {
             var names = client.getChildren(path);
             Collections.sort(names);
-            var place = names.indexOf(node.substring(path.length() + 1));
-            if (place == 0) {
+            var position = names.indexOf(node.substring(path.length() + 1));
+            if (position == 0) {
                 return true;
             }
             var left = milliseconds < 0 ? Long.MAX_VALUE : end - System.nanoTime();
-            if (!isGone(path + "/" + names.get(place - 1), left)) {
+            if (!isGone(path + "/" + names.get(position - 1), left)) {
                 release();
                 return false;
             }

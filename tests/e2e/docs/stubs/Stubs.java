@@ -1,5 +1,5 @@
 /** The reader's own methods, in Java. */
-class Around {
+class Stubs {
     static void takeOneUnit(long token) {
         if (token <= 0) throw new AssertionError("no token");
     }

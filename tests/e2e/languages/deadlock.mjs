@@ -10,7 +10,7 @@ const numbers = Array.from({ length: Number(count) }, (_, number) => number)
 const begin = once(process.stdin, 'end')
 process.stdin.resume()
 let held = 0
-const embraces = numbers.map((number) =>
+const cycles = numbers.map((number) =>
   client.lock(`b${number}`).using(async () => {
     held += 1
     if (held === numbers.length) console.log('held')
@@ -18,5 +18,5 @@ const embraces = numbers.map((number) =>
     await client.lock(`a${number}`).using(() => {})
   }),
 )
-await Promise.all(embraces)
+await Promise.all(cycles)
 await client.close()
