@@ -238,7 +238,7 @@ $(NODE_MODULES): bindings/node/package.json bindings/node/package-lock.json | to
 
 node: tools-rust $(NODE_MODULES) ## build the Node binding: bindings/node is ready to require
 	$(BUILD) $(CARGO_FLAGS) -p fencelock-node
-	node bindings/node/packages.mjs place $(BUILD_OUT)
+	node bindings/node/packages.mjs copy $(BUILD_OUT)
 
 # The jar looks for the library in a folder for each system and processor. Maven doesn't notice a
 # missing library, so the copy comes before Maven.

@@ -1,7 +1,7 @@
 #!/usr/bin/env node
-// Puts the library that cargo builds in the places where Node looks for it.
+// Puts the library that cargo builds where Node looks for it.
 //
-// usage: packages.mjs place FOLDER   copies the library from FOLDER to the folder of package.json
+// usage: packages.mjs copy FOLDER   copies the library from FOLDER to the folder of package.json
 //        packages.mjs pack FOLDER [NOTICES]   packs the package and that of this platform into FOLDER.
 //                                    NOTICES is a file with the licences of the linked libraries.
 //
@@ -27,13 +27,13 @@ const HERE = fileURLToPath(new URL('.', import.meta.url))
 const LICENSE = join(HERE, '../../LICENSE')
 const TARGET = `${process.platform}-${process.arch}${process.platform === 'linux' ? '-gnu' : ''}`
 const MODULE = `fencelock.${TARGET}.node`
-const PLACED = join(HERE, process.env.FENCELOCK_NODE_MODULE || MODULE)
+const MODULE_PATH = join(HERE, process.env.FENCELOCK_NODE_MODULE || MODULE)
 
-function place(folder) {
+function copy(folder) {
   const library = `libfencelock_node.${process.platform === 'darwin' ? 'dylib' : 'so'}`
   // The module must be a new file, because running processes have loaded the old one.
-  rmSync(PLACED, { force: true })
-  cpSync(join(folder, library), PLACED)
+  rmSync(MODULE_PATH, { force: true })
+  cpSync(join(folder, library), MODULE_PATH)
 }
 
 function pack(folder, notices) {
@@ -55,7 +55,7 @@ function pack(folder, notices) {
 
     const platform = join(scratch, 'platform')
     cpSync(join(HERE, 'npm', TARGET), platform, { recursive: true })
-    cpSync(PLACED, join(platform, MODULE))
+    cpSync(MODULE_PATH, join(platform, MODULE))
     if (notices && existsSync(notices)) cpSync(notices, join(platform, basename(notices)))
 
     for (const source of [main, platform]) {
@@ -69,9 +69,9 @@ function pack(folder, notices) {
 }
 
 const [command, folder, notices] = process.argv.slice(2)
-if (command === 'place' && folder) place(folder)
+if (command === 'copy' && folder) copy(folder)
 else if (command === 'pack' && folder) pack(folder, notices)
 else {
-  console.error('usage: packages.mjs place|pack FOLDER')
+  console.error('usage: packages.mjs copy|pack FOLDER')
   process.exitCode = 2
 }

@@ -4,13 +4,13 @@ use fencelock::{CallTimeout, Client, ErrorKind, Lease, LockOptions};
 use rustix::process::Signal;
 use tokio::sync::oneshot;
 
-use crate::exit::Failure;
-use crate::options::Patience;
-use crate::place;
+use crate::connect;
+use crate::exit::CliError;
+use crate::options::WaitOptions;
 use crate::signals::Signals;
 
 /// The result of waiting for the lock.
-pub(crate) enum Outcome {
+pub(crate) enum AcquireOutcome {
     Held(Lease),
     /// Another program holds the lock.
     Busy,
@@ -19,14 +19,14 @@ pub(crate) enum Outcome {
 }
 
 /// Connects, unless a signal arrives first.
-pub(crate) async fn connect(
+pub(crate) async fn connect_or_interrupt(
     url: &str,
     signals: &mut Signals,
-) -> Result<Result<Client, Signal>, Failure> {
+) -> Result<Result<Client, Signal>, CliError> {
     tokio::select! {
         biased;
-        signal = signals.next_end() => Ok(Err(signal)),
-        client = place::connect(url) => client.map(Ok),
+        signal = signals.next_fatal() => Ok(Err(signal)),
+        client = connect::connect(url) => client.map(Ok),
     }
 }
 
@@ -34,13 +34,13 @@ pub(crate) async fn acquire(
     client: &Client,
     name: &str,
     options: LockOptions,
-    patience: &Patience,
+    wait_options: &WaitOptions,
     signals: &mut Signals,
-) -> Result<Outcome, Failure> {
-    let lock = client.lock_with(name, options.timeout(patience.limit()))?;
-    let (told, mut interrupted) = oneshot::channel();
+) -> Result<AcquireOutcome, CliError> {
+    let lock = client.lock_with(name, options.timeout(wait_options.timeout()))?;
+    let (sender, mut interrupted) = oneshot::channel();
     let interruption = async {
-        let _ = told.send(signals.next_end().await);
+        let _ = sender.send(signals.next_fatal().await);
     };
     let acquired = lock.acquire_unless(CallTimeout::NotGiven, interruption).await;
     // A signal at the last moment counts too, so that the command doesn't start in vain.
@@ -49,11 +49,11 @@ pub(crate) async fn acquire(
             lease.skip_min_hold();
             let _ = lease.release().await;
         }
-        return Ok(Outcome::Interrupted(signal));
+        return Ok(AcquireOutcome::Interrupted(signal));
     }
     match acquired {
-        Ok(lease) => Ok(Outcome::Held(lease)),
-        Err(error) if error.kind() == ErrorKind::Timeout => Ok(Outcome::Busy),
+        Ok(lease) => Ok(AcquireOutcome::Held(lease)),
+        Err(error) if error.kind() == ErrorKind::Timeout => Ok(AcquireOutcome::Busy),
         Err(error) => Err(error.into()),
     }
 }

@@ -4,36 +4,36 @@ use fencelock::{Client, LockInfo, LockState};
 use fencelock_shared::model::{self, ToModel};
 use serde::Serialize;
 
-use crate::exit::{CONFLICT, End, Failure, SUCCESS, USAGE};
+use crate::exit::{CONFLICT, CliError, Exit, SUCCESS, USAGE};
 use crate::options::Break;
 use crate::output;
-use crate::{place, time};
+use crate::{connect, time};
 
 /// The state of the lock before the command, and the result.
 #[derive(Serialize)]
-struct Broken {
+struct BreakReport {
     #[serde(flatten)]
     lock: model::LockInfo,
     broken: bool,
 }
 
-pub(crate) async fn r#break(url: &str, options: &Break) -> Result<End, Failure> {
-    let client = place::connect(url).await?;
+pub(crate) async fn r#break(url: &str, options: &Break) -> Result<Exit, CliError> {
+    let client = connect::connect(url).await?;
     let broken = ask_and_break(&client, options).await;
     client.close().await;
     broken
 }
 
-async fn ask_and_break(client: &Client, options: &Break) -> Result<End, Failure> {
+async fn ask_and_break(client: &Client, options: &Break) -> Result<Exit, CliError> {
     let name = &options.name;
     let lock = client.inspect(name).await?;
     if lock.state != LockState::Free && !options.yes {
         match output::ask(&question(&lock)) {
             Some(true) => {}
-            Some(false) => return Ok(End::Code(CONFLICT)),
+            Some(false) => return Ok(Exit::Code(CONFLICT)),
             None => {
                 let text = "there is no terminal to ask on; --yes breaks the lock without asking";
-                return Err(Failure::new(USAGE, text));
+                return Err(CliError::new(USAGE, text));
             }
         }
         // The user confirmed these holders, and may have taken a while to answer.
@@ -41,19 +41,19 @@ async fn ask_and_break(client: &Client, options: &Break) -> Result<End, Failure>
         if !owners(&now).eq(owners(&lock)) {
             let what = if now.owner.is_none() { "was released" } else { "changed hands" };
             let text = format!("lock {name:?} {what} meanwhile; nothing was broken");
-            return Err(Failure::new(CONFLICT, text));
+            return Err(CliError::new(CONFLICT, text));
         }
     }
     // If the lock was free, the user wasn't asked. Then don't break a lease that was granted just
     // now.
     let broken =
         (lock.state != LockState::Free || options.yes) && client.force_release(name).await?;
-    if options.form.json {
-        output::json(&Broken { lock: lock.to_model(), broken })?;
+    if options.format.json {
+        output::json(&BreakReport { lock: lock.to_model(), broken })?;
     } else if !broken {
-        output::complain(&format!("lock {name:?} is free"));
+        output::report(&format!("lock {name:?} is free"));
     }
-    Ok(End::Code(if broken { SUCCESS } else { CONFLICT }))
+    Ok(Exit::Code(if broken { SUCCESS } else { CONFLICT }))
 }
 
 fn owners(lock: &LockInfo) -> impl Iterator<Item = &str> {
@@ -62,9 +62,9 @@ fn owners(lock: &LockInfo) -> impl Iterator<Item = &str> {
 
 fn question(lock: &LockInfo) -> String {
     let holder = output::holder(lock).unwrap_or_else(|| "another program".to_owned());
-    let held = lock.held.map(|held| format!(" for {}", time::show(held))).unwrap_or_default();
+    let held = lock.held.map(|held| format!(" for {}", time::format(held))).unwrap_or_default();
     format!(
-        "{:?} is held by {holder}{held}, who may go on working for a while. Break it?",
+        "{:?} is held by {holder}{held}, which may keep working for a while. Break it?",
         lock.name
     )
 }

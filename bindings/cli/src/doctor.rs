@@ -5,22 +5,22 @@ use std::fmt::Write as _;
 use fencelock::{Guarantee, Safety};
 use fencelock_shared::model::ToModel;
 
-use crate::exit::{CONFLICT, End, Failure, SUCCESS};
-use crate::options::Form;
-use crate::{output, place};
+use crate::exit::{CONFLICT, CliError, Exit, SUCCESS};
+use crate::options::OutputFormat;
+use crate::{connect, output};
 
-pub(crate) async fn doctor(url: &str, form: &Form) -> Result<End, Failure> {
-    let client = place::connect(url).await?;
+pub(crate) async fn doctor(url: &str, format: &OutputFormat) -> Result<Exit, CliError> {
+    let client = connect::connect(url).await?;
     let found = client.guarantees().await;
     client.close().await;
     let found = found?;
-    if form.json {
+    if format.json {
         output::print(&format!("{}\n", found.to_json()))?;
     } else {
         output::print(&text(&found))?;
     }
     let is_risk = |guarantee: &Guarantee| guarantee.safety == Safety::Risk;
-    Ok(End::Code(if found.iter().any(is_risk) { CONFLICT } else { SUCCESS }))
+    Ok(Exit::Code(if found.iter().any(is_risk) { CONFLICT } else { SUCCESS }))
 }
 
 fn text(found: &[Guarantee]) -> String {

@@ -1,4 +1,4 @@
-//! Exit codes, and the end of this process.
+//! Exit codes, and exiting with them.
 
 use std::process::ExitCode;
 
@@ -15,40 +15,40 @@ pub(crate) const UNAVAILABLE: u8 = 69;
 pub(crate) const INTERNAL: u8 = 70;
 pub(crate) const SYSTEM: u8 = 71;
 pub(crate) const LOST: u8 = 75;
-pub(crate) const LOST_AT_THE_END: u8 = 76;
-pub(crate) const REFUSED: u8 = 77;
+pub(crate) const LOST_AT_RELEASE: u8 = 76;
+pub(crate) const AUTH_FAILED: u8 = 77;
 pub(crate) const UNSUPPORTED: u8 = 78;
 /// This code and the next one are the same as in the shell, env(1), nohup(1) and timeout(1).
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 pub(crate) const NOT_FOUND: u8 = 127;
-const SIGNALLED: u8 = 128;
+const SIGNAL_BASE: u8 = 128;
 
 /// The exit codes that only `run` has, for `--help` and the manual.
-pub(crate) const RUN_CODES: &[(&str, &str)] = &[
-    ("0 to 255", "that of the command; 128 + n if signal n ended it"),
+pub(crate) const RUN_EXIT_CODES: &[(&str, &str)] = &[
+    ("0 to 255", "the exit code of the command; 128 + n if signal n ended it"),
     ("75", "the lock was lost while the command ran, and the command was stopped"),
-    ("76", "the command succeeded, but the lock turned out to be lost when it was to be released"),
+    ("76", "the command succeeded, but the lock was lost before the release"),
     ("126", "the command was found but cannot be executed"),
     ("127", "the command was not found"),
 ];
-pub(crate) const CODES: &[(&str, &str)] = &[
+pub(crate) const COMMON_EXIT_CODES: &[(&str, &str)] = &[
     (
         "1",
         "the lock is taken: with -n, or after -w SECS (-E sets another code); break: the lock was free; deadlocks: there is one; doctor: locks can be lost",
     ),
     ("64", "an option, a name or the URL is not allowed"),
-    ("65", "what stands at the place of the lock is not a lock; it was left untouched"),
-    ("69", "the server does not answer, or cannot serve locks now"),
-    ("70", "a fault of fencelock"),
-    ("71", "the system refused something, such as a new process"),
-    ("77", "the server refused the credentials, or they lack a right"),
+    ("65", "other data has the key of the lock; fencelock left it untouched"),
+    ("69", "the server does not reply, or cannot serve locks now"),
+    ("70", "a bug in fencelock"),
+    ("71", "a system call failed, such as starting a process"),
+    ("77", "the server rejected the credentials, or a permission is missing"),
     ("78", "a server, URL scheme or stored layout that this version cannot use"),
     ("128 + n", "signal n ended fencelock while it waited; nothing was left behind"),
 ];
 
-/// The way in which the process ends.
+/// How the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Exit {
     Code(u8),
     /// Ends by this signal, so that a shell sees that its script was interrupted.
     Signal(Signal),
@@ -56,37 +56,37 @@ pub(crate) enum End {
 
 /// An exit code, and a message in one line.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     pub(crate) code: u8,
     pub(crate) message: String,
 }
 
-impl Failure {
+impl CliError {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Failure { code, message: message.into() }
+        CliError { code, message: message.into() }
     }
 
     pub(crate) fn system(what: &str, error: impl std::fmt::Display) -> Self {
-        Failure::new(SYSTEM, format!("{what}: {error}"))
+        CliError::new(SYSTEM, format!("{what}: {error}"))
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
-        Failure { code: code_of(error.kind()), message: error.to_string() }
+        CliError { code: exit_code_for(error.kind()), message: error.to_string() }
     }
 }
 
 /// Returns the exit code for an error. `acquire` handles a timeout before, because its code is an
 /// option.
-fn code_of(kind: ErrorKind) -> u8 {
+fn exit_code_for(kind: ErrorKind) -> u8 {
     match kind {
         ErrorKind::Timeout => CONFLICT,
         ErrorKind::Lost => LOST,
         ErrorKind::InvalidArgument => USAGE,
         ErrorKind::Unsupported => UNSUPPORTED,
         ErrorKind::Unavailable => UNAVAILABLE,
-        ErrorKind::AuthFailed => REFUSED,
+        ErrorKind::AuthFailed => AUTH_FAILED,
         ErrorKind::Conflict => NOT_A_LOCK,
         ErrorKind::Cancelled | ErrorKind::Closed | ErrorKind::Forked | ErrorKind::Internal => {
             INTERNAL
@@ -96,20 +96,20 @@ fn code_of(kind: ErrorKind) -> u8 {
 }
 
 /// Returns the exit code that a shell reports for a process ended by this signal.
-pub(crate) fn of_signal(signal: i32) -> u8 {
-    SIGNALLED.saturating_add(u8::try_from(signal).unwrap_or(u8::MAX))
+pub(crate) fn code_for_signal(signal: i32) -> u8 {
+    SIGNAL_BASE.saturating_add(u8::try_from(signal).unwrap_or(u8::MAX))
 }
 
 /// Returns the exit code, or ends the process by a signal. Call this function last.
-pub(crate) fn leave(end: End) -> ExitCode {
+pub(crate) fn finish(end: Exit) -> ExitCode {
     match end {
-        End::Code(code) => ExitCode::from(code),
-        End::Signal(signal) => {
+        Exit::Code(code) => ExitCode::from(code),
+        Exit::Signal(signal) => {
             // The first process of a container can't die of a signal. QUIT would leave a core dump.
             if signal != Signal::QUIT && std::process::id() != 1 {
                 let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
             }
-            ExitCode::from(of_signal(signal.as_raw()))
+            ExitCode::from(code_for_signal(signal.as_raw()))
         }
     }
 }
@@ -121,16 +121,16 @@ mod tests {
     #[test]
     fn every_kind_of_error_has_a_code_and_each_is_documented() {
         for kind in ErrorKind::ALL {
-            let code = code_of(*kind);
+            let code = exit_code_for(*kind);
             let faults = ["CANCELLED", "CLOSED", "FORKED", "INTERNAL"];
             assert_eq!(code == INTERNAL, faults.contains(&kind.code()), "{kind}");
-            let mut documented = RUN_CODES.iter().chain(CODES);
+            let mut documented = RUN_EXIT_CODES.iter().chain(COMMON_EXIT_CODES);
             assert!(documented.any(|(known, _)| *known == code.to_string()), "{kind}");
         }
     }
 
     #[test]
-    fn no_code_of_ours_can_be_taken_for_a_signal_or_a_conflict() {
+    fn exit_codes_are_unique_and_differ_from_those_of_signals_and_conflicts() {
         let ours = [
             USAGE,
             NOT_A_LOCK,
@@ -138,15 +138,15 @@ mod tests {
             INTERNAL,
             SYSTEM,
             LOST,
-            LOST_AT_THE_END,
-            REFUSED,
+            LOST_AT_RELEASE,
+            AUTH_FAILED,
             UNSUPPORTED,
             NOT_EXECUTABLE,
             NOT_FOUND,
         ];
         for (i, code) in ours.iter().enumerate() {
-            assert!(*code > CONFLICT && *code < SIGNALLED && !ours[..i].contains(code), "{code}");
+            assert!(*code > CONFLICT && *code < SIGNAL_BASE && !ours[..i].contains(code), "{code}");
         }
-        assert_eq!(of_signal(15), 143);
+        assert_eq!(code_for_signal(15), 143);
     }
 }

@@ -5,22 +5,22 @@ use std::fmt::Write as _;
 use fencelock::LockInfo;
 use fencelock_shared::model::ToModel;
 
-use crate::exit::{End, Failure, SUCCESS};
+use crate::exit::{CliError, Exit, SUCCESS};
 use crate::options::Inspect;
-use crate::output::{self, plain};
-use crate::{place, time};
+use crate::output::{self, escape};
+use crate::{connect, time};
 
-pub(crate) async fn inspect(url: &str, options: &Inspect) -> Result<End, Failure> {
-    let client = place::connect(url).await?;
+pub(crate) async fn inspect(url: &str, options: &Inspect) -> Result<Exit, CliError> {
+    let client = connect::connect(url).await?;
     let inspected = client.inspect(&options.name).await;
     client.close().await;
     let lock = inspected?;
-    if options.form.json {
+    if options.format.json {
         output::json(&lock.to_model())?;
     } else {
         output::print(&text(&lock))?;
     }
-    Ok(End::Code(SUCCESS))
+    Ok(Exit::Code(SUCCESS))
 }
 
 pub(crate) fn text(lock: &LockInfo) -> String {
@@ -28,7 +28,7 @@ pub(crate) fn text(lock: &LockInfo) -> String {
     let mut row = |what: &str, value: Option<String>| {
         if let Some(value) = value {
             // Writing to a String cannot fail.
-            let _ = writeln!(text, "{what:<9} {}", plain(&value));
+            let _ = writeln!(text, "{what:<9} {}", escape(&value));
         }
     };
     row("name", Some(lock.name.clone()));
@@ -37,8 +37,8 @@ pub(crate) fn text(lock: &LockInfo) -> String {
         row("holder", holder.metadata.clone());
         row("owner", Some(holder.owner.clone()));
         row("token", holder.token.map(|token| token.to_string()));
-        row("held", holder.held.map(time::show));
-        row("ttl left", holder.ttl_left.map(time::show));
+        row("held", holder.held.map(time::format));
+        row("ttl left", holder.ttl_left.map(time::format));
         row(
             "limit",
             holder.limit.map_or(Some("shared".to_owned()), |n| (n > 1).then(|| n.to_string())),
@@ -47,7 +47,7 @@ pub(crate) fn text(lock: &LockInfo) -> String {
     row("queue", Some(lock.queue.len().to_string()));
     for (place, waiter) in lock.queue.iter().enumerate() {
         let who = waiter.metadata.as_deref().unwrap_or(&waiter.owner);
-        let waiting = time::show(waiter.waiting);
+        let waiting = time::format(waiter.waiting);
         row(&format!("{:>5}.", place + 1), Some(format!("{who}, waiting for {waiting}")));
     }
     text

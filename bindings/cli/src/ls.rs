@@ -5,32 +5,31 @@ use fencelock::LockInfo;
 use fencelock_shared::model::ToModel;
 use glob::{Pattern, PatternError};
 
-use crate::exit::{End, Failure, SUCCESS, USAGE};
+use crate::exit::{CliError, Exit, SUCCESS, USAGE};
 use crate::options::Ls;
-use crate::output::{self, plain};
-use crate::{place, time};
+use crate::output::{self, escape};
+use crate::{connect, time};
 
-pub(crate) async fn ls(url: &str, options: &Ls) -> Result<End, Failure> {
-    let pattern = options.pattern.as_deref().map(read).transpose();
-    let pattern = pattern.map_err(|error| {
-        Failure::new(USAGE, format!("the pattern is not allowed: {}", error.msg))
-    })?;
-    let client = place::connect(url).await?;
+pub(crate) async fn ls(url: &str, options: &Ls) -> Result<Exit, CliError> {
+    let pattern = options.pattern.as_deref().map(parse_pattern).transpose();
+    let pattern =
+        pattern.map_err(|error| CliError::new(USAGE, format!("invalid pattern: {}", error.msg)))?;
+    let client = connect::connect(url).await?;
     let listed = client.list().await;
     client.close().await;
     let mut locks = listed?;
     // A name is not a path, so * also matches /.
     locks.retain(|lock| pattern.as_ref().is_none_or(|pattern| pattern.matches(&lock.name)));
-    if options.form.json {
+    if options.format.json {
         output::print(&format!("{}\n", locks.to_json()))?;
     } else if !locks.is_empty() {
         output::print(&format!("{}\n", table(&locks)))?;
     }
-    Ok(End::Code(SUCCESS))
+    Ok(Exit::Code(SUCCESS))
 }
 
 /// Parses a pattern. A name is not a path, so `**` means the same as `*`.
-fn read(pattern: &str) -> Result<Pattern, PatternError> {
+fn parse_pattern(pattern: &str) -> Result<Pattern, PatternError> {
     let mut one = pattern.to_owned();
     while one.contains("**") {
         one = one.replace("**", "*");
@@ -45,13 +44,13 @@ fn table(locks: &[LockInfo]) -> String {
     for lock in locks {
         let shown = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         table.add_row([
-            plain(&lock.name),
+            escape(&lock.name),
             lock.state.as_str().to_owned(),
             shown(lock.token.map(|token| token.to_string())),
-            shown(lock.held.map(time::show)),
-            shown(lock.ttl_left.map(time::show)),
+            shown(lock.held.map(time::format)),
+            shown(lock.ttl_left.map(time::format)),
             lock.queue.len().to_string(),
-            shown(output::holder(lock).map(|holder| plain(&holder))),
+            shown(output::holder(lock).map(|holder| escape(&holder))),
         ]);
     }
     for column in table.column_iter_mut() {

@@ -3,16 +3,17 @@
 //! The core makes all decisions about locks. This crate has the options, processes, signals, exit
 //! codes and output.
 //!
-//! Each of these rules comes from an incident:
+//! Rules of this binding, each of which prevents a known bug:
 //!
 //! - The command is started on the main thread: its death signal comes when that *thread* ends.
-//! - A process is signalled before its status is asked for, because its number may soon belong to
+//! - A process is signalled before it is reaped, because its pid may then belong to
 //!   another process.
 //! - Parents are signalled before children. Otherwise a script starts its next step.
 //! - Control characters of a name are never printed to a terminal.
 
 mod acquire;
 mod r#break;
+mod connect;
 mod deadlocks;
 mod doctor;
 mod exit;
@@ -21,7 +22,6 @@ mod ls;
 mod manual;
 mod options;
 mod output;
-mod place;
 mod run;
 mod signals;
 mod time;
@@ -34,29 +34,29 @@ use clap::{CommandFactory, Parser};
 use fencelock::fence::Dialect;
 use fencelock_shared::{Runtime, log, runtime};
 
-use crate::exit::{End, Failure};
+use crate::exit::{CliError, Exit};
 use crate::options::{Command, Options};
 
 fn main() -> ExitCode {
     let end = match Options::try_parse() {
-        Ok(options) => carry_out(options),
-        Err(error) => options::refused(&error),
+        Ok(options) => execute(options),
+        Err(error) => options::handle_parse_error(&error),
     };
-    let end = end.unwrap_or_else(|failure| {
-        output::complain(&failure.message);
-        End::Code(failure.code)
+    let end = end.unwrap_or_else(|error| {
+        output::report(&error.message);
+        Exit::Code(error.code)
     });
     // Close connections and write warnings before the process ends, even if a signal ends it.
     runtime::close_all();
-    exit::leave(end)
+    exit::finish(end)
 }
 
-fn carry_out(options: Options) -> Result<End, Failure> {
+fn execute(options: Options) -> Result<Exit, CliError> {
     match options.command {
         Command::Completions { shell } => return manual::completions(shell, Options::command()),
         Command::Fence { database } => {
             output::print(&format!("{};\n", database.parse::<Dialect>()?.create_table()))?;
-            return Ok(End::Code(exit::SUCCESS));
+            return Ok(Exit::Code(exit::SUCCESS));
         }
         Command::Man { command } => return manual::page(command.as_deref(), Options::command()),
         _ => {}
@@ -64,12 +64,12 @@ fn carry_out(options: Options) -> Result<End, Failure> {
     log::install(|_, warning| {
         // The code that handles a lost lease reports the loss itself.
         if !warning.starts_with("lease lost") {
-            output::complain(warning);
+            output::report(warning);
         }
     });
     let url = match &options.command {
         Command::Doctor { of: Some(url), .. } => url.clone(),
-        _ => place::url(options.url)?,
+        _ => connect::url(options.url)?,
     };
     if let Command::Top(options) = &options.command {
         return top::top(&url, options);
@@ -82,12 +82,12 @@ fn carry_out(options: Options) -> Result<End, Failure> {
             Command::Inspect(options) => inspect::inspect(&url, &options).await,
             Command::Break(options) => r#break::r#break(&url, &options).await,
             Command::Wait(options) => wait::wait(&url, &options).await,
-            Command::Deadlocks(form) => deadlocks::deadlocks(&url, &form).await,
-            Command::Doctor { form, .. } => doctor::doctor(&url, &form).await,
+            Command::Deadlocks(format) => deadlocks::deadlocks(&url, &format).await,
+            Command::Doctor { format, .. } => doctor::doctor(&url, &format).await,
             Command::Top(_)
             | Command::Fence { .. }
             | Command::Completions { .. }
-            | Command::Man { .. } => Ok(End::Code(exit::SUCCESS)),
+            | Command::Man { .. } => Ok(Exit::Code(exit::SUCCESS)),
         }
     })
 }

@@ -7,14 +7,14 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-use crate::exit::{CODES, End, Failure, RUN_CODES, SUCCESS, USAGE};
+use crate::exit::{COMMON_EXIT_CODES, CliError, Exit, RUN_EXIT_CODES, SUCCESS, USAGE};
 use crate::output;
 
 const ENVIRONMENT: &[(&str, &str)] = &[
     (
         "FENCELOCK_URL",
-        "Where the lock is kept, if --url does not say so. The place for a URL with a password: \
-         a command line is seen by all users of the machine.",
+        "The URL of the locks, unless --url is given. Use it for a URL with a password: \
+         all users of the machine can see a command line.",
     ),
     ("FENCELOCK_NAME", "Set for the command of run: the name of the lock."),
     (
@@ -66,31 +66,31 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("fencelock ls 'nightly*'", "the locks in use, with their holders"),
 ];
 
-pub(crate) fn completions(shell: Shell, mut command: Command) -> Result<End, Failure> {
+pub(crate) fn completions(shell: Shell, mut command: Command) -> Result<Exit, CliError> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "fencelock", &mut script);
     output::print(&String::from_utf8_lossy(&script))?;
-    Ok(End::Code(SUCCESS))
+    Ok(Exit::Code(SUCCESS))
 }
 
 /// Prints the manual page of one command, or of fencelock itself.
-pub(crate) fn page(of: Option<&str>, mut command: Command) -> Result<End, Failure> {
+pub(crate) fn page(of: Option<&str>, mut command: Command) -> Result<Exit, CliError> {
     command.build();
     let page = match of {
         None => command.clone(),
         Some(name) => {
             let found = command.find_subcommand(name);
             let found = found.ok_or_else(|| {
-                Failure::new(USAGE, format!("there is no command {name:?}; see --help"))
+                CliError::new(USAGE, format!("there is no command {name:?}; see --help"))
             })?;
             found.clone()
         }
     };
     let page = Man::new(page).source(format!("fencelock {}", env!("CARGO_PKG_VERSION")));
     let mut text = Vec::new();
-    write(&page, of, &mut text).map_err(|error| Failure::system("manual", error))?;
+    write(&page, of, &mut text).map_err(|error| CliError::system("manual", error))?;
     output::print(&String::from_utf8_lossy(&text))?;
-    Ok(End::Code(SUCCESS))
+    Ok(Exit::Code(SUCCESS))
 }
 
 fn write(page: &Man, of: Option<&str>, text: &mut Vec<u8>) -> std::io::Result<()> {
@@ -106,7 +106,11 @@ fn write(page: &Man, of: Option<&str>, text: &mut Vec<u8>) -> std::io::Result<()
     if is_run {
         section(text, "PROCESSES AND SIGNALS", PROCESSES)?;
     }
-    let codes = if is_run { [RUN_CODES, CODES].concat() } else { CODES.to_vec() };
+    let codes = if is_run {
+        [RUN_EXIT_CODES, COMMON_EXIT_CODES].concat()
+    } else {
+        COMMON_EXIT_CODES.to_vec()
+    };
     section(text, "EXIT STATUS", &codes)?;
     section(text, "ENVIRONMENT", ENVIRONMENT)?;
     if of.is_none() || is_run {

@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use fencelock::LockOptions;
 
-use crate::exit::{CODES, CONFLICT, End, Failure, RUN_CODES, SUCCESS, USAGE};
+use crate::exit::{COMMON_EXIT_CODES, CONFLICT, CliError, Exit, RUN_EXIT_CODES, SUCCESS, USAGE};
 use crate::output;
 use crate::time;
 
@@ -17,7 +17,7 @@ use crate::time;
 /// Redis, MongoDB or ZooKeeper keep the lock for processes on any host. Files keep it for the
 /// processes of one machine.
 #[derive(Parser)]
-#[command(name = "fencelock", version, after_help = codes(&[CODES]), after_long_help = codes(&[CODES]))]
+#[command(name = "fencelock", version, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Options {
     /// URL of the locks: redis://host/, mongodb://host/, zookeeper://host/, file:///dir
     ///
@@ -60,11 +60,11 @@ pub(crate) enum Command {
     Wait(Wait),
     /// Watch the holders and waiters of all locks
     Top(Top),
-    /// Show units of work that wait for each other
+    /// Show threads and tasks that wait for each other
     ///
-    /// A unit is a thread or a task, in any language and on any host. The exit code is 1 if there
+    /// The search covers all languages and hosts. The exit code is 1 if there
     /// is a deadlock.
-    Deadlocks(Form),
+    Deadlocks(OutputFormat),
     /// Show the guarantees of a server, and how to get more
     ///
     /// Checks persistence, memory limits, replicas, clocks and sessions, as far as the server
@@ -75,7 +75,7 @@ pub(crate) enum Command {
         of: Option<String>,
 
         #[command(flatten)]
-        form: Form,
+        format: OutputFormat,
     },
     /// Print the table that transactions under a lock need in your database
     ///
@@ -97,9 +97,9 @@ pub(crate) enum Command {
     },
 }
 
-/// The limits for waiting, with the letters of flock(1).
+/// The options that limit a wait, with the letters of flock(1).
 #[derive(Args)]
-pub(crate) struct Patience {
+pub(crate) struct WaitOptions {
     /// Fail instead of waiting
     #[arg(short, long, visible_alias = "nb")]
     nonblock: bool,
@@ -113,18 +113,18 @@ pub(crate) struct Patience {
     pub(crate) conflict_exit_code: u8,
 }
 
-impl Patience {
+impl WaitOptions {
     /// Returns the timeout. `None` means forever, and zero means one attempt.
-    pub(crate) fn limit(&self) -> Option<Duration> {
+    pub(crate) fn timeout(&self) -> Option<Duration> {
         if self.nonblock { Some(Duration::ZERO) } else { self.wait }
     }
 }
 
 #[derive(Args)]
-#[command(args_override_self = true, after_help = codes(&[RUN_CODES, CODES]), after_long_help = codes(&[RUN_CODES, CODES]))]
+#[command(args_override_self = true, after_help = exit_code_help(&[RUN_EXIT_CODES, COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[RUN_EXIT_CODES, COMMON_EXIT_CODES]))]
 pub(crate) struct Run {
     #[command(flatten)]
-    pub(crate) patience: Patience,
+    pub(crate) wait_options: WaitOptions,
 
     /// Time until a lock expires without renewal. After a crash, waiters wait this long. TIME is
     /// a number with ms, s, m, h, d or no unit (seconds)
@@ -172,19 +172,19 @@ pub(crate) struct Run {
 
 impl Run {
     /// Returns the command to run, with its arguments.
-    pub(crate) fn words(&self) -> Result<&[OsString], Failure> {
-        let words = match self.command.split_first() {
+    pub(crate) fn argv(&self) -> Result<&[OsString], CliError> {
+        let argv = match self.command.split_first() {
             // In `fencelock run -- -name -- CMD`, the first `--` was for the name.
-            Some((first, words)) if first == "--" && !words.is_empty() => words,
+            Some((first, argv)) if first == "--" && !argv.is_empty() => argv,
             _ => &self.command,
         };
-        match words.first() {
+        match argv.first() {
             Some(first) if first.as_encoded_bytes().starts_with(b"-") => {
                 let first = first.to_string_lossy();
                 let text = format!("{first:?} is where the command begins; options go before NAME");
-                Err(Failure::new(USAGE, text))
+                Err(CliError::new(USAGE, text))
             }
-            _ => Ok(words),
+            _ => Ok(argv),
         }
     }
 
@@ -200,27 +200,27 @@ impl Run {
 }
 
 #[derive(Args)]
-#[command(args_override_self = true, after_help = codes(&[CODES]), after_long_help = codes(&[CODES]))]
+#[command(args_override_self = true, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Ls {
     /// Pattern for the names: * is any text, ? is one character, [a-z] is one of these characters
     pub(crate) pattern: Option<String>,
 
     #[command(flatten)]
-    pub(crate) form: Form,
+    pub(crate) format: OutputFormat,
 }
 
 #[derive(Args)]
-#[command(args_override_self = true, after_help = codes(&[CODES]), after_long_help = codes(&[CODES]))]
+#[command(args_override_self = true, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Inspect {
     /// Name of the lock
     pub(crate) name: String,
 
     #[command(flatten)]
-    pub(crate) form: Form,
+    pub(crate) format: OutputFormat,
 }
 
 #[derive(Args)]
-#[command(args_override_self = true, after_help = codes(&[CODES]), after_long_help = codes(&[CODES]))]
+#[command(args_override_self = true, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Break {
     /// Name of the lock
     pub(crate) name: String,
@@ -230,20 +230,20 @@ pub(crate) struct Break {
     pub(crate) yes: bool,
 
     #[command(flatten)]
-    pub(crate) form: Form,
+    pub(crate) format: OutputFormat,
 }
 
 #[derive(Args)]
-#[command(args_override_self = true, after_help = codes(&[CODES]), after_long_help = codes(&[CODES]))]
+#[command(args_override_self = true, after_help = exit_code_help(&[COMMON_EXIT_CODES]), after_long_help = exit_code_help(&[COMMON_EXIT_CODES]))]
 pub(crate) struct Wait {
     /// Name of the lock
     pub(crate) name: String,
 
     #[command(flatten)]
-    pub(crate) patience: Patience,
+    pub(crate) wait_options: WaitOptions,
 
     #[command(flatten)]
-    pub(crate) form: Form,
+    pub(crate) format: OutputFormat,
 }
 
 #[derive(Args)]
@@ -257,45 +257,45 @@ pub(crate) struct Top {
     pub(crate) once: bool,
 
     #[command(flatten)]
-    pub(crate) form: Form,
+    pub(crate) format: OutputFormat,
 }
 
 #[derive(Args)]
-pub(crate) struct Form {
+pub(crate) struct OutputFormat {
     /// Print JSON, for programs
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 /// Formats exit codes for the end of a help text.
-fn codes(tables: &[&[(&str, &str)]]) -> String {
+fn exit_code_help(tables: &[&[(&str, &str)]]) -> String {
     let rows = tables.iter().flat_map(|table| table.iter());
     let lines = rows.map(|(code, meaning)| format!("  {code:<9} {meaning}"));
     format!("Exit codes:\n{}", lines.collect::<Vec<_>>().join("\n"))
 }
 
 /// Prints help and version on standard output. Turns any other message of clap into one line.
-pub(crate) fn refused(error: &clap::Error) -> Result<End, Failure> {
+pub(crate) fn handle_parse_error(error: &clap::Error) -> Result<Exit, CliError> {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             output::print(&error.render().to_string())?;
-            Ok(End::Code(SUCCESS))
+            Ok(Exit::Code(SUCCESS))
         }
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
-            Err(Failure::new(USAGE, "no command given; `fencelock --help` lists them"))
+            Err(CliError::new(USAGE, "no command given; `fencelock --help` lists them"))
         }
         _ => {
             let text = error.render().to_string();
             let text = text.strip_prefix("error: ").unwrap_or(&text);
             let message = text.split("\n\n").next().unwrap_or(text);
-            let message: Vec<&str> = message.split_whitespace().map(without_url).collect();
-            Err(Failure::new(USAGE, format!("{}; see --help", message.join(" "))))
+            let message: Vec<&str> = message.split_whitespace().map(redact_url).collect();
+            Err(CliError::new(USAGE, format!("{}; see --help", message.join(" "))))
         }
     }
 }
 
 /// Hides a URL, because it may contain a password.
-fn without_url(word: &str) -> &str {
+fn redact_url(word: &str) -> &str {
     if word.contains("://") { "(a URL)" } else { word }
 }
 
@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_options_fit_together() {
+    fn clap_accepts_the_definitions() {
         Options::command().debug_assert();
     }
 }

@@ -11,7 +11,7 @@ use signal_hook::low_level::siginfo::{Cause, Origin};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// The handled signals, besides CHLD. By default, all but the last three end the process.
-const TAKEN: [Signal; 10] = [
+const HANDLED_SIGNALS: [Signal; 10] = [
     Signal::HUP,
     Signal::INT,
     Signal::QUIT,
@@ -26,29 +26,30 @@ const TAKEN: [Signal; 10] = [
 
 /// A signal that arrived.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct ReceivedSignal {
     pub(crate) signal: Signal,
     /// The process that sent it. `None` if the kernel did, which is mostly for a terminal.
     pub(crate) sender: Option<i32>,
 }
 
 /// The stream of all signals that this process gets.
-pub(crate) struct Signals(UnboundedReceiver<Arrival>);
+pub(crate) struct Signals(UnboundedReceiver<ReceivedSignal>);
 
 impl Signals {
     /// Starts to handle signals. An ignored signal stays ignored, here and in the command, because
     /// nohup(1) and the background jobs of a script rely on it.
     pub(crate) fn listen() -> io::Result<Self> {
-        let taken = TAKEN.iter().map(|signal| signal.as_raw()).filter(|&raw| !is_ignored(raw));
+        let handled =
+            HANDLED_SIGNALS.iter().map(|signal| signal.as_raw()).filter(|&raw| !is_ignored(raw));
         // Handle CHLD even if it was ignored. Otherwise the system discards the child's exit code.
-        let taken = taken.chain([Signal::CHILD.as_raw()]);
-        let mut signals = SignalsInfo::<WithOrigin>::new(taken)?;
+        let handled = handled.chain([Signal::CHILD.as_raw()]);
+        let mut signals = SignalsInfo::<WithOrigin>::new(handled)?;
         let (sender, receiver) = unbounded_channel();
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
-            unblock_child();
+            unblock_sigchld();
             while !sender.is_closed() {
-                in_order(&mut signals, |arrival| {
-                    let _ = sender.send(arrival);
+                forward_in_order(&mut signals, |received| {
+                    let _ = sender.send(received);
                 });
             }
         })?;
@@ -56,23 +57,23 @@ impl Signals {
     }
 
     /// Returns the next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Arrival {
+    pub(crate) async fn next(&mut self) -> ReceivedSignal {
         match self.0.recv().await {
-            Some(arrival) => arrival,
+            Some(received) => received,
             None => std::future::pending().await,
         }
     }
 
     /// Returns all signals that have arrived until now.
-    pub(crate) async fn arrived(&mut self) -> Vec<Arrival> {
-        // All signals under way arrive before this one. If another CHLD is under way too, the two
+    pub(crate) async fn arrived(&mut self) -> Vec<ReceivedSignal> {
+        // All pending signals arrive before this CHLD. If another CHLD is pending too, the two
         // arrive as one.
         let _ = kill_process(getpid(), Signal::CHILD);
         let mut arrived = Vec::new();
         loop {
-            let arrival = self.next().await;
-            arrived.push(arrival);
-            if arrival.signal == Signal::CHILD {
+            let received = self.next().await;
+            arrived.push(received);
+            if received.signal == Signal::CHILD {
                 return arrived;
             }
         }
@@ -80,18 +81,18 @@ impl Signals {
 
     /// Returns the next signal that must end this process, while there is no command that could get
     /// it. Cancel-safe.
-    pub(crate) async fn next_end(&mut self) -> Signal {
+    pub(crate) async fn next_fatal(&mut self) -> Signal {
         loop {
-            if let Some(signal) = self.next().await.ends_us() {
+            if let Some(signal) = self.next().await.into_fatal() {
                 return signal;
             }
         }
     }
 }
 
-impl Arrival {
+impl ReceivedSignal {
     /// Handles a signal while there is no command. Returns it if it must end this process.
-    pub(crate) fn ends_us(self) -> Option<Signal> {
+    pub(crate) fn into_fatal(self) -> Option<Signal> {
         match self.signal {
             Signal::TSTP => stop(),
             Signal::CONT | Signal::WINCH | Signal::CHILD => {}
@@ -100,57 +101,61 @@ impl Arrival {
         None
     }
 
-    fn of(origin: &Origin) -> Option<Self> {
+    fn from_origin(origin: &Origin) -> Option<Self> {
         let signal = Signal::from_named_raw(origin.signal)?;
         let sender = match origin.cause {
             Cause::Kernel => None,
             _ => origin.process.map(|process| process.pid),
         };
-        Some(Arrival { signal, sender })
+        Some(ReceivedSignal { signal, sender })
     }
 }
 
 /// Waits for signals and passes them on, each CHLD after all signals that came before it.
 ///
 /// The signals are read in the order of their numbers. An INT may arrive just after the INTs were
-/// read, and before a CHLD that is then read first. A second look finds the INT.
-fn in_order(signals: &mut SignalsInfo<WithOrigin>, mut pass_on: impl FnMut(Arrival)) {
+/// read, and before a CHLD that is then read first. A second pass finds the INT.
+fn forward_in_order(
+    signals: &mut SignalsInfo<WithOrigin>,
+    mut forward: impl FnMut(ReceivedSignal),
+) {
     let mut children = Vec::new();
-    let mut look = signals.wait();
+    let mut batch = signals.wait();
     loop {
         let known = children.len();
-        for arrival in look.by_ref().filter_map(|origin| Arrival::of(&origin)) {
-            match arrival.signal {
-                Signal::CHILD => children.push(arrival),
-                _ => pass_on(arrival),
+        for received in batch.by_ref().filter_map(|origin| ReceivedSignal::from_origin(&origin)) {
+            match received.signal {
+                Signal::CHILD => children.push(received),
+                _ => forward(received),
             }
         }
         if children.len() == known {
             break;
         }
-        look = signals.pending();
+        batch = signals.pending();
     }
-    children.into_iter().for_each(pass_on);
+    children.into_iter().for_each(forward);
 }
 
 /// Stops this process until another process continues it, as TSTP does without a handler. The
 /// system ignores the stop if there is no shell that could continue the process.
 pub(crate) fn stop() {
-    let mut ours = MaybeUninit::<libc::sigaction>::zeroed();
-    // SAFETY: `ours` has room for the present action, which is restored afterwards. Zeroes are the
-    // default action. The signal goes to this thread, so it takes effect before the call returns.
+    let mut previous = MaybeUninit::<libc::sigaction>::zeroed();
+    // SAFETY: `previous` has room for the present action, which is restored afterwards. Zeroes are
+    // the default action. The signal goes to this thread, so it takes effect before the call
+    // returns.
     unsafe {
         let default = MaybeUninit::<libc::sigaction>::zeroed();
-        if libc::sigaction(libc::SIGTSTP, default.as_ptr(), ours.as_mut_ptr()) == 0 {
+        if libc::sigaction(libc::SIGTSTP, default.as_ptr(), previous.as_mut_ptr()) == 0 {
             libc::raise(libc::SIGTSTP);
-            libc::sigaction(libc::SIGTSTP, ours.as_ptr(), std::ptr::null_mut());
+            libc::sigaction(libc::SIGTSTP, previous.as_ptr(), std::ptr::null_mut());
         }
     }
 }
 
 /// Unblocks CHLD in this thread. The program that started fencelock may have blocked it, and
 /// fencelock would then miss the end of the command.
-fn unblock_child() {
+fn unblock_sigchld() {
     let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
     // SAFETY: the set is initialised before it is used, and null asks for no old set.
     unsafe {

@@ -6,7 +6,7 @@ use fencelock_shared::duration::from_seconds;
 
 /// Parses a number with an optional unit. The default is seconds, as in flock(1) and sleep(1).
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let allowed = "a number with ms, s, m, h, d or no unit (seconds), such as 0.5, 30s or 2h";
+    let expected = "a number with ms, s, m, h, d or no unit (seconds), such as 0.5, 30s or 2h";
     let split = text.find(|c: char| c.is_ascii_alphabetic() && !matches!(c, 'e' | 'E'));
     let (number, unit) = text.split_at(split.unwrap_or(text.len()));
     let factor = match unit {
@@ -15,14 +15,14 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         "m" => 60.0,
         "h" => 3600.0,
         "d" => 86400.0,
-        _ => return Err(format!("expected {allowed}")),
+        _ => return Err(format!("expected {expected}")),
     };
-    let number: f64 = number.parse().map_err(|_| format!("expected {allowed}"))?;
-    from_seconds(number * factor, "it", allowed).map_err(|error| error.to_string())
+    let number: f64 = number.parse().map_err(|_| format!("expected {expected}"))?;
+    from_seconds(number * factor, "it", expected).map_err(|error| error.to_string())
 }
 
 /// Formats a duration for people, with about three digits.
-pub(crate) fn show(time: Duration) -> String {
+pub(crate) fn format(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0 => format!("{} ms", time.as_millis()),
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g10_times_are_read_as_written_and_nonsense_is_refused() {
+    fn g10_durations_are_parsed_and_invalid_ones_are_rejected() {
         for (text, millis) in [
             ("0", Some(0)),
             ("1", Some(1000)),
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_shown_short() {
+    fn durations_are_formatted_with_about_three_digits() {
         for (millis, text) in [
             (7, "7 ms"),
             (1500, "1.5 s"),
@@ -76,7 +76,7 @@ mod tests {
             (3_660_000, "1 h 1 min"),
             (90_000_000, "1 d 1 h"),
         ] {
-            assert_eq!(show(Duration::from_millis(millis)), text);
+            assert_eq!(format(Duration::from_millis(millis)), text);
         }
     }
 }

@@ -12,37 +12,41 @@ use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table, TableState};
 use ratatui::{DefaultTerminal, Frame};
 
-use crate::exit::{End, Failure, SUCCESS};
+use crate::exit::{CliError, Exit, SUCCESS};
 use crate::options::Top;
-use crate::output::{self, plain};
-use crate::{inspect, place, time};
+use crate::output::{self, escape};
+use crate::{connect, inspect, time};
 
 const HEADER: [&str; 6] = ["NAME", "WAITING", "LONGEST", "HELD", "HOLDER", "NEXT"];
 /// The longest delay between a key press and its effect.
-const MOMENT: Duration = Duration::from_millis(50);
+const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) fn top(url: &str, options: &Top) -> Result<End, Failure> {
+pub(crate) fn top(url: &str, options: &Top) -> Result<Exit, CliError> {
     let runtime = Runtime::current()?;
-    let client = runtime.block_on(place::connect(url))?;
+    let client = runtime.block_on(connect::connect(url))?;
     if options.once {
         let mut locks = runtime.block_on(client.list())?;
         sort(&mut locks);
-        let text = if options.form.json { format!("{}\n", locks.to_json()) } else { once(&locks) };
+        let text = if options.format.json {
+            format!("{}\n", locks.to_json())
+        } else {
+            plain_table(&locks)
+        };
         output::print(&text)?;
-        return Ok(End::Code(SUCCESS));
+        return Ok(Exit::Code(SUCCESS));
     }
-    let mut terminal = ratatui::try_init().map_err(|e| Failure::system("the terminal", e))?;
+    let mut terminal = ratatui::try_init().map_err(|e| CliError::system("the terminal", e))?;
     let ended = watch(&mut terminal, runtime, &client, options.every);
     ratatui::restore();
-    ended.map_err(|e| Failure::system("the terminal", e))
+    ended.map_err(|e| CliError::system("the terminal", e))
 }
 
 /// Sorts by the longest wait, then by the longest hold.
 fn sort(locks: &mut [LockInfo]) {
-    locks.sort_by_key(|lock| std::cmp::Reverse((longest(lock), lock.held)));
+    locks.sort_by_key(|lock| std::cmp::Reverse((longest_wait(lock), lock.held)));
 }
 
-fn longest(lock: &LockInfo) -> Option<Duration> {
+fn longest_wait(lock: &LockInfo) -> Option<Duration> {
     lock.queue.iter().map(|waiter| waiter.waiting).max()
 }
 
@@ -51,16 +55,16 @@ fn cells(lock: &LockInfo) -> [String; 6] {
     let others = lock.holders.len().saturating_sub(1);
     let more = if others > 0 { format!(" and {others} more") } else { String::new() };
     [
-        plain(&lock.name),
+        escape(&lock.name),
         lock.queue.len().to_string(),
-        shown(longest(lock).map(time::show)),
-        shown(lock.held.map(time::show)),
-        shown(lock.holders.first().map(|holder| plain(&holder.to_string()) + &more)),
-        shown(lock.queue.first().map(|waiter| plain(&waiter.to_string()))),
+        shown(longest_wait(lock).map(time::format)),
+        shown(lock.held.map(time::format)),
+        shown(lock.holders.first().map(|holder| escape(&holder.to_string()) + &more)),
+        shown(lock.queue.first().map(|waiter| escape(&waiter.to_string()))),
     ]
 }
 
-fn once(locks: &[LockInfo]) -> String {
+fn plain_table(locks: &[LockInfo]) -> String {
     let rows: Vec<_> =
         std::iter::once(HEADER.map(str::to_owned)).chain(locks.iter().map(cells)).collect();
     let widths: Vec<_> = widths(&rows);
@@ -78,21 +82,21 @@ fn widths(rows: &[[String; 6]]) -> Vec<usize> {
 
 /// The state of the screen.
 #[derive(Default)]
-struct Screen {
+struct TopScreen {
     locks: Vec<LockInfo>,
     /// The error of the last request, if it failed.
     error: Option<String>,
     filter: String,
     is_typing: bool,
     selected: TableState,
-    /// The lock that is shown alone.
-    only: Option<String>,
+    /// The name of the lock whose details fill the screen.
+    detail_of: Option<String>,
 }
 
-/// An action that a key press starts outside the screen.
+/// The effect of a key press on the main loop.
 #[derive(Debug, PartialEq, Eq)]
-enum Wish {
-    Nothing,
+enum KeyAction {
+    Continue,
     Quit,
 }
 
@@ -101,33 +105,35 @@ fn watch(
     runtime: &Runtime,
     client: &Client,
     every: Duration,
-) -> std::io::Result<End> {
-    let mut screen = Screen::default();
+) -> std::io::Result<Exit> {
+    let mut screen = TopScreen::default();
     loop {
         let begun = Instant::now();
         let mut listing = Box::pin(client.list());
         let mut is_listed = false;
         // A slow or unreachable server must not delay a key press.
         while !is_listed || begun.elapsed() < every {
-            if !is_listed && let Some(found) = runtime.block_on_for(MOMENT, listing.as_mut()) {
+            if !is_listed
+                && let Some(found) = runtime.block_on_for(INPUT_POLL_INTERVAL, listing.as_mut())
+            {
                 is_listed = true;
                 screen.show(found);
             }
             terminal.draw(|frame| screen.draw(frame))?;
-            if event::poll(if is_listed { MOMENT } else { Duration::ZERO })?
+            if event::poll(if is_listed { INPUT_POLL_INTERVAL } else { Duration::ZERO })?
                 && let Event::Key(key) = event::read()?
-                && screen.press(key) == Wish::Quit
+                && screen.press(key) == KeyAction::Quit
             {
-                return Ok(End::Code(SUCCESS));
+                return Ok(Exit::Code(SUCCESS));
             }
             if runtime::check_open().is_err() {
-                return Ok(End::Code(SUCCESS));
+                return Ok(Exit::Code(SUCCESS));
             }
         }
     }
 }
 
-impl Screen {
+impl TopScreen {
     fn show(&mut self, found: Result<Vec<LockInfo>>) {
         match found {
             Ok(mut locks) => {
@@ -143,12 +149,12 @@ impl Screen {
         self.locks.iter().filter(|lock| lock.name.contains(&self.filter)).collect()
     }
 
-    fn press(&mut self, key: KeyEvent) -> Wish {
+    fn press(&mut self, key: KeyEvent) -> KeyAction {
         if key.kind == KeyEventKind::Release {
-            return Wish::Nothing;
+            return KeyAction::Continue;
         }
         if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
-            return Wish::Quit;
+            return KeyAction::Quit;
         }
         if self.is_typing {
             match key.code {
@@ -160,22 +166,22 @@ impl Screen {
                 }
                 _ => self.is_typing = false,
             }
-            return Wish::Nothing;
+            return KeyAction::Continue;
         }
         match key.code {
-            KeyCode::Char('q') => return Wish::Quit,
-            KeyCode::Char('/') => (self.is_typing, self.only) = (true, None),
-            KeyCode::Esc if self.only.is_some() => self.only = None,
+            KeyCode::Char('q') => return KeyAction::Quit,
+            KeyCode::Char('/') => (self.is_typing, self.detail_of) = (true, None),
+            KeyCode::Esc if self.detail_of.is_some() => self.detail_of = None,
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Down | KeyCode::Char('j') => self.selected.select_next(),
             KeyCode::Up | KeyCode::Char('k') => self.selected.select_previous(),
             KeyCode::Enter => {
                 let lock = self.visible().get(self.selected.selected().unwrap_or(0)).copied();
-                self.only = lock.map(|lock| lock.name.clone());
+                self.detail_of = lock.map(|lock| lock.name.clone());
             }
             _ => {}
         }
-        Wish::Nothing
+        KeyAction::Continue
     }
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
@@ -183,17 +189,17 @@ impl Screen {
             Layout::vertical([Constraint::Length(1), Constraint::Min(1), Constraint::Length(1)])
                 .areas(frame.area());
         frame.render_widget(Line::from(self.summary()).bold(), head);
-        match self.only.clone() {
+        match self.detail_of.clone() {
             Some(name) => {
                 let lock = self.locks.iter().find(|lock| lock.name == name);
-                let free = || format!("{} is free now\n", plain(&name));
+                let free = || format!("{} is free now\n", escape(&name));
                 frame.render_widget(Paragraph::new(lock.map_or_else(free, inspect::text)), body);
             }
             None => self.draw_table(frame, body),
         }
         let keys = match &self.error {
-            Some(error) => Line::from(plain(error)).red(),
-            None if self.is_typing => Line::from(format!("/{}_", plain(&self.filter))),
+            Some(error) => Line::from(escape(error)).red(),
+            None if self.is_typing => Line::from(format!("/{}_", escape(&self.filter))),
             None => Line::from("q quit   / filter   ↑↓ Enter one lock   Esc back").dim(),
         };
         frame.render_widget(keys, foot);
@@ -204,7 +210,7 @@ impl Screen {
         let waiting: usize = self.locks.iter().map(|lock| lock.queue.len()).sum();
         let filter = match self.filter.as_str() {
             "" => String::new(),
-            filter => format!(", only those with {:?}", plain(filter)),
+            filter => format!(", only those with {:?}", escape(filter)),
         };
         format!("{held} locks held, {waiting} waiting{filter}")
     }
@@ -229,18 +235,18 @@ mod tests {
 
     use super::*;
 
-    fn press(screen: &mut Screen, code: KeyCode) -> Wish {
+    fn press(screen: &mut TopScreen, code: KeyCode) -> KeyAction {
         screen.press(KeyEvent::new(code, KeyModifiers::NONE))
     }
 
-    fn shown(screen: &mut Screen) -> String {
+    fn shown(screen: &mut TopScreen) -> String {
         let mut terminal = Terminal::new(TestBackend::new(100, 12)).unwrap();
         terminal.draw(|frame| screen.draw(frame)).unwrap();
         terminal.backend().to_string()
     }
 
     /// Returns a screen with the locks of a real client, because tests can't construct their types.
-    fn screen() -> Screen {
+    fn screen() -> TopScreen {
         use fencelock::blocking::Client;
         let client = Client::connect("memory:").unwrap();
         let (a, b) = (client.lock("orders/1").unwrap(), client.lock("users/2").unwrap());
@@ -249,7 +255,7 @@ mod tests {
         while client.inspect("users/2").unwrap().queue.is_empty() {
             std::thread::yield_now();
         }
-        let mut screen = Screen::default();
+        let mut screen = TopScreen::default();
         screen.show(client.list());
         client.close();
         waiting.join().unwrap();
@@ -257,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_waited_for_stands_first_and_keys_lead_to_one_lock() {
+    fn locks_with_waiters_come_first_and_keys_select_one_lock() {
         let mut screen = screen();
         let text = shown(&mut screen);
         assert!(text.contains("2 locks held, 1 waiting"), "{text}");
@@ -268,11 +274,11 @@ mod tests {
         press(&mut screen, KeyCode::Char('/'));
         "ordq"
             .chars()
-            .for_each(|c| assert_eq!(press(&mut screen, KeyCode::Char(c)), Wish::Nothing));
+            .for_each(|c| assert_eq!(press(&mut screen, KeyCode::Char(c)), KeyAction::Continue));
         press(&mut screen, KeyCode::Backspace);
         press(&mut screen, KeyCode::Enter);
         let text = shown(&mut screen);
         assert!(text.contains("orders/1") && !text.contains("users/2"), "{text}");
-        assert_eq!(press(&mut screen, KeyCode::Char('q')), Wish::Quit);
+        assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Quit);
     }
 }

@@ -1,5 +1,5 @@
-//! Gives the numbers of a [`Client`] to the recorder of the crate [`metrics`], and so to Prometheus,
-//! OpenTelemetry and others.
+//! Exports the stats of a [`Client`] to the recorder of the crate [`metrics`], and so to
+//! Prometheus, OpenTelemetry and others.
 //!
 //! ```
 //! # async fn run() -> fencelock::Result<()> {
@@ -16,12 +16,13 @@ use fencelock::engine::Engine;
 use fencelock::{Client, Histogram, Result, Stats};
 use metrics::{counter, gauge, histogram};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Gives the numbers of the client to the recorder once a second, until you close the client.
+/// Exports the stats of the client to the recorder once a second, until you close the client.
 ///
-/// Install the recorder first. The metrics are `fencelock.wait_time` and `fencelock.use_time` in seconds,
-/// `fencelock.pending_requests`, `fencelock.leases`, `fencelock.lost` and `fencelock.renewal.failures`.
+/// Install the recorder first. The metrics are `fencelock.wait_time` and `fencelock.use_time` in
+/// seconds, `fencelock.pending_requests`, `fencelock.leases`, `fencelock.lost` and
+/// `fencelock.renewal.failures`.
 ///
 /// # Errors
 ///
@@ -29,25 +30,25 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub fn install(client: &Client) -> Result<()> {
     let client = client.clone();
     drop(Engine::current()?.spawn(async move {
-        let mut known = Known::default();
+        let mut exporter = Exporter::default();
         loop {
-            // Read this first, so that the last round records the final numbers.
+            // Read this first, so that the last round records the final stats.
             let is_closed = client.is_closed();
-            client.stats().iter().for_each(|stats| known.record(stats));
+            client.stats().iter().for_each(|stats| exporter.record(stats));
             if is_closed {
                 return;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(EXPORT_INTERVAL).await;
         }
     }));
     Ok(())
 }
 
-/// The number of spans that the recorder has of each bucket, and their total length.
+/// Remembers the count and sum that each bucket had at the last export, by group and outcome.
 #[derive(Default)]
-struct Known(HashMap<(String, &'static str), Vec<(u64, Duration)>>);
+struct Exporter(HashMap<(String, &'static str), Vec<(u64, Duration)>>);
 
-impl Known {
+impl Exporter {
     fn record(&mut self, stats: &Stats) {
         let group = || stats.group.clone();
         for (outcome, time) in &stats.wait_time {
@@ -65,7 +66,7 @@ impl Known {
         counter!("fencelock.renewal.failures", "group" => group()).absolute(stats.renewal_failures);
     }
 
-    /// Records the new spans of each bucket with their average length.
+    /// Records the new samples of each bucket, each with their average duration.
     fn add(
         &mut self,
         stats: &Stats,
@@ -73,13 +74,13 @@ impl Known {
         time: &Histogram,
         recorder: &metrics::Histogram,
     ) {
-        let known = self.0.entry((stats.group.clone(), outcome)).or_default();
-        known.resize(time.buckets.len(), (0, Duration::ZERO));
-        for ((count, sum), bucket) in known.iter_mut().zip(&time.buckets) {
-            let fresh = bucket.count - *count;
-            if fresh > 0 {
-                let average = (bucket.sum - *sum).as_secs_f64() / fresh as f64;
-                recorder.record_many(average, fresh as usize);
+        let exported = self.0.entry((stats.group.clone(), outcome)).or_default();
+        exported.resize(time.buckets.len(), (0, Duration::ZERO));
+        for ((count, sum), bucket) in exported.iter_mut().zip(&time.buckets) {
+            let new_count = bucket.count - *count;
+            if new_count > 0 {
+                let average = (bucket.sum - *sum).as_secs_f64() / new_count as f64;
+                recorder.record_many(average, new_count as usize);
             }
             (*count, *sum) = (bucket.count, bucket.sum);
         }

@@ -1,6 +1,6 @@
 //! Tests the output of a recorder.
 
-// A test that cannot go on has failed.
+// A panic in a helper function fails the test, as it should.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use fencelock::Client;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
-/// Adds the recorder's new values to `found`: every new span, and the latest value of other
+/// Adds the recorder's new values to `found`: every new sample, and the latest value of other
 /// metrics.
 fn read(snapshotter: &Snapshotter, found: &mut HashMap<String, Vec<f64>>) {
     for (key, _, _, value) in snapshotter.snapshot().into_vec() {
@@ -25,7 +25,7 @@ fn read(snapshotter: &Snapshotter, found: &mut HashMap<String, Vec<f64>>) {
 }
 
 #[tokio::test]
-async fn the_numbers_reach_the_recorder_and_each_span_once() {
+async fn the_stats_reach_the_recorder_and_each_sample_counts_once() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     recorder.install().unwrap();

@@ -4,33 +4,33 @@
 
 const { InvalidArgumentError } = require('./errors.js')
 
-function refuse(value, what, wanted) {
+function wrongType(value, what, expected) {
   const found = value === null ? 'null' : typeof value
-  throw new InvalidArgumentError(`${what} must be ${wanted}, not ${found}`)
+  throw new InvalidArgumentError(`${what} must be ${expected}, not ${found}`)
 }
 
 function text(value, what) {
-  if (typeof value !== 'string') refuse(value, what, 'a string')
+  if (typeof value !== 'string') wrongType(value, what, 'a string')
   // Half a surrogate pair would silently become another name on its way to UTF-8.
   if (!value.isWellFormed()) throw new InvalidArgumentError(`${what} cannot be written as UTF-8`)
   return value
 }
 
 function number(value, what) {
-  return typeof value === 'number' ? value : refuse(value, what, 'a number of milliseconds')
+  return typeof value === 'number' ? value : wrongType(value, what, 'a number of milliseconds')
 }
 
 function count(value, what) {
-  return typeof value === 'number' ? value : refuse(value, what, 'a whole number')
+  return typeof value === 'number' ? value : wrongType(value, what, 'a whole number')
 }
 
 function flag(value, what) {
-  return typeof value === 'boolean' ? value : refuse(value, what, 'a boolean')
+  return typeof value === 'boolean' ? value : wrongType(value, what, 'a boolean')
 }
 
 function signal(value, what) {
   const is = typeof value?.aborted === 'boolean' && typeof value.addEventListener === 'function'
-  return is ? value : refuse(value, what, 'an AbortSignal')
+  return is ? value : wrongType(value, what, 'an AbortSignal')
 }
 
 /**
@@ -40,7 +40,7 @@ function signal(value, what) {
 function options(given, known) {
   const read = {}
   if (given === undefined || given === null) return read
-  if (typeof given !== 'object') refuse(given, 'options', 'an object')
+  if (typeof given !== 'object') wrongType(given, 'options', 'an object')
   for (const [key, value] of Object.entries(given)) {
     if (!Object.hasOwn(known, key)) {
       const allowed = Object.keys(known).join(', ')
@@ -51,4 +51,4 @@ function options(given, known) {
   return read
 }
 
-module.exports = { text, number, count, flag, signal, options, refuse }
+module.exports = { text, number, count, flag, signal, options, wrongType }

@@ -8,24 +8,24 @@ const { fromNative } = require('./errors.js')
 
 const WARNING = 'FencelockWarning'
 
-/** The promises of the calls under way. */
+/** The promises of the calls in flight. */
 const pending = new Map()
 
-const bridge = new native.Bridge(() => hear(warn))
+const bridge = new native.Bridge(() => deliver(warn))
 
 /** Takes new warnings and ended calls from the native module. */
-function hear(warn) {
+function deliver(warn) {
   const { ended, warnings = [] } = bridge.drain()
   // The ended calls come first, because a listener for warnings may throw. Otherwise their results
   // would be lost, and their leases would stay held.
-  for (const { number, value, failure } of ended) {
-    const { resolve, reject } = pending.get(number)
-    pending.delete(number)
-    if (failure === undefined) resolve(value)
-    else reject(failure)
+  for (const { id, value, error } of ended) {
+    const { resolve, reject } = pending.get(id)
+    pending.delete(id)
+    if (error === undefined) resolve(value)
+    else reject(error)
   }
-  for (const { fault, message } of warnings) {
-    warn(fault ? `${message} (please report it)` : message)
+  for (const { isBug, message } of warnings) {
+    warn(isBug ? `${message} (please report it)` : message)
   }
 }
 
@@ -44,8 +44,8 @@ function warnNow(message) {
 }
 
 /** Returns a promise for the end of a call. It rejects with a failure of the native module. */
-function ended(number) {
-  return new Promise((resolve, reject) => pending.set(number, { resolve, reject }))
+function completion(id) {
+  return new Promise((resolve, reject) => pending.set(id, { resolve, reject }))
 }
 
 /** Begins a call and waits for its end. */
@@ -60,14 +60,14 @@ async function call(begin) {
 
 /** Makes a blocking call and returns its result. */
 function callSync(make) {
-  let reply
+  let result
   try {
-    reply = make()
+    result = make()
   } catch (failure) {
     throw fromNative(failure)
   }
-  if (reply?.code !== undefined) throw fromNative(reply)
-  return reply
+  if (result?.code !== undefined) throw fromNative(result)
+  return result
 }
 
 let closesAtExit = false
@@ -78,8 +78,8 @@ function closeAtExit() {
   closesAtExit = true
   process.once('exit', () => {
     native.closeAll()
-    hear(warnNow)
+    deliver(warnNow)
   })
 }
 
-module.exports = { bridge, call, callSync, closeAtExit, ended, warn }
+module.exports = { bridge, call, callSync, closeAtExit, completion, warn }

@@ -7,7 +7,7 @@ const { ClosedError } = require('./errors.js')
 const { fromJson } = require('./json.js')
 const { Lock } = require('./lock.js')
 
-const CLIENT = {
+const CLIENT_OPTIONS = {
   connectTimeout: check.number,
   requestTimeout: check.number,
   lazy: check.flag,
@@ -23,7 +23,7 @@ const CLIENT = {
   sentinelUser: check.text,
   sentinelPassword: check.text,
 }
-const LOCK = {
+const LOCK_OPTIONS = {
   timeout: check.number,
   ttl: check.number,
   renew: check.flag,
@@ -36,18 +36,21 @@ const LOCK = {
 }
 
 async function connect(url, options) {
-  const given = arguments_(url, options)
+  const given = connectArguments(url, options)
   return new Client(await call(() => native.connect(bridge, false, ...given)))
 }
 
 function connectSync(url, options) {
-  const given = arguments_(url, options)
+  const given = connectArguments(url, options)
   return new Client(callSync(() => native.connect(bridge, true, ...given)))
 }
 
-function arguments_(url, options) {
+function connectArguments(url, options) {
   const to = url === undefined || url === null ? undefined : check.text(url, 'url')
-  const { connectTimeout, requestTimeout, longestTtl, ...others } = check.options(options, CLIENT)
+  const { connectTimeout, requestTimeout, longestTtl, ...others } = check.options(
+    options,
+    CLIENT_OPTIONS,
+  )
   if (longestTtl !== undefined) others.longestTtlMs = longestTtl
   const nameInUrl = (name) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
   const texts = Object.entries(others).map(([name, value]) => [nameInUrl(name), String(value)])
@@ -56,7 +59,7 @@ function arguments_(url, options) {
 }
 
 /** Throws any error but `ClosedError`, because an ending process closes all clients by itself. */
-function refuseUnlessClosed(error) {
+function throwUnlessClosed(error) {
   if (!(error instanceof ClosedError)) throw error
 }
 
@@ -73,7 +76,7 @@ class Client {
   }
 
   lockAll(names, options) {
-    if (!Array.isArray(names)) check.refuse(names, 'names', 'an array of strings')
+    if (!Array.isArray(names)) check.wrongType(names, 'names', 'an array of strings')
     return this.#lock(
       names.map((name) => check.text(name, 'name')),
       options,
@@ -81,7 +84,7 @@ class Client {
   }
 
   #lock(names, options) {
-    const given = check.options(options, LOCK)
+    const given = check.options(options, LOCK_OPTIONS)
     return new Lock(callSync(() => this.#native.lock(names, given)))
   }
 
@@ -121,7 +124,7 @@ class Client {
     try {
       await call(() => this.#native.close(bridge, false))
     } catch (error) {
-      refuseUnlessClosed(error)
+      throwUnlessClosed(error)
     }
   }
 
@@ -129,7 +132,7 @@ class Client {
     try {
       callSync(() => this.#native.close(bridge, true))
     } catch (error) {
-      refuseUnlessClosed(error)
+      throwUnlessClosed(error)
     }
   }
 

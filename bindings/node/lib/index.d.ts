@@ -3,7 +3,7 @@
 /** The version of this package. */
 export const version: string
 
-/** The address of the locks, and the time limits for the server. Times are in milliseconds. */
+/** The address of the locks, and the timeouts for the server. Times are in milliseconds. */
 export interface ClientOptions {
   /** The limit for making the first connection: 1 ms to 1 h, default 5000. */
   connectTimeout?: number
@@ -32,7 +32,7 @@ export interface ClientOptions {
    * fencelock's exclude each other.
    */
   nodeLayout?: 'curator' | 'kazoo' | 'curator-rw' | 'kazoo-rw' | 'plain'
-  /** A PEM file with certificate authorities, in place of the system's (Redis, ZooKeeper). */
+  /** A PEM file with certificate authorities, instead of the system's (Redis, ZooKeeper). */
   tlsCa?: string
   /** A PEM file with the client's certificate (Redis, ZooKeeper). */
   tlsCert?: string
@@ -82,7 +82,7 @@ export interface LockOptions {
   group?: string
 }
 
-/** The time limit of a wait. */
+/** The timeout of a wait. */
 export interface WaitOptions {
   /**
    * Milliseconds, at most 10 years. 0 = one attempt, which can succeed. The default is the lock's
@@ -91,7 +91,7 @@ export interface WaitOptions {
   timeout?: number
 }
 
-/** The time limit of a wait, and a signal that ends it. */
+/** The timeout of a wait, and a signal that ends it. */
 export interface AcquireOptions extends WaitOptions {
   /** Ends the wait when it is aborted. The call then rejects with the signal's reason. */
   signal?: AbortSignal
@@ -151,14 +151,14 @@ export class Client implements AsyncDisposable, Disposable {
   list(): Promise<LockInfo[]>
 
   /**
-   * Returns the numbers of this client in this process, by group of locks. No I/O.
+   * Returns the stats of this client in this process, by group of locks. No I/O.
    * `fencelock/opentelemetry` exports them.
    */
   stats(): Stats[]
 
   /**
    * Returns the deployment's guarantees: do locks survive a restart, a full memory, a failover? It
-   * asks the servers. Some servers don't answer every question.
+   * asks the servers. Some servers don't reveal everything.
    */
   guarantees(): Promise<Guarantee[]>
 
@@ -218,7 +218,7 @@ export class Lock {
    * If the lease was lost, the call rejects with LockLostError. If `body` threw an error too, the
    * call rejects with that error, and the loss is its last `cause`.
    *
-   * If the backend doesn't answer the release, you get a warning instead of an error. The release
+   * If the backend doesn't reply to the release, you get a warning instead of an error. The release
    * then continues in the background until the deadline.
    */
   using<T>(body: (lease: Lease) => T | PromiseLike<T>, options?: AcquireOptions): Promise<T>
@@ -293,7 +293,7 @@ export class Lease implements AsyncDisposable, Disposable {
 
   /**
    * A signal that is aborted with a LockLostError when the lease is lost. That happens by the
-   * deadline, even if the server doesn't answer, as soon as the event loop is free. A release never
+   * deadline, even if the server doesn't reply, as soon as the event loop is free. A release never
    * aborts it.
    */
   readonly signal: AbortSignal
@@ -307,7 +307,7 @@ export class Lease implements AsyncDisposable, Disposable {
    * Sets the lease to a full ttl from now. You need it only with `renew: false`.
    *
    * Rejects with LockLostError when the lock is no longer yours, and with ClosedError. Rejects with
-   * UnavailableError when the backend doesn't answer; the lease then lasts until its deadline.
+   * UnavailableError when the backend doesn't reply; the lease then lasts until its deadline.
    */
   renew(): Promise<void>
 
@@ -329,7 +329,7 @@ export class Lease implements AsyncDisposable, Disposable {
    * call it again: after a success it does nothing, after an error it asks the backend again.
    *
    * Rejects with LockLostError when the lease had ended before. Rejects with UnavailableError when
-   * the backend doesn't answer; the release then continues in the background until the deadline.
+   * the backend doesn't reply; the release then continues in the background until the deadline.
    */
   release(): Promise<void>
 
@@ -413,7 +413,7 @@ export interface WaiterInfo {
   trace: string | null
 }
 
-/** The numbers of the locks of one group, since the client connected. */
+/** The stats of the locks of one group, since the client connected. */
 export interface Stats {
   /** The option `group` of the locks, or their names up to the last `/`. */
   group: string
@@ -435,23 +435,23 @@ export interface Stats {
   useTime: Histogram
 }
 
-/** Spans of time, sorted into buckets. */
+/** Durations, sorted into buckets. */
 export interface Histogram {
-  /** The number of all spans. */
+  /** The number of all samples. */
   count: number
-  /** The length of all spans together, in milliseconds. */
+  /** The sum of all samples, in milliseconds. */
   sumMs: number
-  /** The buckets, the shortest spans first. */
+  /** The buckets, the shortest durations first. */
   buckets: Bucket[]
 }
 
-/** Spans of about the same length. */
+/** Samples of about the same duration. */
 export interface Bucket {
-  /** The longest span in this bucket, in milliseconds; null for the last bucket. */
+  /** The longest duration in this bucket, in milliseconds; null for the last bucket. */
   upToMs: number | null
-  /** The number of spans. */
+  /** The number of samples. */
   count: number
-  /** Their total length in milliseconds. */
+  /** Their sum in milliseconds. */
   sumMs: number
 }
 
@@ -490,12 +490,12 @@ export class FencelockError extends Error {
   readonly code: ErrorCode
 }
 
-/** The wait for the lock reached its time limit. It leaves nothing behind. */
+/** The wait for the lock reached its timeout. It leaves nothing behind. */
 export class LockTimeoutError extends FencelockError {
   /** `TIMEOUT`, always. */
   readonly code: 'TIMEOUT'
   /**
-   * The holder at that time; null if the lock was just free, or the backend didn't answer in time.
+   * The holder at that time; null if the lock was just free, or the backend didn't reply in time.
    */
   readonly holder: HolderInfo | null
   /** The number of waiters ahead of this one in the queue. */
@@ -540,7 +540,7 @@ export class UnsupportedError extends FencelockError {
   readonly code: 'UNSUPPORTED'
 }
 
-/** The backend didn't answer, or can't serve locks now. */
+/** The backend didn't reply, or can't serve locks now. */
 export class UnavailableError extends FencelockError {
   /** `UNAVAILABLE`, always. */
   readonly code: 'UNAVAILABLE'
@@ -552,13 +552,13 @@ export class AuthFailedError extends FencelockError {
   readonly code: 'AUTH_FAILED'
 }
 
-/** The backend has something else in the place of the lock. It was left untouched. */
+/** The backend has other data under the key of the lock. fencelock left it untouched. */
 export class ConflictError extends FencelockError {
   /** `CONFLICT`, always. */
   readonly code: 'CONFLICT'
 }
 
-/** A fault of fencelock. */
+/** A bug in fencelock. */
 export class InternalError extends FencelockError {
   /** `INTERNAL`, always. */
   readonly code: 'INTERNAL'

@@ -1,7 +1,7 @@
 'use strict'
 
 const { inspect } = require('node:util')
-const { bridge, call, callSync, ended, warn } = require('./calls.js')
+const { bridge, call, callSync, completion, warn } = require('./calls.js')
 const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('./errors.js')
 const { transaction } = require('./transaction.js')
 
@@ -43,9 +43,9 @@ class Lease {
   }
 
   get signal() {
-    this.#loss ??= new Loss(this.#native)
+    this.#loss ??= new LossSignal(this.#native)
     // The event loop may have been too busy to notice the loss.
-    if (this.#native.lost) this.#loss.tell()
+    if (this.#native.lost) this.#loss.abort()
     return this.#loss.signal
   }
 
@@ -59,21 +59,21 @@ class Lease {
 
   async transaction(pool, body) {
     callSync(() => this.#native.checkTransaction())
-    const holder = {
+    const leaseSource = {
       name: this.name,
       acquire: async () => {
         this.check()
         return this
       },
       release: () => {}, // the owner of the lease does that
-      refused: () => {
+      onRejected: () => {
         const what = 'another holder has been in the database since this lease began'
         throw new LockLostError(
           `lock ${JSON.stringify(this.name)}: ${what}; the transaction was rolled back`,
         )
       },
     }
-    return transaction(holder, pool, body)
+    return transaction(leaseSource, pool, body)
   }
 
   async release() {
@@ -85,7 +85,7 @@ class Lease {
   }
 
   async [Symbol.asyncDispose]() {
-    const error = await leave(this)
+    const error = await releaseAtEnd(this)
     if (error !== undefined) throw error
   }
 
@@ -93,7 +93,7 @@ class Lease {
     try {
       this.releaseSync()
     } catch (error) {
-      if (judge(error) !== undefined) throw error
+      if (releaseErrorToThrow(error) !== undefined) throw error
     }
   }
 
@@ -106,49 +106,49 @@ class Lease {
  * Waits for the loss of a lease. It must not refer to the lease, not even in a closure. Otherwise a
  * forgotten lease would never be collected, and its warning would never appear.
  */
-class Loss {
-  #abort = new AbortController()
+class LossSignal {
+  #controller = new AbortController()
   #name
 
   constructor(native) {
     this.#name = native.name
-    let number
+    let id
     try {
-      number = native.ended(bridge)
+      id = native.ended(bridge)
     } catch {
       return // the process is ending
     }
-    this.#await(number)
+    this.#await(id)
   }
 
-  #await(number) {
-    ended(number).then(
-      (lost) => lost && this.tell(),
+  #await(id) {
+    completion(id).then(
+      (lost) => lost && this.abort(),
       () => {}, // the process is ending
     )
   }
 
   get signal() {
-    return this.#abort.signal
+    return this.#controller.signal
   }
 
-  tell() {
+  abort() {
     if (this.signal.aborted) return
     const what = 'the lease is lost; others may hold the lock now, so stop what it protects'
-    this.#abort.abort(new LockLostError(`lock ${JSON.stringify(this.#name)}: ${what}`))
+    this.#controller.abort(new LockLostError(`lock ${JSON.stringify(this.#name)}: ${what}`))
   }
 }
 
 /** Releases a lease at the end of a block. Returns the error that the block must not hide. */
-async function leave(lease) {
+async function releaseAtEnd(lease) {
   try {
     await lease.release()
   } catch (error) {
-    return judge(error)
+    return releaseErrorToThrow(error)
   }
 }
 
-function judge(error) {
+function releaseErrorToThrow(error) {
   // The lease belongs to another process, or closing the client has released it.
   if (error instanceof ForkedError || error instanceof ClosedError) return undefined
   if (error instanceof UnavailableError) {
@@ -164,16 +164,16 @@ async function using(lease, body) {
   try {
     result = await body(lease)
   } catch (error) {
-    attach(error, await leave(lease))
+    attachLoss(error, await releaseAtEnd(lease))
     throw error
   }
-  const error = await leave(lease)
+  const error = await releaseAtEnd(lease)
   if (error !== undefined) throw error
   return result
 }
 
 /** Attaches a loss to the error of the body, as its last cause. */
-function attach(thrown, loss) {
+function attachLoss(thrown, loss) {
   if (loss === undefined) return
   // The body threw this very loss.
   if (thrown instanceof LockLostError && thrown.message === loss.message) return

@@ -5,12 +5,12 @@ const { inspect } = require('node:util')
 const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
-const { asUnit, caller, link } = require('./caller.js')
+const { asTask, caller, link } = require('./caller.js')
 const { Lease, using } = require('./lease.js')
 const { transaction } = require('./transaction.js')
 
-const WAIT = { timeout: check.number, signal: check.signal }
-const WAIT_SYNC = { timeout: check.number }
+const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
+const ACQUIRE_SYNC_OPTIONS = { timeout: check.number }
 
 /** A name plus options. See index.d.ts next to this file. */
 class Lock {
@@ -25,28 +25,28 @@ class Lock {
   }
 
   async acquire(options) {
-    const { timeout, signal } = check.options(options, WAIT)
+    const { timeout, signal } = check.options(options, ACQUIRE_OPTIONS)
     if (signal !== undefined) return this.#acquireUnless(timeout, signal)
-    return new Lease(await this.#acquired(timeout))
+    return new Lease(await this.#acquireNative(timeout))
   }
 
-  async #acquired(timeout, cancel) {
-    const [unit, trace] = caller(false)
-    const begin = () => this.#native.acquire(bridge, false, timeout, cancel, unit, trace)
+  async #acquireNative(timeout, cancel) {
+    const [taskId, trace] = caller(false)
+    const begin = () => this.#native.acquire(bridge, false, timeout, cancel, taskId, trace)
     const lease = await call(begin)
     link(lease)
     return lease
   }
 
   async #acquireUnless(timeout, signal) {
-    callSync(() => native.checkWait(timeout))
+    callSync(() => native.checkTimeout(timeout))
     if (signal.aborted) throw signal.reason
     const cancel = new native.Cancel()
     // `onabort` belongs to the user, and another listener could suppress an ordinary listener.
     const listener = addAbortListener(signal, () => cancel.cancel())
     let lease
     try {
-      lease = await this.#acquired(timeout, cancel)
+      lease = await this.#acquireNative(timeout, cancel)
     } catch (error) {
       throw signal.aborted ? signal.reason : error
     } finally {
@@ -65,10 +65,10 @@ class Lock {
   }
 
   acquireSync(options) {
-    const { timeout } = check.options(options, WAIT_SYNC)
-    const [unit, trace] = caller(true)
+    const { timeout } = check.options(options, ACQUIRE_SYNC_OPTIONS)
+    const [taskId, trace] = caller(true)
     const lease = callSync(() =>
-      this.#native.acquire(bridge, true, timeout, undefined, unit, trace),
+      this.#native.acquire(bridge, true, timeout, undefined, taskId, trace),
     )
     link(lease)
     return new Lease(lease)
@@ -80,14 +80,14 @@ class Lock {
   }
 
   async using(body, options) {
-    if (typeof body !== 'function') check.refuse(body, 'what to run', 'a function')
-    return asUnit(async () => using(await this.acquire(options), body))
+    if (typeof body !== 'function') check.wrongType(body, 'body', 'a function')
+    return asTask(async () => using(await this.acquire(options), body))
   }
 
   async transaction(pool, body, options) {
-    const { timeout, signal } = check.options(options, WAIT)
+    const { timeout, signal } = check.options(options, ACQUIRE_OPTIONS)
     callSync(() => this.#native.checkTransaction())
-    const holder = {
+    const leaseSource = {
       name: this.name,
       timeout: timeout ?? this.#native.timeout ?? undefined,
       signal,
@@ -95,9 +95,9 @@ class Lock {
       // The release runs in the background. The commit is valid, and an error now would make the
       // caller repeat the transaction.
       release: (lease) => lease.release().catch(() => {}),
-      refused: () => {}, // the next attempt acquires the lock again
+      onRejected: () => {}, // the next attempt acquires the lock again
     }
-    return transaction(holder, pool, body)
+    return transaction(leaseSource, pool, body)
   }
 
   [inspect.custom]() {

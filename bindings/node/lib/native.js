@@ -9,14 +9,14 @@ const { join } = require('node:path')
 
 const platform = `${process.platform}-${process.arch}`
 
-function built() {
+function loadLocalBuild() {
   const module = `fencelock.${platform}${process.platform === 'linux' ? '-gnu' : ''}.node`
   const file = join(__dirname, '..', process.env.FENCELOCK_NODE_MODULE || module)
   // Webpack warns about a plain `require` if it can't read the argument.
   return existsSync(file) ? createRequire(__filename)(file) : undefined
 }
 
-function installed() {
+function loadPlatformPackage() {
   // Bundlers resolve each of these names. They accept a missing package only inside a `try`.
   try {
     switch (platform) {
@@ -38,7 +38,7 @@ function installed() {
   throw new Error(`fencelock has no binary for ${platform}`)
 }
 
-const native = built() ?? installed()
+const native = loadLocalBuild() ?? loadPlatformPackage()
 const { version } = require('../package.json')
 if (native.version() !== version) {
   throw new Error(

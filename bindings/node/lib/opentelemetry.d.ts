@@ -2,7 +2,7 @@ import type { MeterProvider } from '@opentelemetry/api'
 import type { Client } from './index.js'
 
 /**
- * Exports the numbers of a client to OpenTelemetry, by group of locks.
+ * Exports the stats of a client to OpenTelemetry, by group of locks.
  *
  * From then on, each lock that you acquire in an active span carries the trace of that span. The
  * span links to the trace that held the lock before.

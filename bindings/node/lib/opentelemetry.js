@@ -1,19 +1,19 @@
 'use strict'
 
-// Numbers and traces for OpenTelemetry. See opentelemetry.d.ts next to this file.
+// Metrics and traces for OpenTelemetry. See opentelemetry.d.ts next to this file.
 
 const { metrics, trace } = require('@opentelemetry/api')
 const native = require('./native.js')
 const { version } = require('../package.json')
-const { traceWith } = require('./caller.js')
+const { setTracing } = require('./caller.js')
 
 const SECONDS = { unit: 's', advice: { explicitBucketBoundaries: native.buckets() } }
 
 function instrument(client, options) {
-  traceWith({ active, link })
+  setTracing({ active, link })
   const meter = (options?.meterProvider ?? metrics).getMeter('fencelock', version)
-  const wait = new Replay(meter.createHistogram('fencelock.wait_time', SECONDS))
-  const use = new Replay(meter.createHistogram('fencelock.use_time', SECONDS))
+  const wait = new HistogramExporter(meter.createHistogram('fencelock.wait_time', SECONDS))
+  const use = new HistogramExporter(meter.createHistogram('fencelock.use_time', SECONDS))
   const pending = meter.createObservableUpDownCounter('fencelock.pending_requests')
   const leases = meter.createObservableUpDownCounter('fencelock.leases')
   const lost = meter.createObservableCounter('fencelock.lost')
@@ -37,11 +37,11 @@ function instrument(client, options) {
 }
 
 /**
- * Records spans that were counted elsewhere. Each new span gets the average length of its bucket.
+ * Copies a histogram of the core. Each new sample gets its bucket's average duration.
  */
-class Replay {
+class HistogramExporter {
   #histogram
-  #known = new Map()
+  #exported = new Map()
 
   constructor(histogram) {
     this.#histogram = histogram
@@ -49,12 +49,12 @@ class Replay {
 
   record({ buckets }, labels) {
     const key = JSON.stringify(labels)
-    const before = this.#known.get(key)
-    this.#known.set(key, buckets)
+    const before = this.#exported.get(key)
+    this.#exported.set(key, buckets)
     for (const [index, { count, sumMs }] of buckets.entries()) {
-      const fresh = count - (before?.[index].count ?? 0)
-      const seconds = (sumMs - (before?.[index].sumMs ?? 0)) / fresh / 1000
-      for (let left = fresh; left > 0; left -= 1) this.#histogram.record(seconds, labels)
+      const newCount = count - (before?.[index].count ?? 0)
+      const seconds = (sumMs - (before?.[index].sumMs ?? 0)) / newCount / 1000
+      for (let left = newCount; left > 0; left -= 1) this.#histogram.record(seconds, labels)
     }
   }
 }

@@ -1,8 +1,9 @@
 'use strict'
 
-// Transactions that exclude other holders until the commit. Each transaction begins by raising the
-// lock's fence, a row in the user's database. The fence rejects a holder that was overtaken. It
-// also makes the next holder wait for the commit, even if the lock has expired before.
+// Transactions that exclude other holders until the commit. Each transaction begins by writing its
+// token to the lock's fence, a row in the user's database. The fence rejects a holder that was
+// overtaken. It also makes the next holder wait for the commit, even if the lock has expired
+// before.
 
 const { setTimeout: sleep } = require('node:timers/promises')
 const native = require('./native.js')
@@ -10,13 +11,13 @@ const check = require('./arguments.js')
 const { callSync } = require('./calls.js')
 const { ConflictError, LockLostError, LockTimeoutError, UnsupportedError } = require('./errors.js')
 
-/** Milliseconds for which a call without a time limit tries again to begin its transaction. */
-const PATIENCE = 5000
+/** Milliseconds for which a call without a timeout tries again to begin its transaction. */
+const RETRY_BUDGET_MS = 5000
 
 /** Error codes of a deadlock or a failed serialisation. The transaction can begin again. */
-const RESTART = ['40001', '40P01', 'ER_LOCK_DEADLOCK', 'ER_CHECKREAD']
-const BUSY = ['55P03', 'ER_LOCK_WAIT_TIMEOUT']
-const NO_TABLE = ['42P01', 'ER_NO_SUCH_TABLE']
+const RETRYABLE_CODES = ['40001', '40P01', 'ER_LOCK_DEADLOCK', 'ER_CHECKREAD']
+const BUSY_CODES = ['55P03', 'ER_LOCK_WAIT_TIMEOUT']
+const MISSING_TABLE_CODES = ['42P01', 'ER_NO_SUCH_TABLE']
 
 /** The pool of `pg`. */
 const postgresql = {
@@ -24,7 +25,7 @@ const postgresql = {
   open: (pool) => pool.connect(),
   close: (connection, broken) => connection.release(broken),
   begin: (connection) => connection.query('BEGIN'),
-  mark: () => {},
+  setSavepoint: () => {},
   rollback: (connection) => connection.query('ROLLBACK'),
   async commit(connection) {
     const { command } = await connection.query('COMMIT')
@@ -56,7 +57,7 @@ const mysql = {
     )
   },
   rollback: (connection) => connection.rollback(),
-  mark: (connection) => connection.query('SAVEPOINT fencelock'),
+  setSavepoint: (connection) => connection.query('SAVEPOINT fencelock'),
   // A deadlock rolls back everything, including the fence. COMMIT would keep only the later
   // statements.
   async commit(connection) {
@@ -77,75 +78,75 @@ const mysql = {
   },
 }
 
-function databaseOf(pool) {
+function adapterFor(pool) {
   if (typeof pool?.getConnection === 'function') return mysql
   if (typeof pool?.connect === 'function' && 'totalCount' in pool) return postgresql
-  return check.refuse(pool, 'pool', 'a pool of pg or mysql2/promise')
+  return check.wrongType(pool, 'pool', 'a pool of pg or mysql2/promise')
 }
 
 /**
- * Runs `body` in a transaction under a lease from `holder`. If an attempt fails before `body`
+ * Runs `body` in a transaction under a lease from `leaseSource`. If an attempt fails before `body`
  * begins, and another one can help, it tries again.
  */
-async function transaction(holder, pool, body) {
-  const database = databaseOf(pool)
-  if (typeof body !== 'function') check.refuse(body, 'what to run', 'a function')
+async function transaction(leaseSource, pool, body) {
+  const database = adapterFor(pool)
+  if (typeof body !== 'function') check.wrongType(body, 'body', 'a function')
   pool = pool.promise?.() ?? pool // mysql2 also has pools with callbacks
-  const { name, timeout } = holder
+  const { name, timeout } = leaseSource
   const started = performance.now()
-  let refusals = 0
-  const left = () =>
+  let rejections = 0
+  const timeLeft = () =>
     timeout === undefined ? undefined : Math.max(0, started + timeout - performance.now())
-  for (let pause = 10; ; pause = Math.min(2 * pause, 500)) {
-    const lease = await holder.acquire(left())
+  for (let backoff = 10; ; backoff = Math.min(2 * backoff, 500)) {
+    const lease = await leaseSource.acquire(timeLeft())
     let inBody = false
     let released
-    const raised = (connection) => {
-      holder.signal?.throwIfAborted()
+    const runBody = (connection) => {
+      leaseSource.signal?.throwIfAborted()
       inBody = true
       return body(connection, lease)
     }
     try {
-      return await once(database, pool, name, lease.token, left(), raised)
+      return await runAttempt(database, pool, name, lease.token, timeLeft(), runBody)
     } catch (error) {
       if (inBody) throw error
-      const patient = performance.now() - started < (timeout ?? PATIENCE)
-      if (String(error?.message).includes(native.fenceRefused())) {
-        refusals++
-        if (refusals > 1 && lease.held && !patient)
-          throw await conflict(database, pool, name, lease.token, error)
-        holder.refused()
-      } else if (BUSY.includes(error?.code)) {
+      const mayRetry = performance.now() - started < (timeout ?? RETRY_BUDGET_MS)
+      if (String(error?.message).includes(native.fenceConstraint())) {
+        rejections++
+        if (rejections > 1 && lease.held && !mayRetry)
+          throw await conflictError(database, pool, name, lease.token, error)
+        leaseSource.onRejected()
+      } else if (BUSY_CODES.includes(error?.code)) {
         const what =
           'not acquired in time; the transaction of an earlier holder is still open in the database'
-        if (left() === 0) {
+        if (timeLeft() === 0) {
           throw new LockTimeoutError(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
         }
-      } else if (NO_TABLE.includes(error?.code)) {
+      } else if (MISSING_TABLE_CODES.includes(error?.code)) {
         const what = `its database has no table for the fence. Create it: ${native.fenceTable(database.name)}`
         throw new UnsupportedError(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
-      } else if (!RESTART.includes(error?.code) || !patient) throw error
+      } else if (!RETRYABLE_CODES.includes(error?.code) || !mayRetry) throw error
     } finally {
-      released = holder.release(lease)
+      released = leaseSource.release(lease)
     }
     await released // or the next attempt could time out behind this one
-    await sleep(Math.random() * pause)
+    await sleep(Math.random() * backoff)
   }
 }
 
 /** Runs one transaction on its own connection. Waiters for the lock don't occupy connections. */
-async function once(database, pool, name, token, limit, body) {
+async function runAttempt(database, pool, name, token, limit, body) {
   const connection = await database.open(pool)
-  // If the server ends an idle connection, pg emits an event that would end the process. The next
+  // If the server closes an idle connection, pg emits an event that would end the process. The next
   // query fails in any case.
   const ignore = () => {}
   connection.on('error', ignore)
   let broken
   try {
     await database.begin(connection)
-    const raise = callSync(() => native.fenceSql(database.name, limit))
-    await database.query(connection, raise, name, token)
-    await database.mark(connection)
+    const fenceSql = callSync(() => native.fenceSql(database.name, limit))
+    await database.query(connection, fenceSql, name, token)
+    await database.setSavepoint(connection)
     const result = await body(connection)
     await database.commit(connection)
     return result
@@ -160,7 +161,7 @@ async function once(database, pool, name, token, limit, body) {
   }
 }
 
-async function conflict(database, pool, name, token, cause) {
+async function conflictError(database, pool, name, token, cause) {
   const select = 'SELECT token FROM fencelock_fence WHERE name = :name'
   const [row] = await database.query(pool, select, name)
   const what =

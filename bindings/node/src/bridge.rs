@@ -1,9 +1,9 @@
 //! The bridge that brings the results of calls into one event loop, of the main thread or a worker.
 //!
-//! The event loop reads the answers to its calls itself. If it is busy, the engine does. The results
-//! then wait in a queue here, and a threadsafe function without arguments wakes the event loop. Node
-//! leaks the arguments of such a function if its environment ends first. A leaked lease would be
-//! renewed forever.
+//! The event loop reads the replies to its calls itself. If it is busy, the engine does. The
+//! results then wait in a queue here, and a threadsafe function without arguments wakes the event
+//! loop. Node leaks the arguments of such a function if its environment ends first. A leaked lease
+//! would be renewed forever.
 
 use std::cell::{Cell, OnceCell};
 use std::future::Future;
@@ -19,15 +19,15 @@ use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi::{Env, Status, sys};
 use napi_derive::napi;
 
-use crate::errors::{Failure, Thrown, internal, thrown};
-use crate::value::{Reply, reply};
+use crate::errors::{ErrorData, NativeError, internal, to_native_error};
+use crate::value::{CallResult, to_js};
 use crate::{poll, warnings};
 
-/// The number of a call. It is exact in JavaScript and never used again.
-pub(crate) type Number = f64;
+/// The id of a call. It is exact in JavaScript and never used again.
+pub(crate) type CallId = f64;
 
 /// A function that wakes the event loop, but doesn't keep it alive.
-type Bell = ThreadsafeFunction<(), Unknown<'static>, (), Status, false, true>;
+type Waker = ThreadsafeFunction<(), Unknown<'static>, (), Status, false, true>;
 
 /// An operation of the core that has not begun.
 pub(crate) struct Call {
@@ -44,64 +44,66 @@ impl Call {
     }
 
     /// Lets the process end before this call, which only watches a lease.
-    pub(crate) fn watching(self) -> Self {
+    pub(crate) fn detached(self) -> Self {
         Call { awaited: false, ..self }
     }
 }
 
-/// The queue of one environment.
-pub(crate) struct Queue {
-    bell: Bell,
-    state: Mutex<State>,
+/// The results and warnings that wait for the event loop of one environment.
+pub(crate) struct CompletionQueue {
+    waker: Waker,
+    state: Mutex<QueueState>,
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     /// True once the environment has ended. The queue then accepts nothing more.
     closed: bool,
-    /// True while the event loop reads answers. It takes the results right after that.
-    reading: bool,
-    ended: Vec<(Number, bool, Result<Value>)>,
+    /// True while the event loop reads replies. It takes the results right after that.
+    is_reading: bool,
+    ended: Vec<(CallId, bool, Result<Value>)>,
     warnings: Vec<Warning>,
     /// The clients that this environment has connected. It closes them when it ends.
     clients: Vec<Weak<OpenClient>>,
 }
 
-impl Queue {
-    fn push(&self, number: Number, awaited: bool, outcome: Result<Value>) {
-        self.add(|state| state.ended.push((number, awaited, outcome)));
+impl CompletionQueue {
+    fn push(&self, id: CallId, awaited: bool, outcome: Result<Value>) {
+        self.add(|state| state.ended.push((id, awaited, outcome)));
     }
 
     /// Queues a warning. Returns false if this environment can't show it.
-    pub(crate) fn warn(&self, fault: bool, message: &str) -> bool {
-        self.add(|state| state.warnings.push(Warning { fault, message: message.to_owned() }))
+    pub(crate) fn warn(&self, is_bug: bool, message: &str) -> bool {
+        self.add(|state| state.warnings.push(Warning { is_bug, message: message.to_owned() }))
     }
 
     /// Adds an entry and wakes the event loop. Dropping an undelivered entry releases its lease.
-    fn add(&self, add: impl FnOnce(&mut State)) -> bool {
+    fn add(&self, add: impl FnOnce(&mut QueueState)) -> bool {
         let mut state = self.state();
         if state.closed {
             return false;
         }
-        let rung = state.reading || !state.ended.is_empty() || !state.warnings.is_empty();
+        let is_woken = state.is_reading || !state.ended.is_empty() || !state.warnings.is_empty();
         add(&mut state);
         drop(state);
-        rung || self.bell.call((), ThreadsafeFunctionCallMode::NonBlocking) == Status::Ok
+        is_woken || self.waker.call((), ThreadsafeFunctionCallMode::NonBlocking) == Status::Ok
     }
 
-    /// Reads the answers that have arrived. Returns true if there are results or warnings.
+    /// Reads the replies that have arrived. Returns true if there are results or warnings.
     fn turn(&self, event_loop: &Arc<EventLoop>) -> bool {
-        self.state().reading = true;
+        self.state().is_reading = true;
         event_loop.turn();
         let mut state = self.state();
-        state.reading = false;
+        state.is_reading = false;
         !state.ended.is_empty() || !state.warnings.is_empty()
     }
 
     /// Closes the clients of an ending environment, which releases their leases.
     fn close(&self) {
-        let State { ended, clients, .. } =
-            std::mem::replace(&mut *self.state(), State { closed: true, ..State::default() });
+        let QueueState { ended, clients, .. } = std::mem::replace(
+            &mut *self.state(),
+            QueueState { closed: true, ..QueueState::default() },
+        );
         drop(ended);
         let clients: Vec<_> = clients.iter().filter_map(Weak::upgrade).collect();
         if let Some(runtime) = Runtime::existing().filter(|_| !clients.is_empty()) {
@@ -111,36 +113,36 @@ impl Queue {
         }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> std::sync::MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The result of a call that was begun.
 #[napi(object, object_from_js = false)]
-pub struct Outcome {
-    /// The number of the call.
-    pub number: Number,
+pub struct Completion {
+    /// The id of the call.
+    pub id: CallId,
     /// The value, if the call succeeded.
-    pub value: Reply,
+    pub value: CallResult,
     /// The error, if the call failed.
-    pub failure: Option<Failure>,
+    pub error: Option<ErrorData>,
 }
 
 /// A warning for `process.emitWarning`.
 #[napi(object, object_from_js = false)]
 pub struct Warning {
-    /// True for a fault of fencelock.
-    pub fault: bool,
+    /// True for a bug in fencelock.
+    pub is_bug: bool,
     /// One line.
     pub message: String,
 }
 
 /// The results and warnings since the last call of `drain`.
 #[napi(object, object_from_js = false)]
-pub struct News {
+pub struct Drained {
     /// The calls that have ended.
-    pub ended: Vec<Outcome>,
+    pub ended: Vec<Completion>,
     /// The warnings, or `None` if there are none, as nearly always.
     pub warnings: Option<Vec<Warning>>,
 }
@@ -148,36 +150,36 @@ pub struct News {
 /// The bridge of one environment. All its methods run on that environment's thread.
 #[napi]
 pub struct Bridge {
-    queue: Arc<Queue>,
+    queue: Arc<CompletionQueue>,
     /// The function that the event loop calls after it got results.
-    ring: Arc<FunctionRef<(), Unknown<'static>>>,
-    /// Reads the answers since the first call. `None` if the engine has to read them all.
+    on_wake: Arc<FunctionRef<(), Unknown<'static>>>,
+    /// Reads the replies since the first call. `None` if the engine has to read them all.
     event_loop: OnceCell<Option<Arc<EventLoop>>>,
-    next: Cell<Number>,
-    /// The number of calls under way that must keep the event loop alive.
+    next_id: Cell<CallId>,
+    /// The number of calls in flight that must keep the event loop alive.
     awaited: Cell<usize>,
 }
 
 #[napi]
 impl Bridge {
-    /// Creates a bridge. It calls `ring` in the event loop when `drain` has something to return.
+    /// Creates a bridge. It calls `on_wake` in the event loop when `drain` has something to return.
     #[napi(constructor)]
-    pub fn new(env: Env, ring: Function<'_, (), Unknown<'static>>) -> Result<Self, Thrown> {
-        let bell = ring.build_threadsafe_function().weak::<true>().build();
-        let bell = bell.map_err(|e| internal(&e))?;
-        let queue = Arc::new(Queue { bell, state: Mutex::default() });
+    pub fn new(env: Env, on_wake: Function<'_, (), Unknown<'static>>) -> Result<Self, NativeError> {
+        let waker = on_wake.build_threadsafe_function().weak::<true>().build();
+        let waker = waker.map_err(|e| internal(&e))?;
+        let queue = Arc::new(CompletionQueue { waker, state: Mutex::default() });
         warnings::listen(Arc::downgrade(&queue));
-        let ring = Arc::new(ring.create_ref().map_err(|e| internal(&e))?);
+        let on_wake = Arc::new(on_wake.create_ref().map_err(|e| internal(&e))?);
         let hook = env.add_env_cleanup_hook(queue.clone(), |queue| queue.close());
         hook.map_err(|e| internal(&e))?;
-        let (event_loop, next, awaited) = (OnceCell::new(), Cell::new(1.0), Cell::new(0));
-        Ok(Bridge { queue, ring, event_loop, next, awaited })
+        let (event_loop, next_id, awaited) = (OnceCell::new(), Cell::new(1.0), Cell::new(0));
+        Ok(Bridge { queue, on_wake, event_loop, next_id, awaited })
     }
 
     /// Returns the results and warnings since the last call. It must empty the queue, because only
     /// the first entry of an empty queue wakes the event loop.
     #[napi(catch_unwind)]
-    pub fn drain(&self, env: Env) -> News {
+    pub fn drain(&self, env: Env) -> Drained {
         let (ended, warnings) = {
             let mut state = self.queue.state();
             (std::mem::take(&mut state.ended), std::mem::take(&mut state.warnings))
@@ -187,11 +189,11 @@ impl Bridge {
         if awaited > 0 && self.awaited.get() == 0 {
             self.keep_alive(&env, false);
         }
-        let outcome = |(number, _, outcome): (Number, bool, Result<Value>)| match outcome {
-            Ok(value) => Outcome { number, value: self.reply(value), failure: None },
-            Err(error) => Outcome { number, value: None, failure: Some((&error).into()) },
+        let outcome = |(id, _, outcome): (CallId, bool, Result<Value>)| match outcome {
+            Ok(value) => Completion { id, value: self.to_js(value), error: None },
+            Err(error) => Completion { id, value: None, error: Some((&error).into()) },
         };
-        News {
+        Drained {
             ended: ended.into_iter().map(outcome).collect(),
             warnings: Some(warnings).filter(|warnings| !warnings.is_empty()),
         }
@@ -199,70 +201,75 @@ impl Bridge {
 }
 
 impl Bridge {
-    /// Makes a call on this thread, or begins the call and returns its number.
-    pub(crate) fn make(&self, env: Env, wait: bool, call: Call) -> Result<Reply, Thrown> {
-        if wait {
+    /// Makes a call on this thread, or begins the call and returns its id.
+    pub(crate) fn run(
+        &self,
+        env: Env,
+        blocking: bool,
+        call: Call,
+    ) -> Result<CallResult, NativeError> {
+        if blocking {
             // The error is returned, because a thrown one has no field for the holder of the lock.
             let outcome = operation::wait(call.work);
             return Ok(outcome.map_or_else(
                 |error| Some(Either6::F((&error).into())),
-                |value| self.reply(value),
+                |value| self.to_js(value),
             ));
         }
-        let number = self.begin(&env, call).map_err(|error| thrown(&error))?;
-        Ok(Some(Either6::A(number)))
+        let id = self.begin(&env, call).map_err(|error| to_native_error(&error))?;
+        Ok(Some(Either6::A(id)))
     }
 
-    fn begin(&self, env: &Env, call: Call) -> Result<Number> {
+    fn begin(&self, env: &Env, call: Call) -> Result<CallId> {
         let Call { work, awaited } = call;
-        let number = self.next.get();
+        let id = self.next_id.get();
         let queue = self.queue.clone();
-        let ended = move |outcome| queue.push(number, awaited, outcome);
-        // The other calls only watch a lease, and get no answer.
-        let event_loop = self.event_loop.get_or_init(|| self.read_answers(env));
+        let ended = move |outcome| queue.push(id, awaited, outcome);
+        // The other calls only watch a lease, and get no reply.
+        let event_loop = self.event_loop.get_or_init(|| self.attach_event_loop(env));
         operation::start_in(event_loop.as_ref().filter(|_| awaited), work, ended)?;
-        self.next.set(number + 1.0);
+        self.next_id.set(id + 1.0);
         if awaited {
             if self.awaited.get() == 0 {
                 self.keep_alive(env, true);
             }
             self.awaited.set(self.awaited.get() + 1);
         }
-        Ok(number)
+        Ok(id)
     }
 
-    fn reply(&self, value: Value) -> Reply {
+    fn to_js(&self, value: Value) -> CallResult {
         if let Value::Client(client) = &value {
             let clients = &mut self.queue.state().clients;
             clients.retain(|client| client.strong_count() > 0);
             clients.push(Arc::downgrade(client));
         }
-        reply(value)
+        to_js(value)
     }
 
-    /// Makes the event loop read the answers to its calls.
-    fn read_answers(&self, env: &Env) -> Option<Arc<EventLoop>> {
+    /// Makes the event loop read the replies to its calls.
+    fn attach_event_loop(&self, env: &Env) -> Option<Arc<EventLoop>> {
         let event_loop = Runtime::current().ok()?.event_loop()?;
-        let (env_of_loop, ring) = (*env, self.ring.clone());
+        let (env_of_loop, on_wake) = (*env, self.on_wake.clone());
         let (queue, reader) = (self.queue.clone(), event_loop.clone());
         let turn = move || {
             if queue.turn(&reader) {
-                poll::call_back(&env_of_loop, &ring);
+                poll::invoke_callback(&env_of_loop, &on_wake);
             }
         };
         poll::watch(env, event_loop.descriptor(), turn).then_some(event_loop)
     }
 
     fn keep_alive(&self, env: &Env, keep: bool) {
-        let bell = self.queue.bell.raw();
-        // SAFETY: `env` is the caller's environment, and this is its thread. The bell is alive,
-        // because its environment is alive and the queue owns a reference to the bell. At worst,
+        let waker = self.queue.waker.raw();
+        // SAFETY: `env` is the caller's environment, and this is its thread. The waker is alive,
+        // because its environment is alive and the queue owns a reference to the waker. At worst,
         // Node rejects the call.
         let _ = unsafe {
             if keep {
-                sys::napi_ref_threadsafe_function(env.raw(), bell)
+                sys::napi_ref_threadsafe_function(env.raw(), waker)
             } else {
-                sys::napi_unref_threadsafe_function(env.raw(), bell)
+                sys::napi_unref_threadsafe_function(env.raw(), waker)
             }
         };
     }

@@ -11,13 +11,13 @@ use napi_derive::napi;
 
 use crate::bridge::{Bridge, Call};
 use crate::convert;
-use crate::errors::{Thrown, thrown};
+use crate::errors::{NativeError, to_native_error};
 use crate::lock::Lock;
-use crate::value::Reply;
+use crate::value::CallResult;
 
 /// Options of a client. Times are in milliseconds.
 #[napi(object, object_to_js = false)]
-pub(crate) struct ConnectOptions {
+pub(crate) struct ClientOptionsInput {
     pub connect_timeout: Option<f64>,
     pub request_timeout: Option<f64>,
     /// The other options by their names in URLs.
@@ -26,7 +26,7 @@ pub(crate) struct ConnectOptions {
 
 /// Options of a lock. Times are in milliseconds.
 #[napi(object, object_to_js = false)]
-pub struct NewLock {
+pub struct LockOptionsInput {
     pub timeout: Option<f64>,
     pub ttl: Option<f64>,
     pub renew: Option<bool>,
@@ -38,14 +38,14 @@ pub struct NewLock {
     pub group: Option<String>,
 }
 
-impl ConnectOptions {
-    fn read(self) -> fencelock::Result<ClientOptions> {
+impl ClientOptionsInput {
+    fn convert(self) -> fencelock::Result<ClientOptions> {
         let mut options = ClientOptions::new().language("node");
-        let allowed = duration::CLIENT_TIMEOUT;
-        if let Some(time) = convert::time(self.connect_timeout, "connect_timeout", allowed)? {
+        let expected = duration::CLIENT_TIMEOUT;
+        if let Some(time) = convert::time(self.connect_timeout, "connect_timeout", expected)? {
             options = options.connect_timeout(time);
         }
-        if let Some(time) = convert::time(self.request_timeout, "request_timeout", allowed)? {
+        if let Some(time) = convert::time(self.request_timeout, "request_timeout", expected)? {
             options = options.request_timeout(time);
         }
         for (name, value) in &self.texts {
@@ -55,9 +55,9 @@ impl ConnectOptions {
     }
 }
 
-impl NewLock {
-    fn read(self) -> fencelock::Result<LockOptions> {
-        let mut options = LockOptions::new().timeout(convert::wait(self.timeout)?);
+impl LockOptionsInput {
+    fn convert(self) -> fencelock::Result<LockOptions> {
+        let mut options = LockOptions::new().timeout(convert::timeout(self.timeout)?);
         if let Some(ttl) = convert::time(self.ttl, "ttl", duration::TTL)? {
             options = options.ttl(ttl);
         }
@@ -88,12 +88,12 @@ impl NewLock {
 pub(crate) fn connect(
     env: Env,
     bridge: &Bridge,
-    wait: bool,
+    blocking: bool,
     url: Option<String>,
-    options: ConnectOptions,
-) -> Result<Reply, Thrown> {
-    let options = options.read().map_err(|e| thrown(&e))?;
-    bridge.make(env, wait, Call::new(OpenClient::connect(url, options)))
+    options: ClientOptionsInput,
+) -> Result<CallResult, NativeError> {
+    let options = options.convert().map_err(|e| to_native_error(&e))?;
+    bridge.run(env, blocking, Call::new(OpenClient::connect(url, options)))
 }
 
 /// The native part of JavaScript's `Client`.
@@ -104,30 +104,35 @@ pub struct Client(pub(crate) Arc<OpenClient>);
 impl Client {
     /// Creates a lock over one name or several. No I/O.
     #[napi(catch_unwind)]
-    pub fn lock(&self, names: Vec<String>, options: NewLock) -> Result<Lock, Thrown> {
-        let lock = panic::catch(|| self.0.lock(names, options.read()?));
-        Ok(Lock(lock.map_err(|e| thrown(&e))?))
+    pub fn lock(&self, names: Vec<String>, options: LockOptionsInput) -> Result<Lock, NativeError> {
+        let lock = panic::catch(|| self.0.lock(names, options.convert()?));
+        Ok(Lock(lock.map_err(|e| to_native_error(&e))?))
     }
 
     /// Returns the state of one name in the backend.
     #[napi(catch_unwind)]
-    pub fn inspect(&self, env: Env, bridge: &Bridge, name: String) -> Result<Reply, Thrown> {
-        bridge.make(env, false, Call::new(self.0.inspect(name)))
+    pub fn inspect(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        name: String,
+    ) -> Result<CallResult, NativeError> {
+        bridge.run(env, false, Call::new(self.0.inspect(name)))
     }
 
     /// Returns all names that are held.
     #[napi(catch_unwind)]
-    pub fn list(&self, env: Env, bridge: &Bridge) -> Result<Reply, Thrown> {
-        bridge.make(env, false, Call::new(self.0.list()))
+    pub fn list(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
+        bridge.run(env, false, Call::new(self.0.list()))
     }
 
     /// Returns the guarantees of the deployment as JSON.
     #[napi(catch_unwind)]
-    pub fn guarantees(&self, env: Env, bridge: &Bridge) -> Result<Reply, Thrown> {
-        bridge.make(env, false, Call::new(self.0.guarantees()))
+    pub fn guarantees(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
+        bridge.run(env, false, Call::new(self.0.guarantees()))
     }
 
-    /// Returns the numbers of this client as JSON.
+    /// Returns the stats of this client as JSON.
     #[napi(catch_unwind)]
     pub fn stats(&self) -> String {
         self.0.stats().to_json()
@@ -135,14 +140,24 @@ impl Client {
 
     /// Ends the leases that hold a name.
     #[napi(catch_unwind)]
-    pub fn force_release(&self, env: Env, bridge: &Bridge, name: String) -> Result<Reply, Thrown> {
-        bridge.make(env, false, Call::new(self.0.force_release(name)))
+    pub fn force_release(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        name: String,
+    ) -> Result<CallResult, NativeError> {
+        bridge.run(env, false, Call::new(self.0.force_release(name)))
     }
 
     /// Releases all leases, ends all waits and closes the connections.
     #[napi(catch_unwind)]
-    pub fn close(&self, env: Env, bridge: &Bridge, wait: bool) -> Result<Reply, Thrown> {
-        bridge.make(env, wait, Call::new(self.0.close()))
+    pub fn close(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        blocking: bool,
+    ) -> Result<CallResult, NativeError> {
+        bridge.run(env, blocking, Call::new(self.0.close()))
     }
 
     /// Returns true if the client was closed.

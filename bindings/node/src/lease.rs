@@ -11,8 +11,8 @@ use napi::bindgen_prelude::BigInt;
 use napi_derive::napi;
 
 use crate::bridge::{Bridge, Call};
-use crate::errors::{Thrown, thrown};
-use crate::value::Reply;
+use crate::errors::{NativeError, to_native_error};
+use crate::value::CallResult;
 
 /// The native part of JavaScript's `Lease`.
 #[napi]
@@ -68,8 +68,8 @@ impl Lease {
 
     /// Throws unless a transaction can run under the lease.
     #[napi(catch_unwind)]
-    pub fn check_transaction(&self) -> Result<(), Thrown> {
-        self.lease.check_transaction().map_err(|e| thrown(&e))
+    pub fn check_transaction(&self) -> Result<(), NativeError> {
+        self.lease.check_transaction().map_err(|e| to_native_error(&e))
     }
 
     /// Returns true while the lock is yours.
@@ -92,7 +92,7 @@ impl Lease {
 
     /// Throws unless the lease is held.
     #[napi(catch_unwind)]
-    pub fn check(&self) -> Result<(), Thrown> {
+    pub fn check(&self) -> Result<(), NativeError> {
         let held = panic::catch(|| {
             self.lease.check()?;
             if self.released.get() {
@@ -101,20 +101,25 @@ impl Lease {
             }
             Ok(())
         });
-        held.map_err(|e| thrown(&e))
+        held.map_err(|e| to_native_error(&e))
     }
 
     /// Sets the lease to a full ttl.
     #[napi(catch_unwind)]
-    pub fn renew(&self, env: Env, bridge: &Bridge) -> Result<Reply, Thrown> {
-        bridge.make(env, false, Call::new(self.lease.renew(None)))
+    pub fn renew(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
+        bridge.run(env, false, Call::new(self.lease.renew(None)))
     }
 
     /// Releases the lock.
     #[napi(catch_unwind)]
-    pub fn release(&self, env: Env, bridge: &Bridge, wait: bool) -> Result<Reply, Thrown> {
+    pub fn release(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        blocking: bool,
+    ) -> Result<CallResult, NativeError> {
         self.released.set(true);
-        bridge.make(env, wait, Call::new(self.lease.release()))
+        bridge.run(env, blocking, Call::new(self.lease.release()))
     }
 
     /// Releases a lease in the background, because its caller has cancelled the acquire.
@@ -128,9 +133,9 @@ impl Lease {
     /// Waits for the end of the lease: true if it was lost, false if it was released. This doesn't
     /// keep the process alive.
     #[napi(catch_unwind)]
-    pub fn ended(&self, env: Env, bridge: &Bridge) -> Result<Reply, Thrown> {
+    pub fn ended(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
         let work = lost_within(self.lease.watch(), None);
-        bridge.make(env, false, Call::new(work).watching())
+        bridge.run(env, false, Call::new(work).detached())
     }
 }
 

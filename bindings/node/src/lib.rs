@@ -2,9 +2,10 @@
 //! JavaScript and the core, and decides nothing. The public classes are written in JavaScript
 //! (`lib/`).
 //!
-//! Each of these rules comes from an incident:
+//! Rules of this binding, each of which prevents a known bug:
 //!
-//! - A threadsafe function only rings. A lease inside it would leak when its environment ends first.
+//! - A threadsafe function only wakes the event loop. A lease inside it would leak when its
+//!   environment ends first.
 //! - Every native function catches panics, because a panic in a synchronous function ends the
 //!   process.
 //! - Errors are made in JavaScript, in the async function that failed. So their stack shows the
@@ -29,13 +30,13 @@ use napi::Env;
 use napi_derive::napi;
 
 use crate::bridge::{Bridge, Call};
-use crate::errors::{Thrown, thrown};
-use crate::value::Reply;
+use crate::errors::{NativeError, to_native_error};
+use crate::value::CallResult;
 
 /// Prepares this process for calls. Each worker thread calls this again, which is harmless.
 #[napi]
 pub fn start() {
-    log::install(warnings::hand_over);
+    log::install(warnings::deliver);
     panic::log_panics();
 }
 
@@ -65,28 +66,35 @@ pub fn buckets() -> Vec<f64> {
 
 /// Returns a part of the message with which the database rejects a late holder.
 #[napi]
-pub fn fence_refused() -> &'static str {
+pub fn fence_constraint() -> &'static str {
     fence::CONSTRAINT_NAME
 }
 
 /// Returns the statement that creates the table of the fences.
 #[napi(catch_unwind)]
-pub fn fence_table(database: String) -> Result<&'static str, Thrown> {
-    database.parse::<Dialect>().map(Dialect::create_table).map_err(|e| thrown(&e))
+pub fn fence_table(database: String) -> Result<&'static str, NativeError> {
+    database.parse::<Dialect>().map(Dialect::create_table).map_err(|e| to_native_error(&e))
 }
 
 /// Returns the first statement of a transaction under a lock. It waits for at most `limit`
 /// milliseconds.
 #[napi(catch_unwind)]
-pub fn fence_sql(database: String, limit: Option<f64>) -> Result<String, Thrown> {
+pub fn fence_sql(database: String, limit: Option<f64>) -> Result<String, NativeError> {
     let limit = limit.map(|millis| Duration::try_from_secs_f64(millis / 1e3).unwrap_or_default());
-    database.parse::<Dialect>().map(|database| database.fence_sql(limit)).map_err(|e| thrown(&e))
+    database
+        .parse::<Dialect>()
+        .map(|database| database.fence_sql(limit))
+        .map_err(|e| to_native_error(&e))
 }
 
 /// Panics in a call, so that a test can check the resulting error.
 #[napi(catch_unwind)]
-pub fn panic_in_call_for_test(env: Env, bridge: &Bridge, wait: bool) -> Result<Reply, Thrown> {
-    bridge.make(env, wait, Call::new::<()>(async { panic!("asked for by a test") }))
+pub fn panic_in_call_for_test(
+    env: Env,
+    bridge: &Bridge,
+    blocking: bool,
+) -> Result<CallResult, NativeError> {
+    bridge.run(env, blocking, Call::new::<()>(async { panic!("asked for by a test") }))
 }
 
 /// Panics in a function, so that a test can check the resulting error.
@@ -95,8 +103,8 @@ pub fn panic_for_test() {
     panic!("asked for by a test")
 }
 
-/// Throws if the time limit of a wait is not allowed.
+/// Throws if the timeout of a wait is invalid.
 #[napi(catch_unwind)]
-pub fn check_wait(timeout: Option<f64>) -> Result<(), Thrown> {
-    convert::wait(timeout).map(drop).map_err(|e| thrown(&e))
+pub fn check_timeout(timeout: Option<f64>) -> Result<(), NativeError> {
+    convert::timeout(timeout).map(drop).map_err(|e| to_native_error(&e))
 }

@@ -6,8 +6,8 @@ use napi_derive::napi;
 
 use crate::bridge::{Bridge, Call, Cancel};
 use crate::convert;
-use crate::errors::{Thrown, thrown};
-use crate::value::Reply;
+use crate::errors::{NativeError, to_native_error};
+use crate::value::CallResult;
 
 /// The native part of JavaScript's `Lock`.
 #[napi]
@@ -29,28 +29,28 @@ impl Lock {
 
     /// Throws unless a transaction can run under the lock.
     #[napi(catch_unwind)]
-    pub fn check_transaction(&self) -> Result<(), Thrown> {
-        self.0.check_transaction().map_err(|e| thrown(&e))
+    pub fn check_transaction(&self) -> Result<(), NativeError> {
+        self.0.check_transaction().map_err(|e| to_native_error(&e))
     }
 
-    /// Waits for the lock. `timeout` overrides the lock's own. `unit` and `trace` describe the caller; see
-    /// `caller.js`.
+    /// Waits for the lock. `timeout` overrides the lock's own. `task_id` and `trace` describe the
+    /// caller; see `caller.js`.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // for JavaScript, where most are optional
     pub fn acquire(
         &self,
         env: Env,
         bridge: &Bridge,
-        wait: bool,
+        blocking: bool,
         timeout: Option<f64>,
         cancel: Option<&Cancel>,
-        unit: Option<f64>,
+        task_id: Option<f64>,
         trace: Option<String>,
-    ) -> Result<Reply, Thrown> {
-        let timeout = convert::wait(timeout).map_err(|e| thrown(&e))?;
-        let caller = operation::caller(unit.map(|unit| unit as u64), trace.as_deref());
+    ) -> Result<CallResult, NativeError> {
+        let timeout = convert::timeout(timeout).map_err(|e| to_native_error(&e))?;
+        let caller = operation::caller(task_id.map(|task_id| task_id as u64), trace.as_deref());
         let work = self.0.acquire(caller, timeout.into(), Cancel::cancelled(cancel));
-        bridge.make(env, wait, Call::new(work))
+        bridge.run(env, blocking, Call::new(work))
     }
 
     /// Makes one attempt to acquire the lock.
@@ -59,11 +59,11 @@ impl Lock {
         &self,
         env: Env,
         bridge: &Bridge,
-        wait: bool,
-        unit: Option<f64>,
+        blocking: bool,
+        task_id: Option<f64>,
         trace: Option<String>,
-    ) -> Result<Reply, Thrown> {
-        let caller = operation::caller(unit.map(|unit| unit as u64), trace.as_deref());
-        bridge.make(env, wait, Call::new(self.0.try_acquire(caller)))
+    ) -> Result<CallResult, NativeError> {
+        let caller = operation::caller(task_id.map(|task_id| task_id as u64), trace.as_deref());
+        bridge.run(env, blocking, Call::new(self.0.try_acquire(caller)))
     }
 }

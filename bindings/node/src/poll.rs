@@ -1,4 +1,4 @@
-//! Lets Node's event loop read the answers to its own calls, through libuv.
+//! Lets Node's event loop read the replies to its own calls, through libuv.
 
 use std::ffi::{c_int, c_void};
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -28,7 +28,7 @@ unsafe extern "C" {
 }
 
 /// A descriptor that the event loop watches, and the work for the moments when it is readable.
-struct Watched {
+struct PollHandle {
     /// The memory of the libuv handle.
     handle: Box<[u64]>,
     turn: Box<dyn Fn()>,
@@ -43,20 +43,20 @@ pub(crate) fn watch(env: &Env, descriptor: BorrowedFd<'_>, turn: impl Fn() + 'st
         return false;
     }
     // SAFETY: this is the thread of `env` and of its event loop. The handle has the size that libuv
-    // asks for. It stays in place until `closed`, because a box doesn't move its content.
+    // asks for. It keeps its address until `closed`, because a box doesn't move its content.
     unsafe {
         let mut event_loop = null_mut();
         if sys::napi_get_uv_event_loop(env.raw(), &mut event_loop) != sys::Status::napi_ok {
             return false;
         }
         let size = uv_handle_size(POLL).div_ceil(size_of::<u64>());
-        let mut watched =
-            Box::new(Watched { handle: vec![0; size].into_boxed_slice(), turn: Box::new(turn) });
-        let handle: *mut c_void = watched.handle.as_mut_ptr().cast();
+        let mut poll_handle =
+            Box::new(PollHandle { handle: vec![0; size].into_boxed_slice(), turn: Box::new(turn) });
+        let handle: *mut c_void = poll_handle.handle.as_mut_ptr().cast();
         if uv_poll_init(event_loop, handle, descriptor.as_raw_fd()) != 0 {
             return false;
         }
-        uv_handle_set_data(handle, Box::into_raw(watched).cast());
+        uv_handle_set_data(handle, Box::into_raw(poll_handle).cast());
         uv_unref(handle);
         // A worker can't end while its event loop has an open handle.
         let close = |handle: usize| uv_close(handle as *mut c_void, closed);
@@ -70,21 +70,21 @@ fn is_bun(env: &Env) -> napi::Result<bool> {
 }
 
 unsafe extern "C" fn readable(handle: *mut c_void, _: c_int, _: c_int) {
-    // SAFETY: the data of the handle is a `Watched` until `closed`.
-    let watched = unsafe { &*uv_handle_get_data(handle).cast::<Watched>() };
-    (watched.turn)();
+    // SAFETY: the data of the handle is a `PollHandle` until `closed`.
+    let poll_handle = unsafe { &*uv_handle_get_data(handle).cast::<PollHandle>() };
+    (poll_handle.turn)();
 }
 
 unsafe extern "C" fn closed(handle: *mut c_void) {
     // SAFETY: libuv calls this once, and doesn't use the handle afterwards.
-    drop(unsafe { Box::from_raw(uv_handle_get_data(handle).cast::<Watched>()) });
+    drop(unsafe { Box::from_raw(uv_handle_get_data(handle).cast::<PollHandle>()) });
 }
 
 /// Calls a function of JavaScript from the event loop, outside any other function.
 ///
-/// The microtasks that it causes run before this returns. If it throws, the process ends, unless the
-/// program handles that.
-pub(crate) fn call_back(env: &Env, function: &FunctionRef<(), Unknown<'static>>) {
+/// The microtasks that it causes run before this returns. If it throws, the process ends, unless
+/// the program handles that.
+pub(crate) fn invoke_callback(env: &Env, function: &FunctionRef<(), Unknown<'static>>) {
     // SAFETY: this is the thread of `env`, which is alive because its event loop runs.
     unsafe {
         let (mut scope, mut this, mut result) = (null_mut(), null_mut(), null_mut());

@@ -4,16 +4,16 @@
 use fencelock_shared::Value;
 use napi::bindgen_prelude::Either6;
 
-use crate::bridge::Number;
+use crate::bridge::CallId;
 use crate::client::Client;
-use crate::errors::Failure;
+use crate::errors::ErrorData;
 use crate::lease::Lease;
 
-/// The value or the error of a call that has ended, or the number of a call that has begun. `None`
+/// The value or the error of a call that has ended, or the id of a call that has begun. `None`
 /// = no value.
-pub(crate) type Reply = Option<Either6<Number, bool, Client, Lease, String, Failure>>;
+pub(crate) type CallResult = Option<Either6<CallId, bool, Client, Lease, String, ErrorData>>;
 
-pub(crate) fn reply(value: Value) -> Reply {
+pub(crate) fn to_js(value: Value) -> CallResult {
     match value {
         Value::Nothing => None,
         Value::Flag(flag) => Some(Either6::B(flag)),

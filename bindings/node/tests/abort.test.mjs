@@ -7,8 +7,8 @@ import { connect } from '../index.mjs'
 import {
   BACKENDS,
   emptyQueue,
-  LATE,
-  LIMIT,
+  HANG_TIMEOUT,
+  MAX_LATENESS,
   onEach,
   ownRedis,
   SLOW,
@@ -23,14 +23,14 @@ onEach(BACKENDS, 'g7 an aborted acquire rejects with the reason', async (_, url,
   const lease = await lock.acquire()
   for (const timeout of [undefined, 60_000]) {
     const abort = new AbortController()
-    const heard = []
-    abort.signal.onabort = () => heard.push('mine')
+    const nextMessage = []
+    abort.signal.onabort = () => nextMessage.push('mine')
     const waiting = lock.acquire({ timeout, signal: abort.signal })
     await waitUntil(async () => (await client.inspect(name)).queue.length === 1)
     const reason = { any: 'value' }
     abort.abort(reason)
     await assert.rejects(waiting, (error) => error === reason)
-    assert.deepEqual(heard, ['mine'])
+    assert.deepEqual(nextMessage, ['mine'])
     await emptyQueue(client, name)
   }
   await assert.rejects(lock.acquire({ signal: AbortSignal.timeout(30) }), { name: 'TimeoutError' })
@@ -77,7 +77,7 @@ slow('g7 an attempt at a silent server ends when it is aborted', { timeout: 60_0
       const signal = AbortSignal.timeout(50)
       await assert.rejects(lock.acquire({ timeout, signal }), { name: 'TimeoutError' })
     }
-    assert.ok(performance.now() - started < 2 * (50 + 50) + LATE)
+    assert.ok(performance.now() - started < 2 * (50 + 50) + MAX_LATENESS)
   })
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await client.close()
@@ -114,7 +114,7 @@ async function abortAtRandomMoments(url, prefix) {
   const other = await connect(url)
   for (let number = 0; number < 5; number += 1) {
     const name = lock(number).name
-    await other.lock(name).using(() => {}, { timeout: LIMIT })
+    await other.lock(name).using(() => {}, { timeout: HANG_TIMEOUT })
     await waitUntil(async () => {
       const { state, queue } = await other.inspect(name)
       return state === 'free' && queue.length === 0

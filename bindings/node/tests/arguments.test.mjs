@@ -15,7 +15,7 @@ const invalid = (...parts) => {
   }
 }
 
-test('g10 an argument of a wrong type is refused, whatever it is', async () => {
+test('g10 an argument of a wrong type is rejected, whatever it is', async () => {
   const client = await connect('memory:')
   for (const name of [undefined, null, 7, {}, ['a'], Symbol('a'), Buffer.from('a')]) {
     assert.throws(() => client.lock(name), invalid('name', 'string'))
@@ -45,7 +45,7 @@ test('g10 an argument of a wrong type is refused, whatever it is', async () => {
   await client.close()
 })
 
-test('g10 an option that is not known is refused', async () => {
+test('g10 an unknown option is rejected', async () => {
   const client = await connect('memory:')
   assert.throws(() => client.lock('a', { TTL: 500 }), invalid('TTL', 'ttl, renew'))
   await assert.rejects(client.lock('a').acquire({ timeoutMs: 5 }), invalid('timeoutMs', 'timeout'))
@@ -81,7 +81,7 @@ test('g10 undefined and null stand for options that are not given', async () => 
   await client.close()
 })
 
-test('g10 without a URL the environment decides, else it is refused', async () => {
+test('g10 without a URL the environment decides, else connect fails', async () => {
   delete process.env.FENCELOCK_URL
   for (const none of [undefined, null]) await assert.rejects(connect(none), invalid('file:'))
   assert.throws(() => fencelock.connectSync(), invalid('FENCELOCK_URL'))
@@ -93,7 +93,7 @@ test('g10 without a URL the environment decides, else it is refused', async () =
   }
 })
 
-test('g10 what is wrong is told before a signal that is aborted', async () => {
+test('g10 an invalid argument wins over an aborted signal', async () => {
   const client = await connect('memory:')
   const signal = AbortSignal.abort()
   await assert.rejects(client.lock('a').acquire({ timeout: -1, signal }), invalid('timeout'))

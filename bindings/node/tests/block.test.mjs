@@ -5,7 +5,16 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import ts from 'typescript'
 import { connect, LockLostError, LockTimeoutError, UnavailableError } from '../index.mjs'
-import { BACKENDS, LIMIT, lost, onEach, ownRedis, slow, uniqueName, waitUntil } from './support.mjs'
+import {
+  BACKENDS,
+  HANG_TIMEOUT,
+  lost,
+  onEach,
+  ownRedis,
+  slow,
+  uniqueName,
+  waitUntil,
+} from './support.mjs'
 
 const SHORT = { ttl: 200, renew: false }
 
@@ -64,7 +73,7 @@ test('g7 the body does not run when the lock was not obtained', async () => {
 onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_, url, name) => {
   await using_(url, async (client) => {
     const lock = client.lock(name, SHORT)
-    await assert.rejects(lock.using(lost, { timeout: LIMIT }), LockLostError)
+    await assert.rejects(lock.using(lost, { timeout: HANG_TIMEOUT }), LockLostError)
 
     const first = new Error('first')
     const mine = new Error('mine', { cause: first })
@@ -72,7 +81,7 @@ onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_
       await lost(lease)
       throw mine
     }
-    const [{ reason }] = await Promise.allSettled([lock.using(throwing, { timeout: LIMIT })])
+    const [{ reason }] = await Promise.allSettled([lock.using(throwing, { timeout: HANG_TIMEOUT })])
     assert.equal(reason, mine)
     assert.equal(reason.cause, first)
     assert.ok(first.cause instanceof LockLostError)
@@ -82,7 +91,9 @@ onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_
       await lost(lease)
       lease.signal.throwIfAborted()
     }
-    const [{ reason: told }] = await Promise.allSettled([lock.using(knowing, { timeout: LIMIT })])
+    const [{ reason: told }] = await Promise.allSettled([
+      lock.using(knowing, { timeout: HANG_TIMEOUT }),
+    ])
     assert.ok(told instanceof LockLostError)
     assert.equal(told.cause, undefined)
   })
@@ -91,10 +102,10 @@ onEach(BACKENDS, 'g2 a lost lease is told, with the error of the body', async (_
 test('g2 of two nested blocks whose leases are lost, the outer loss is attached to the inner', async () => {
   await using_('memory:', async (client) => {
     const inner = async (outerLease) => {
-      await client.lock('inner', SHORT).using(lost, { timeout: LIMIT })
+      await client.lock('inner', SHORT).using(lost, { timeout: HANG_TIMEOUT })
       assert.fail(outerLease.name)
     }
-    const outer = client.lock('outer', SHORT).using(inner, { timeout: LIMIT })
+    const outer = client.lock('outer', SHORT).using(inner, { timeout: HANG_TIMEOUT })
     const [{ reason }] = await Promise.allSettled([outer])
     assert.ok(reason instanceof LockLostError)
     assert.match(reason.message, /"inner"/)
@@ -102,7 +113,7 @@ test('g2 of two nested blocks whose leases are lost, the outer loss is attached 
   })
 })
 
-test('g2 what cannot have a cause goes on as it is', async () => {
+test('g2 a thrown value that cannot have a cause propagates unchanged', async () => {
   await using_('memory:', async (client) => {
     const circle = new Error('circle')
     circle.cause = new Error('other', { cause: circle })
@@ -184,7 +195,7 @@ onEach(BACKENDS, 'g7 `await using` and `using` release at the end', async (_, ur
   assert.ok((await leaveClient(client)).closed)
 })
 
-test('g2 `await using` tells a loss, together with what the block threw', async () => {
+test('g2 `await using` reports a loss together with the error of the block', async () => {
   const { leave } = await compiledBlocks()
   const client = await connect('memory:')
   const lock = client.lock('a', SHORT)
@@ -218,7 +229,7 @@ slow('g7 leaving never throws UnavailableError; an explicit release does', async
   assert.equal(name, 'FencelockWarning')
   assert.match(message, /goes on in the background/)
 
-  const lease = await lock.acquire({ timeout: LIMIT })
+  const lease = await lock.acquire({ timeout: HANG_TIMEOUT })
   freeze()
   await assert.rejects(lease.release(), UnavailableError)
   thaw()

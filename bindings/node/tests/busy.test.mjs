@@ -9,7 +9,7 @@ import {
   BACKENDS,
   backendUrl,
   busy,
-  LIMIT,
+  HANG_TIMEOUT,
   lost,
   onEach,
   Program,
@@ -20,7 +20,7 @@ import {
   waitUntil,
 } from './support.mjs'
 
-// This is long enough for a server on this busy machine to answer in time.
+// This is long enough for a server on this busy machine to reply in time.
 const TTL = 3000
 const BUSY = 1.25 * TTL
 
@@ -31,7 +31,7 @@ test('g2 a busy event loop does not stop renewals', { timeout: 120_000 }, async 
   const clients = await Promise.all(urls.map((url) => connect(url)))
   const others = await Promise.all(urls.map((url) => connect(url)))
   const locks = clients.map((client) => client.lock(name, { ttl: TTL }))
-  // The answers arrive while the event loop can't read them.
+  // The replies arrive while the event loop can't read them.
   const acquiring = locks.map((lock) => lock.acquire())
   busy(BUSY)
   const leases = await Promise.all(acquiring)
@@ -52,7 +52,7 @@ test('g2 a busy event loop does not stop renewals', { timeout: 120_000 }, async 
   await Promise.all([...clients, ...others].map((client) => client.close()))
 })
 
-test('the event loop reads the answers to its calls and wakes no other thread', async (t) => {
+test('the event loop reads the replies to its calls and wakes no other thread', async (t) => {
   const code = `
 const client = await fencelock.connect(process.argv[1])
 const lock = client.lock(process.argv[2])
@@ -67,12 +67,12 @@ await client.close()
 `
   const program = new Program(t, code, serverUrl('redis'), uniqueName())
   const switches = Number(await program.line())
-  // The process waits once for each of the two answers. When the engine read them, it took 440. It
+  // The process waits once for each of the two replies. When the engine read them, it took 440. It
   // still does that if the server is slow, so only the best round counts.
   assert.ok(switches < 300, `${switches}`)
 })
 
-test('g2 a loss shows although the event loop could not hear of it', async () => {
+test('g2 a loss shows although the event loop was blocked', async () => {
   const client = await connect('memory:')
   const lease = await client.lock('a', { ttl: 200, renew: false }).acquire()
   assert.ok(!lease.signal.aborted)
@@ -98,7 +98,7 @@ test('g2 a loss and its warning, which come together, both arrive', async (t) =>
   await client.close()
 })
 
-test('g2 a listener that throws is the program`s affair, not ours', async (t) => {
+test('g2 a listener that throws does not lose the results of calls', async (t) => {
   const code = `
 process.setUncaughtExceptionCaptureCallback((error) => console.log(error.message))
 const client = await fencelock.connect('memory:')
@@ -129,7 +129,7 @@ for (;;) {
   if (now - before > 1000) break
   before = now
 }
-// The very first look after the pause.
+// The very first check after the pause.
 console.log(lease.held, lease.lost, lease.signal.aborted)
 await lease.release().catch((error) => console.log(error.code))
 `
@@ -138,7 +138,7 @@ await lease.release().catch((error) => console.log(error.code))
   const token = BigInt(await program.line())
   stop(program.process)
   const started = performance.now()
-  const lease = await client.lock(name).acquire({ timeout: LIMIT })
+  const lease = await client.lock(name).acquire({ timeout: HANG_TIMEOUT })
   assert.ok(lease.token > token)
   await sleep(Math.max(0, 1250 - (performance.now() - started)))
   program.process.kill('SIGCONT')

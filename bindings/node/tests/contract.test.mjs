@@ -6,9 +6,9 @@ import * as fencelock from '../index.mjs'
 import {
   BACKENDS,
   emptyQueue,
-  LATE,
-  LIMIT,
+  HANG_TIMEOUT,
   lost,
+  MAX_LATENESS,
   onEach,
   ownRedis,
   SLOW,
@@ -31,7 +31,7 @@ onEach(BACKENDS, 'g1 one lease at a time, and the waiter gets it', async (t, url
   assert.equal(await other.lock(name).tryAcquire(), null)
   await assert.rejects(other.lock(name).acquire({ timeout: 30 }), LockTimeoutError)
   await assert.rejects(other.lock(name).acquire({ timeout: 0 }), LockTimeoutError)
-  const waiting = other.lock(name).acquire({ timeout: LIMIT })
+  const waiting = other.lock(name).acquire({ timeout: HANG_TIMEOUT })
   await waitUntil(async () => (await client.inspect(name)).queue.length === 1)
   await lease.release()
   const next = await waiting
@@ -56,14 +56,14 @@ onEach(BACKENDS, 'g1 tasks that share a lock object exclude each other', async (
     await sleep(1)
     inside -= 1
   }
-  await Promise.all(Array.from({ length: 20 }, () => lock.using(work, { timeout: LIMIT })))
+  await Promise.all(Array.from({ length: 20 }, () => lock.using(work, { timeout: HANG_TIMEOUT })))
 })
 
 onEach(BACKENDS, 'g1 the blocking form is the same lock', async (t, url, name) => {
   const [, other] = await clients(t, url)
   const client = fencelock.connectSync(url)
   const lock = client.lock(name)
-  const lease = lock.acquireSync({ timeout: LIMIT })
+  const lease = lock.acquireSync({ timeout: HANG_TIMEOUT })
   assert.ok(lease.held && lease.remaining > 0)
   assert.equal(lock.tryAcquireSync(), null)
   assert.throws(() => lock.acquireSync({ timeout: 20 }), LockTimeoutError)
@@ -87,7 +87,7 @@ onEach(SLOW, 'g2 a fixed lease ends at its ttl, which is told', async (t, url, n
   assert.ok(lease.held && !lease.lost && !signal.aborted)
   assert.ok(lease.remaining > 0 && lease.remaining <= 400)
   lease.check()
-  const next = await other.lock(name).acquire({ timeout: LIMIT })
+  const next = await other.lock(name).acquire({ timeout: HANG_TIMEOUT })
   await lost(lease)
   assert.ok(signal.reason instanceof LockLostError)
   assert.ok(lease.lost && !lease.held)
@@ -104,7 +104,7 @@ onEach(BACKENDS, 'g2 renewing sets a fixed lease to a full ttl', async (t, url, 
   await sleep(100)
   const before = performance.now() + lease.remaining
   await lease.renew()
-  // In a ZooKeeper session, the guaranteed time grows only with the next answers.
+  // In a ZooKeeper session, the guaranteed time grows only with the next replies.
   if (!url.startsWith('zookeeper')) assert.ok(lease.remaining + performance.now() > before)
   assert.ok(lease.held)
   await lease.release()
@@ -131,7 +131,7 @@ onEach(BACKENDS, 'g6 a force release is told to the former holder', async (t, ur
 onEach(BACKENDS, 'inspect and list show the holder and who waits', async (t, url, name) => {
   const [client, other] = await clients(t, url)
   const lease = await client.lock(name, { metadata: 'the holder' }).acquire()
-  const waiting = other.lock(name, { metadata: 'a waiter' }).acquire({ timeout: LIMIT })
+  const waiting = other.lock(name, { metadata: 'a waiter' }).acquire({ timeout: HANG_TIMEOUT })
   await waitUntil(async () => (await client.inspect(name)).queue.length === 1)
   const info = await client.inspect(name)
   assert.deepEqual([info.name, info.state, info.owner], [name, 'held', lease.owner])
@@ -181,11 +181,11 @@ slow('g10 waits are limited whatever the server does', { timeout: 60_000 }, asyn
     const started = performance.now()
     await assert.rejects(lock.tryAcquire(), UnavailableError)
     await assert.rejects(lock.acquire({ timeout: 0 }), fencelock.FencelockError)
-    assert.ok(performance.now() - started < 2 * (700 + 50) + LATE)
+    assert.ok(performance.now() - started < 2 * (700 + 50) + MAX_LATENESS)
     const again = performance.now()
     await assert.rejects(lock.acquire({ timeout: 200 }), LockTimeoutError)
     const took = performance.now() - again
-    assert.ok(took >= 200 && took < 200 + 50 + LATE, `${took}`)
+    assert.ok(took >= 200 && took < 200 + 50 + MAX_LATENESS, `${took}`)
   })
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await emptyQueue(client, lock.name)
@@ -200,21 +200,21 @@ slow('g2 a frozen server means lost by the deadline', { timeout: 60_000 }, async
   await frozen(async () => {
     const started = performance.now()
     await lost(lease)
-    assert.ok(performance.now() - started < 500 + LATE)
+    assert.ok(performance.now() - started < 500 + MAX_LATENESS)
     assert.ok(!lease.held)
     // The release fails without I/O.
     const release = performance.now()
     await assert.rejects(lease.release(), LockLostError)
-    assert.ok(performance.now() - release < LATE)
+    assert.ok(performance.now() - release < MAX_LATENESS)
   })
-  await lock.using(() => {}, { timeout: LIMIT })
+  await lock.using(() => {}, { timeout: HANG_TIMEOUT })
   await client.close()
 })
 
-slow('nobody listening is told at once', async () => {
+slow('connecting to a closed port fails at once', async () => {
   const started = performance.now()
   await assert.rejects(connect('redis://127.0.0.1:1/', { connectTimeout: 2000 }), UnavailableError)
-  assert.ok(performance.now() - started < 2000 + LATE)
+  assert.ok(performance.now() - started < 2000 + MAX_LATENESS)
 })
 
 slow('g7 a second close waits for the first', async (t) => {

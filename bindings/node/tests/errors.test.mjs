@@ -1,4 +1,4 @@
-// Each error kind of the core has its class, and a fault of fencelock is one of them.
+// Each error kind of the core has its class, and a bug in fencelock is one of them.
 
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
@@ -56,7 +56,7 @@ test('a panic in native code is an INTERNAL error, and the process lives', async
   for (const warning of warnings) assert.match(warning, /a fault of fencelock/)
 })
 
-test('an error shows who waits for it', async () => {
+test('the stack of an error shows the awaiting function', async () => {
   const client = await fencelock.connect('memory:')
   const lock = client.lock('a')
   const lease = await lock.acquire()

@@ -1,4 +1,4 @@
-// Tests of a process that ends while calls are under way. It ends quickly and quietly with code 0,
+// Tests of a process that ends while calls are in flight. It ends quickly and quietly with code 0,
 // and releases its leases.
 
 import assert from 'node:assert/strict'
@@ -6,8 +6,8 @@ import { test } from 'node:test'
 import { connect } from '../index.mjs'
 import {
   BACKENDS,
-  LATE,
-  LIMIT,
+  HANG_TIMEOUT,
+  MAX_LATENESS,
   onEach,
   ownRedis,
   Program,
@@ -19,7 +19,7 @@ import {
 const PRELUDE = `
 import { setTimeout as sleep } from 'node:timers/promises'
 const [url, name] = process.argv.slice(1)
-// Registered before ours: it runs first.
+// This is registered before fencelock's handler, so it runs first.
 process.once('exit', () => console.log(Date.now()))
 const client = await fencelock.connect(url)
 const lock = client.lock(name, { ttl: 10_000 })
@@ -87,7 +87,7 @@ for (const [what, code] of Object.entries(CASES)) {
     const program = new Program(t, PRELUDE + code, url, name)
     const began = Number(await program.line())
     const took = (await program.end()) - began
-    assert.ok(took < 500 + LATE, `${took} ms`)
+    assert.ok(took < 500 + MAX_LATENESS, `${took} ms`)
     // Without the release, the lock would be free only after its ttl of 10 s.
     await waitUntil(async () => {
       const { state, queue } = await client.inspect(name)
@@ -112,11 +112,11 @@ console.log('got it')
   assert.match(program.errors, /FencelockWarning: lease lost/)
 })
 
-test('g2 a loss right before the end is still warned of', async (t) => {
+test('g2 a loss right before the end still causes a warning', async (t) => {
   const code = `
 const client = await fencelock.connect('memory:')
 globalThis.lease = await client.lock('a', { ttl: 150, renew: false }).acquire()
-while (!lease.lost); // the event loop hears of nothing any more
+while (!lease.lost); // the event loop never runs again
 process.exit()
 `
   for (let round = 0; round < 5; round += 1) {
@@ -141,7 +141,7 @@ process.stdin.once('data', () => process.exit())
     program.process.stdin.write('go')
     const began = Number(await program.line())
     const took = (await program.end()) - began
-    assert.ok(took < 500 + LATE, `${took} ms`)
+    assert.ok(took < 500 + MAX_LATENESS, `${took} ms`)
   })
 })
 
@@ -154,7 +154,7 @@ process.kill(process.pid, 'SIGKILL')
 `
   const client = await connect(url)
   assert.equal((await new Program(t, code, url, name).ended).signal, 'SIGKILL')
-  await client.lock(name).using(() => {}, { timeout: 500 + 1000 + LATE })
+  await client.lock(name).using(() => {}, { timeout: 500 + 1000 + MAX_LATENESS })
   await client.close()
 })
 
@@ -180,7 +180,7 @@ ${wait}
     assert.equal(program.errors, '')
     // The killed waiter couldn't withdraw, so the lock passes over it.
     await lease.release()
-    await lock.using(() => {}, { timeout: LIMIT })
+    await lock.using(() => {}, { timeout: HANG_TIMEOUT })
   }
   await client.close()
 })

@@ -58,7 +58,7 @@ for (const [what, cycle] of Object.entries(CYCLE)) {
   })
 }
 
-test('g7 a lease that is collected as garbage is held on, and a warning names it', async () => {
+test('g7 a lease that is collected as garbage stays held, and a warning names it', async () => {
   const client = await connect('memory:')
   const name = uniqueName()
   const warned = once(process, 'warning')

@@ -49,7 +49,7 @@ test('all packages have the version of the library', () => {
   }
 })
 
-test('import gives what require gives', () => {
+test('import and require export the same objects', () => {
   const required = require('../lib/index.js')
   assert.equal(fencelock.default, required)
   const { default: _, ...imported } = fencelock

@@ -16,13 +16,13 @@ import { fileURLToPath } from 'node:url'
 import { Redis } from 'ioredis'
 
 /** Milliseconds after which an immediate event counts as missing. */
-export const LIMIT = 20_000
+export const HANG_TIMEOUT = 20_000
 /** Milliseconds by which a busy machine may be late. A request to a silent server takes longer. */
-export const LATE = 1900
+export const MAX_LATENESS = 1900
 
 /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
 const QUICK = process.env.FENCELOCK_TEST_TIER === 'quick'
-/** Declares a test that the quick tier leaves out. The script `run` lists the slow files. */
+/** Declares a test that the quick tier leaves out. `run.sh` lists the slow files. */
 export const slow = QUICK ? () => {} : test
 
 const PACKAGE = new URL('../index.mjs', import.meta.url)
@@ -37,7 +37,7 @@ export function serverUrl(backend) {
   return url
 }
 
-/** Returns the URL of a backend. It is empty if an empty one costs nothing. */
+/** Returns the URL of a backend. The backend is empty if that costs nothing. */
 export function backendUrl(t, backend) {
   if (backend === 'memory') return `memory:${randomUUID()}`
   if (backend === 'file') return `file://${directory(t)}/locks`
@@ -75,7 +75,7 @@ export function directory(t) {
 }
 
 /** Waits until the condition is true. */
-export async function waitUntil(condition, limit = LIMIT) {
+export async function waitUntil(condition, limit = HANG_TIMEOUT) {
   const end = performance.now() + limit
   while (!(await condition())) {
     assert.ok(performance.now() < end, 'the expected state never came')
@@ -88,7 +88,7 @@ export async function waitUntil(condition, limit = LIMIT) {
  * for a moment. A waiter that was left behind would stay for 6 s or more.
  */
 export function emptyQueue(client, name) {
-  const limit = QUICK ? LIMIT : 5000
+  const limit = QUICK ? HANG_TIMEOUT : 5000
   return waitUntil(async () => (await client.inspect(name)).queue.length === 0, limit)
 }
 
@@ -105,7 +105,7 @@ export async function lost({ signal }) {
   const over = new AbortController()
   signal.addEventListener('abort', () => over.abort())
   if (signal.aborted) return
-  const late = await sleep(LIMIT, true, { signal: over.signal }).catch(() => false)
+  const late = await sleep(HANG_TIMEOUT, true, { signal: over.signal }).catch(() => false)
   assert.ok(!late, 'the lease was not lost')
 }
 
@@ -166,7 +166,7 @@ export class Program {
 }
 
 /**
- * Stops a process and waits until it has stopped. On a busy machine, a server could answer in
+ * Stops a process and waits until it has stopped. On a busy machine, a server could reply in
  * between.
  */
 export function stop(process) {
@@ -194,7 +194,7 @@ export async function ownRedis(t) {
     server.kill('SIGKILL')
   })
   await redis.ping()
-  /** Stops the server from answering until `thaw`. */
+  /** Stops the server from replying until `thaw`. */
   const freeze = () => stop(server)
   const thaw = () => server.kill('SIGCONT')
   async function frozen(body) {

@@ -1,4 +1,4 @@
-// Tests of transactions that begin by raising the fence of their lock, and exclude others until the
+// Tests of transactions that begin by writing the fence of their lock, and exclude others until the
 // commit.
 
 import assert from 'node:assert/strict'
@@ -16,7 +16,7 @@ import {
   UnsupportedError,
 } from '../index.mjs'
 import native from '../lib/native.js'
-import { DATABASE_KINDS, LIMIT, serverUrl, slow, uniqueName } from './support.mjs'
+import { DATABASE_KINDS, HANG_TIMEOUT, serverUrl, slow, uniqueName } from './support.mjs'
 
 const SELL = 'UPDATE product SET stock = stock - 1'
 
@@ -69,7 +69,7 @@ function onEachDatabase(name, run) {
 
 /** Waits for the release, which runs in the background. The limit is shorter than the ttl. */
 async function assertReleased(lock) {
-  await (await lock.acquire({ timeout: LIMIT })).release()
+  await (await lock.acquire({ timeout: HANG_TIMEOUT })).release()
 }
 
 onEachDatabase('the lock is held until after the commit', async ({ pool, lock, stock }) => {
@@ -198,7 +198,7 @@ for (const kind of DATABASE_KINDS) {
   })
 }
 
-test('a commit that PostgreSQL answers by a quiet rollback throws', async (t) => {
+test('a commit that PostgreSQL turns into a silent rollback throws', async (t) => {
   const { pool, lock, fence, stock } = await shop(t, 'postgresql')
   await fence()
   const body = async (connection) => {
@@ -209,7 +209,7 @@ test('a commit that PostgreSQL answers by a quiet rollback throws', async (t) =>
   assert.equal(await stock(), 100)
 })
 
-slow('what follows a deadlock is not committed', async (t) => {
+slow('statements after a deadlock are not committed', async (t) => {
   const { pool, lock, stock, fence } = await shop(t, 'mariadb')
   await fence()
   const body = async (connection) => {
@@ -221,7 +221,7 @@ slow('what follows a deadlock is not committed', async (t) => {
   assert.equal(await stock(), 100)
 })
 
-test('a connection that the server ends fails the transaction, not the process', async (t) => {
+test('a connection that the server closes fails the transaction, not the process', async (t) => {
   const { pool, lock, fence, stock } = await shop(t, 'postgresql')
   await fence()
   const body = async (connection) => {
@@ -248,7 +248,7 @@ test('g7: an aborted wait begins no transaction', async (t) => {
   await lease.release()
 })
 
-slow('a pool of callbacks serves too; what is no pool is refused before the lock', async (t) => {
+slow('a callback pool works too, and other objects are rejected before the acquire', async (t) => {
   const { lock, fence, stock, url } = await shop(t, 'mariadb')
   await fence()
   const pool = callbacks.createPool(url)

@@ -6,11 +6,11 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { connect } from '../index.mjs'
-import { BACKENDS, LIMIT, onEach, Program, uniqueName, waitUntil } from './support.mjs'
+import { BACKENDS, HANG_TIMEOUT, onEach, Program, uniqueName, waitUntil } from './support.mjs'
 
 const PACKAGE = new URL('../index.mjs', import.meta.url)
 
-/** Starts a worker that runs `code`. The code answers with `say`. */
+/** Starts a worker that runs `code`. The code replies with `say`. */
 function start(t, code, ...data) {
   const source = `
 import { parentPort, workerData } from 'node:worker_threads'
@@ -28,7 +28,7 @@ ${code}
 /**
  * Waits for the next message. `once(…)` of node:events would also reject on an error of the worker.
  */
-const heard = (worker) => new Promise((resolve) => worker.once('message', resolve))
+const nextMessage = (worker) => new Promise((resolve) => worker.once('message', resolve))
 
 /** Returns a function that checks that the lock has no holder and no waiters. */
 const isFree = (client, name) => async () => {
@@ -52,7 +52,7 @@ for (let round = 0; round < 25; round += 1) {
 say('done')
 `
   const workers = [1, 2, 3].map(() => start(t, code, url, name, counter))
-  await Promise.all(workers.map(heard))
+  await Promise.all(workers.map(nextMessage))
   assert.equal(counter[0], 75)
   // The clients of a worker don't keep it alive.
   await Promise.all(workers.map((worker) => worker.threadId === -1 || once(worker, 'exit')))
@@ -77,7 +77,7 @@ ${end}
 `
     const worker = start(t, code, url, name)
     worker.on('error', () => {})
-    assert.equal(await heard(worker), 'held', what)
+    assert.equal(await nextMessage(worker), 'held', what)
     await waitUntil(isFree(client, name))
   }
   await client.close()
@@ -95,7 +95,7 @@ say('working')
 `
   for (let round = 0; round < 10; round += 1) {
     const worker = start(t, code, url, name)
-    await heard(worker)
+    await nextMessage(worker)
     await sleep(Math.random() * 20)
     await worker.terminate()
   }
@@ -115,9 +115,9 @@ const wrong = (await ended).filter(({ reason }) => reason && reason.code !== 'CL
 say(wrong.length)
 `
   const workers = Array.from({ length: 20 }, () => start(t, code, url, name))
-  assert.deepEqual(await Promise.all(workers.map(heard)), Array(20).fill(0))
+  assert.deepEqual(await Promise.all(workers.map(nextMessage)), Array(20).fill(0))
   const client = await connect(url)
-  await client.lock(name).using(() => {}, { timeout: LIMIT })
+  await client.lock(name).using(() => {}, { timeout: HANG_TIMEOUT })
   assert.ok(await isFree(client, name)())
   await client.close()
 })

@@ -13,14 +13,14 @@ use pyo3::prelude::*;
 
 use crate::client::Client;
 use crate::completions::Completions;
-use crate::errors::{Failure, exception};
+use crate::errors::{CallError, exception};
 use crate::interpreter;
 use crate::lease::Lease;
 
 /// The time for which a daemon thread waits for the end of the process.
-const EXIT_PATIENCE: Duration = Duration::from_secs(5);
-/// The time after which the main thread looks for signals. Ctrl-C must work within 0.5 s.
-const SLICE: Duration = Duration::from_millis(50);
+const DAEMON_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the main thread checks for signals. Ctrl-C must work within 0.5 s.
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Converts a value to a Python object. This needs the GIL, so the engine's thread must never call
 /// it: waiting for a busy interpreter would stop renewals.
@@ -34,7 +34,7 @@ fn to_python(py: Python<'_>, value: Value) -> PyResult<Py<PyAny>> {
     })
 }
 
-/// One operation; see the module.
+/// An operation of the core that can run once.
 #[pyclass(frozen, module = "fencelock._native")]
 pub(crate) struct Call {
     work: Mutex<Option<Work>>,
@@ -59,7 +59,7 @@ impl Call {
         Call { work, started: Mutex::new(None), interrupt }
     }
 
-    fn take(&self) -> Result<Work> {
+    fn take_work(&self) -> Result<Work> {
         let work = self.work.lock().unwrap_or_else(PoisonError::into_inner).take();
         work.ok_or_else(|| Error::new(ErrorKind::Internal, "a call can be made only once"))
     }
@@ -68,14 +68,14 @@ impl Call {
 #[pymethods]
 impl Call {
     /// Makes the call on this thread, without the GIL. If a signal handler raises, the call ends.
-    fn wait(&self, py: Python<'_>) -> Result<Py<PyAny>, Failure> {
-        let mut work = self.take()?;
+    fn wait(&self, py: Python<'_>) -> Result<Py<PyAny>, CallError> {
+        let mut work = self.take_work()?;
         let runtime = match Runtime::current() {
             Ok(runtime) => runtime,
             Err(closed) => return finish(py, operation::wait_no_more(work, closed)),
         };
         let call = runtime.enter();
-        let mut outcome = py.detach(|| runtime.block_on_for(SLICE, work.as_mut()));
+        let mut outcome = py.detach(|| runtime.block_on_for(SIGNAL_POLL_INTERVAL, work.as_mut()));
         if outcome.is_none() && !is_main_thread(py)? {
             outcome = Some(py.detach(|| runtime.block_on(&mut work)));
         }
@@ -88,23 +88,22 @@ impl Call {
                 // An acquire withdraws from the queue, and this waits briefly for that. Other work
                 // is dropped.
                 self.interrupt.cancel();
-                drop(py.detach(|| runtime.block_on_for(SLICE + SLICE, work.as_mut())));
+                drop(py.detach(|| runtime.block_on_for(2 * SIGNAL_POLL_INTERVAL, work.as_mut())));
                 return Err(interrupt.into());
             }
-            outcome = py.detach(|| runtime.block_on_for(SLICE, work.as_mut()));
+            outcome = py.detach(|| runtime.block_on_for(SIGNAL_POLL_INTERVAL, work.as_mut()));
         }
     }
 
-    /// Starts the call and returns its number. The result arrives in `completions` under this
-    /// number.
-    fn start(&self, py: Python<'_>, completions: &Completions) -> Result<u64, Failure> {
-        let work = self.take()?;
+    /// Starts the call and returns its id. The result arrives in `completions` under this id.
+    fn start(&self, py: Python<'_>, completions: &Completions) -> Result<u64, CallError> {
+        let work = self.take_work()?;
         match completions.start(work) {
             Ok((number, started)) => {
                 *self.started.lock().unwrap_or_else(PoisonError::into_inner) = Some(started);
                 Ok(number)
             }
-            Err(closed) => Err(told(py, closed)?.into()),
+            Err(closed) => Err(unless_exiting(py, closed)?.into()),
         }
     }
 
@@ -117,28 +116,28 @@ impl Call {
     }
 }
 
-fn finish(py: Python<'_>, outcome: Result<Value>) -> Result<Py<PyAny>, Failure> {
+fn finish(py: Python<'_>, outcome: Result<Value>) -> Result<Py<PyAny>, CallError> {
     match outcome {
         Ok(value) => Ok(to_python(py, value)?),
-        Err(error) => Err(told(py, error)?.into()),
+        Err(error) => Err(unless_exiting(py, error)?.into()),
     }
 }
 
 /// Returns the error, unless this is a daemon thread of an ending process. A correct program would
 /// then print an error about its closed client, so the thread waits for the end instead. If the end
-/// doesn't come, the exit may need a mutex that the thread holds. `SystemExit` frees that in silence.
-pub(crate) fn told(py: Python<'_>, error: Error) -> PyResult<Error> {
+/// doesn't come, the exit may need a mutex that the thread holds. `SystemExit` frees that silently.
+pub(crate) fn unless_exiting(py: Python<'_>, error: Error) -> PyResult<Error> {
     let ending = runtime::check_open().is_err();
     // `logging` waits for its handlers at exit, so the log's thread must return.
     if ending && !log::is_this_thread() && interpreter::call(py, "is_daemon", ())?.is_truthy()? {
-        py.detach(|| std::thread::sleep(EXIT_PATIENCE));
+        py.detach(|| std::thread::sleep(DAEMON_EXIT_TIMEOUT));
         return Err(PySystemExit::new_err(()));
     }
     Ok(error)
 }
 
 /// Returns true on the main thread. Only that thread runs signal handlers, so other threads needn't
-/// wake up to look for signals.
+/// wake up to check for signals.
 fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
     interpreter::call(py, "is_main_thread", ())?.is_truthy()
 }

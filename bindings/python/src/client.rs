@@ -11,7 +11,7 @@ use pyo3::types::PyDict;
 
 use crate::call::Call;
 use crate::convert;
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::lock::Lock;
 
 #[pyclass(frozen, module = "fencelock._native")]
@@ -20,17 +20,17 @@ pub(crate) struct Client(pub(crate) Arc<OpenClient>);
 #[pymethods]
 impl Client {
     #[staticmethod]
-    fn connect(url: &Bound<'_, PyAny>, given: &Bound<'_, PyDict>) -> Result<Call, Failure> {
+    fn connect(url: &Bound<'_, PyAny>, given: &Bound<'_, PyDict>) -> Result<Call, CallError> {
         let url = convert::maybe_text(url, "url")?;
         let mut options = ClientOptions::new().language("python");
         for (name, value) in given.iter().filter(|(_, value)| !value.is_none()) {
             let name = &convert::text(&name, "the name of an option")?;
-            let seconds = |allowed| convert::seconds(&value, name, allowed);
+            let seconds = |expected| convert::seconds(&value, name, expected);
             options = match name.as_str() {
                 "connect_timeout" => options.connect_timeout(seconds(CLIENT_TIMEOUT)?),
                 "request_timeout" => options.request_timeout(seconds(CLIENT_TIMEOUT)?),
                 "longest_ttl" => options.longest_ttl(seconds(LONGEST_TTL)?),
-                "replicas" => options.set(name, &convert::whole(&value, name)?.to_string())?,
+                "replicas" => options.set(name, &convert::integer(&value, name)?.to_string())?,
                 "lazy" => options.lazy(convert::flag(&value, name)?),
                 _ => options.set(name, &convert::text(&value, name)?)?,
             };
@@ -42,24 +42,24 @@ impl Client {
         &self,
         names: Vec<Bound<'_, PyAny>>,
         given: &Bound<'_, PyDict>,
-    ) -> Result<Lock, Failure> {
+    ) -> Result<Lock, CallError> {
         let names: Result<Vec<_>, _> =
             names.iter().map(|name| convert::text(name, "name")).collect();
         let names = names?;
         let mut options = LockOptions::new();
         for (name, value) in given {
             let name = &convert::text(&name, "the name of an option")?;
-            let seconds = |allowed| convert::seconds(&value, name, allowed);
+            let seconds = |expected| convert::seconds(&value, name, expected);
             options = match name.as_str() {
                 "max_hold" | "min_hold" | "limit" | "metadata" | "group" if value.is_none() => {
                     options
                 }
                 "ttl" => options.ttl(seconds(duration::TTL)?),
-                "timeout" => options.timeout(convert::wait(&value)?),
+                "timeout" => options.timeout(convert::timeout(&value)?),
                 "renew" => options.renew(convert::flag(&value, name)?),
                 "max_hold" => options.max_hold(seconds(convert::MAX_HOLD)?),
                 "min_hold" => options.min_hold(seconds(duration::MIN_HOLD)?),
-                "limit" => options.limit(operation::limit(convert::whole(&value, name)? as f64)?),
+                "limit" => options.limit(operation::limit(convert::integer(&value, name)? as f64)?),
                 "shared" if convert::flag(&value, name)? => options.shared(),
                 "shared" => options,
                 "group" => options.group(convert::text(&value, name)?),
@@ -69,7 +69,7 @@ impl Client {
         Ok(Lock(panic::catch(|| self.0.lock(names, options))?))
     }
 
-    fn inspect(&self, name: &Bound<'_, PyAny>) -> Result<Call, Failure> {
+    fn inspect(&self, name: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         Ok(Call::new(self.0.inspect(convert::text(name, "name")?)))
     }
 
@@ -85,7 +85,7 @@ impl Client {
         self.0.stats().to_json()
     }
 
-    fn force_release(&self, name: &Bound<'_, PyAny>) -> Result<Call, Failure> {
+    fn force_release(&self, name: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         Ok(Call::new(self.0.force_release(convert::text(name, "name")?)))
     }
 

@@ -9,7 +9,7 @@ use pyo3::exceptions::{PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyEllipsis, PyInt, PyString};
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::interpreter;
 
 pub(crate) const MAX_HOLD: &str = "a time longer than ttl, or None";
@@ -19,8 +19,8 @@ pub(crate) const MAX_HOLD: &str = "a time longer than ttl, or None";
 pub(crate) fn seconds(
     value: &Bound<'_, PyAny>,
     what: &str,
-    allowed: &str,
-) -> Result<Duration, Failure> {
+    expected: &str,
+) -> Result<Duration, CallError> {
     if value.is_instance_of::<PyBool>() || value.is_instance_of::<PyString>() {
         return Err(wrong_type(value, what, "a number of seconds"));
     }
@@ -30,34 +30,34 @@ pub(crate) fn seconds(
         Err(error) if error.is_instance_of::<PyOverflowError>(value.py()) => f64::INFINITY,
         Err(_) => return Err(wrong_type(value, what, "a number of seconds")),
     };
-    Ok(duration::from_seconds(number, what, allowed)?)
+    Ok(duration::from_seconds(number, what, expected)?)
 }
 
 /// Converts a number of seconds, or `None`.
 pub(crate) fn maybe_seconds(
     value: &Bound<'_, PyAny>,
     what: &str,
-    allowed: &str,
-) -> Result<Option<Duration>, Failure> {
-    if value.is_none() { Ok(None) } else { seconds(value, what, allowed).map(Some) }
+    expected: &str,
+) -> Result<Option<Duration>, CallError> {
+    if value.is_none() { Ok(None) } else { seconds(value, what, expected).map(Some) }
 }
 
-/// Converts the time limit of a wait. `None` = wait forever.
-pub(crate) fn wait(value: &Bound<'_, PyAny>) -> Result<Option<Duration>, Failure> {
+/// Converts the timeout of a wait. `None` = wait forever.
+pub(crate) fn timeout(value: &Bound<'_, PyAny>) -> Result<Option<Duration>, CallError> {
     let limit = maybe_seconds(value, "timeout", "0 to 10 years, or None = forever")?;
     fencelock::check_timeout(limit)?;
     Ok(limit)
 }
 
 /// Converts the timeout of an acquire. `...` = not given, `None` = wait forever.
-pub(crate) fn call_timeout(value: &Bound<'_, PyAny>) -> Result<CallTimeout, Failure> {
+pub(crate) fn call_timeout(value: &Bound<'_, PyAny>) -> Result<CallTimeout, CallError> {
     if value.is_instance_of::<PyEllipsis>() {
         return Ok(CallTimeout::NotGiven);
     }
-    Ok(wait(value)?.map_or(CallTimeout::Forever, CallTimeout::After))
+    Ok(timeout(value)?.map_or(CallTimeout::Forever, CallTimeout::After))
 }
 
-pub(crate) fn text(value: &Bound<'_, PyAny>, what: &str) -> Result<String, Failure> {
+pub(crate) fn text(value: &Bound<'_, PyAny>, what: &str) -> Result<String, CallError> {
     let Ok(text) = value.cast::<PyString>() else { return Err(wrong_type(value, what, "str")) };
     // A Python string can hold half a surrogate pair.
     let text = text.to_cow().map_err(|_| {
@@ -67,11 +67,14 @@ pub(crate) fn text(value: &Bound<'_, PyAny>, what: &str) -> Result<String, Failu
 }
 
 /// Converts a string, or `None`.
-pub(crate) fn maybe_text(value: &Bound<'_, PyAny>, what: &str) -> Result<Option<String>, Failure> {
+pub(crate) fn maybe_text(
+    value: &Bound<'_, PyAny>,
+    what: &str,
+) -> Result<Option<String>, CallError> {
     if value.is_none() { Ok(None) } else { text(value, what).map(Some) }
 }
 
-pub(crate) fn whole(value: &Bound<'_, PyAny>, what: &str) -> Result<i128, Failure> {
+pub(crate) fn integer(value: &Bound<'_, PyAny>, what: &str) -> Result<i128, CallError> {
     if value.is_instance_of::<PyBool>() || !value.is_instance_of::<PyInt>() {
         return Err(wrong_type(value, what, "int"));
     }
@@ -79,14 +82,14 @@ pub(crate) fn whole(value: &Bound<'_, PyAny>, what: &str) -> Result<i128, Failur
     Ok(value.extract().unwrap_or(i128::MAX))
 }
 
-pub(crate) fn flag(value: &Bound<'_, PyAny>, what: &str) -> Result<bool, Failure> {
+pub(crate) fn flag(value: &Bound<'_, PyAny>, what: &str) -> Result<bool, CallError> {
     match value.cast::<PyBool>() {
         Ok(flag) => Ok(flag.is_true()),
         Err(_) => Err(wrong_type(value, what, "bool")),
     }
 }
 
-fn wrong_type(value: &Bound<'_, PyAny>, what: &str, wanted: &str) -> Failure {
+fn wrong_type(value: &Bound<'_, PyAny>, what: &str, expected: &str) -> CallError {
     let found = value.get_type().name().map_or_else(|_| "?".to_owned(), |name| name.to_string());
-    PyTypeError::new_err(format!("{what} must be {wanted}, not {found}")).into()
+    PyTypeError::new_err(format!("{what} must be {expected}, not {found}")).into()
 }

@@ -11,28 +11,28 @@ use pyo3::prelude::*;
 use crate::interpreter;
 
 /// An error on its way to Python, from fencelock or from Python itself. `?` converts both.
-pub(crate) enum Failure {
-    Ours(Error),
+pub(crate) enum CallError {
+    Core(Error),
     Python(PyErr),
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
-        Failure::Ours(error)
+        CallError::Core(error)
     }
 }
 
-impl From<PyErr> for Failure {
+impl From<PyErr> for CallError {
     fn from(error: PyErr) -> Self {
-        Failure::Python(error)
+        CallError::Python(error)
     }
 }
 
-impl From<Failure> for PyErr {
-    fn from(failure: Failure) -> PyErr {
-        match failure {
-            Failure::Ours(error) => Python::attach(|py| exception(py, &error)),
-            Failure::Python(error) => error,
+impl From<CallError> for PyErr {
+    fn from(error: CallError) -> PyErr {
+        match error {
+            CallError::Core(error) => Python::attach(|py| exception(py, &error)),
+            CallError::Python(error) => error,
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Calls that may run Python code. All of them go through this module.
 //!
 //! Python code can release the GIL. Before 3.14, an interpreter that shuts down ends each other
-//! thread that asks for the GIL again, with `pthread_exit`. That unwinds the Rust frames below, whose
-//! destructors then use Python without the GIL, and the process crashes. This module blocks such a
-//! thread forever instead, as Python 3.14 does. PyO3 only does so where it takes the GIL itself.
+//! thread that asks for the GIL again, with `pthread_exit`. That unwinds the Rust frames below,
+//! whose destructors then use Python without the GIL, and the process crashes. This module blocks
+//! such a thread forever instead, as Python 3.14 does. PyO3 only does so where it takes the GIL
+//! itself.
 
 use std::cell::Cell;
 use std::hint::black_box;
@@ -36,9 +37,9 @@ pub(crate) fn call<'py>(
     // SAFETY: this thread has the GIL, and the arguments are alive. Both functions return a new
     // reference, or null with an exception.
     unsafe {
-        let module = guarded(PyImport_Import as Unary<_>, |import| import(name.as_ptr()));
+        let module = park_on_unwind(PyImport_Import as Unary<_>, |import| import(name.as_ptr()));
         let function = Bound::from_owned_ptr_or_err(py, module)?.getattr(function)?;
-        let result = guarded(PyObject_CallObject as Binary<_>, |call| {
+        let result = park_on_unwind(PyObject_CallObject as Binary<_>, |call| {
             call(function.as_ptr(), arguments.as_ptr())
         });
         Bound::from_owned_ptr_or_err(py, result)
@@ -48,7 +49,8 @@ pub(crate) fn call<'py>(
 /// Converts a number, which may have a `__float__` method.
 pub(crate) fn float(value: &Bound<'_, PyAny>) -> PyResult<f64> {
     // SAFETY: this thread has the GIL, and the value is alive.
-    let number = guarded(PyFloat_AsDouble as Unary<_>, |float| unsafe { float(value.as_ptr()) });
+    let number =
+        park_on_unwind(PyFloat_AsDouble as Unary<_>, |float| unsafe { float(value.as_ptr()) });
     PyErr::take(value.py()).map_or(Ok(number), Err)
 }
 
@@ -56,7 +58,7 @@ pub(crate) fn float(value: &Bound<'_, PyAny>) -> PyResult<f64> {
 pub(crate) fn write_unraisable(py: Python<'_>, error: PyErr) {
     error.restore(py);
     // SAFETY: this thread has the GIL, and an exception is set.
-    guarded(PyErr_WriteUnraisable as Unary<_>, |write| unsafe { write(null_mut()) });
+    park_on_unwind(PyErr_WriteUnraisable as Unary<_>, |write| unsafe { write(null_mut()) });
 }
 
 /// Keeps the Python state of a Rust thread until the process ends.
@@ -78,7 +80,7 @@ fn block_forever() -> ! {
 }
 
 /// Calls a function pointer, and blocks forever if the call unwinds.
-fn guarded<F, T>(pointer: F, call: impl FnOnce(F) -> T) -> T {
+fn park_on_unwind<F, T>(pointer: F, call: impl FnOnce(F) -> T) -> T {
     struct Guard;
     impl Drop for Guard {
         fn drop(&mut self) {

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use fencelock_shared::{duration, operation, panic};
 use pyo3::prelude::*;
 
-use crate::call::{Call, told};
+use crate::call::{Call, unless_exiting};
 use crate::convert;
-use crate::errors::Failure;
+use crate::errors::CallError;
 
 #[pyclass(frozen, module = "fencelock._native")]
 pub(crate) struct Lease(pub(crate) operation::Lease);
@@ -35,7 +35,7 @@ impl Lease {
         self.0.tokens().map(|(name, token)| (name, token.get())).collect()
     }
 
-    fn check_transaction(&self) -> Result<(), Failure> {
+    fn check_transaction(&self) -> Result<(), CallError> {
         Ok(self.0.check_transaction()?)
     }
 
@@ -59,19 +59,19 @@ impl Lease {
         LeaseWatcher(self.0.watch())
     }
 
-    fn check(&self, py: Python<'_>) -> Result<(), Failure> {
+    fn check(&self, py: Python<'_>) -> Result<(), CallError> {
         match panic::catch(|| self.0.check()) {
             Ok(()) => Ok(()),
-            Err(error) => Err(told(py, error)?.into()),
+            Err(error) => Err(unless_exiting(py, error)?.into()),
         }
     }
 
-    fn renew(&self, ttl: &Bound<'_, PyAny>) -> Result<Call, Failure> {
+    fn renew(&self, ttl: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         self.0.check_process()?;
         Ok(Call::new(self.0.renew(convert::maybe_seconds(ttl, "ttl", duration::TTL)?)))
     }
 
-    fn release(&self) -> Result<Call, Failure> {
+    fn release(&self) -> Result<Call, CallError> {
         self.0.check_process()?;
         Ok(Call::new(self.0.release()))
     }
@@ -94,15 +94,15 @@ pub(crate) struct LeaseWatcher(fencelock::LeaseWatcher);
 
 #[pymethods]
 impl LeaseWatcher {
-    fn is_lost(&self) -> Result<bool, Failure> {
+    fn is_lost(&self) -> Result<bool, CallError> {
         self.0.check_process()?;
         Ok(self.0.is_lost())
     }
 
     /// Waits for the end of the lease. The result is true if the lease was lost, and false if it
     /// was released or the time is over.
-    fn wait_lost(&self, within: &Bound<'_, PyAny>) -> Result<Call, Failure> {
+    fn wait_lost(&self, within: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         self.0.check_process()?;
-        Ok(Call::new(operation::lost_within(self.0.clone(), convert::wait(within)?)))
+        Ok(Call::new(operation::lost_within(self.0.clone(), convert::timeout(within)?)))
     }
 }

@@ -2,7 +2,7 @@
 //! Python and the core, and decides nothing. The public, typed classes are written in Python
 //! (`python/`).
 //!
-//! Each of these rules comes from an incident:
+//! Rules of this binding, each of which prevents a known bug:
 //!
 //! - The engine's thread never takes the GIL, because a busy interpreter would stop all renewals.
 //! - Only `interpreter.rs` runs Python code, because the exit of the process may end a thread there.
@@ -26,11 +26,11 @@ use fencelock_shared::log::Severity;
 use fencelock_shared::{log, panic, runtime};
 use pyo3::prelude::*;
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 
-/// The longest time that the exit waits for a warning under way. Python aborts if its shutdown ends
-/// a thread that is writing to `sys.stdout`.
-const LAST_WARNING: Duration = Duration::from_secs(5);
+/// The longest time that the exit waits for a warning to be logged. Python aborts if its shutdown
+/// ends a thread that is writing to `sys.stdout`.
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[pymodule]
 mod _native {
@@ -49,12 +49,12 @@ mod _native {
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
-        log::install(to_logging);
+        log::install(log_to_python);
         panic::log_panics();
         runtime::reopen();
         let bounds: Vec<_> = Histogram::bounds().map(|bound| bound.as_secs_f64()).collect();
         module.add("BUCKETS", bounds)?;
-        module.add("FENCE_REFUSED", fence::CONSTRAINT_NAME)?;
+        module.add("FENCE_CONSTRAINT", fence::CONSTRAINT_NAME)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 
@@ -63,7 +63,7 @@ mod _native {
     fn close_all(py: Python<'_>) {
         py.detach(|| {
             runtime::close_all();
-            log::finish(LAST_WARNING);
+            log::finish(LOG_FLUSH_TIMEOUT);
         });
     }
 
@@ -75,13 +75,13 @@ mod _native {
 
     /// Returns the statement that creates the table of the fences.
     #[pyfunction]
-    fn fence_table(database: &str) -> Result<&'static str, Failure> {
+    fn fence_table(database: &str) -> Result<&'static str, CallError> {
         Ok(database.parse::<Dialect>()?.create_table())
     }
 
     /// Returns the first statement of a transaction under a lock.
     #[pyfunction]
-    fn fence_sql(database: &str, limit: Option<f64>) -> Result<String, Failure> {
+    fn fence_sql(database: &str, limit: Option<f64>) -> Result<String, CallError> {
         let limit = limit.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
         Ok(database.parse::<Dialect>()?.fence_sql(limit))
     }
@@ -95,7 +95,7 @@ mod _native {
 
 /// Writes a warning to Python's logging. This runs on the log's own thread, which may wait for the
 /// GIL.
-fn to_logging(severity: Severity, message: &str) {
+fn log_to_python(severity: Severity, message: &str) {
     let level = match severity {
         Severity::Warning => 30,
         Severity::Error => 40,
@@ -106,7 +106,7 @@ fn to_logging(severity: Severity, message: &str) {
         match interpreter::call(py, "log", (level, message)) {
             Ok(_) => {}
             Err(error) if runtime::check_open().is_ok() => interpreter::write_unraisable(py, error),
-            // At exit, a handler that uses a lock fails with `Closed`, which is no fault. Dropping
+            // At exit, a handler that uses a lock fails with `Closed`, which is expected. Dropping
             // the error would run the destructors of the handler's variables.
             Err(error) => std::mem::forget(error),
         }

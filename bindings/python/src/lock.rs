@@ -5,7 +5,7 @@ use pyo3::prelude::*;
 
 use crate::call::Call;
 use crate::convert;
-use crate::errors::Failure;
+use crate::errors::CallError;
 
 #[pyclass(frozen, module = "fencelock._native")]
 pub(crate) struct Lock(pub(crate) operation::Lock);
@@ -27,24 +27,24 @@ impl Lock {
         self.0.timeout().map(|timeout| timeout.as_secs_f64())
     }
 
-    fn check_transaction(&self) -> Result<(), Failure> {
+    fn check_transaction(&self) -> Result<(), CallError> {
         Ok(self.0.check_transaction()?)
     }
 
-    /// Waits for the lock. `unit` and `trace` describe the caller; see `_caller.py`.
+    /// Waits for the lock. `task_id` and `trace` describe the caller; see `_caller.py`.
     fn acquire(
         &self,
         timeout: &Bound<'_, PyAny>,
-        unit: Option<u64>,
+        task_id: Option<u64>,
         trace: Option<&str>,
-    ) -> Result<Call, Failure> {
+    ) -> Result<Call, CallError> {
         let cancel = Cancel::default();
-        let caller = operation::caller(unit, trace);
+        let caller = operation::caller(task_id, trace);
         let work = self.0.acquire(caller, convert::call_timeout(timeout)?, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))
     }
 
-    fn try_acquire(&self, unit: Option<u64>, trace: Option<&str>) -> Call {
-        Call::new(self.0.try_acquire(operation::caller(unit, trace)))
+    fn try_acquire(&self, task_id: Option<u64>, trace: Option<&str>) -> Call {
+        Call::new(self.0.try_acquire(operation::caller(task_id, trace)))
     }
 }

@@ -20,8 +20,8 @@ from support import QUICK, RedisServer, redis_server  # noqa: E402 - after the l
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 SLOW_FILES = [
-    *("busy", "cancel", "django", "exit", "fork", "gevent", "memory", "migrate_pages"),
-    *("mixed_fleet", "services", "shutdown", "signals", "zookeeper_fleets"),
+    *("busy", "cancel", "django", "exit", "fork", "gevent", "memory", "migration_docs"),
+    *("redis_interop", "app_servers", "shutdown", "signals", "zookeeper_interop"),
 ]
 SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb"]
 

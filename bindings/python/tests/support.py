@@ -12,15 +12,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO
 
-LIMIT = 60.0
+HANG_TIMEOUT = 60.0
 """Seconds after which an immediate event counts as missing. Machines are busy."""
-LATE = 1.9
+MAX_LATENESS = 1.9
 """Seconds by which a busy machine may be late. A request to a silent server takes longer."""
 QUICK = os.environ.get("FENCELOCK_TEST_TIER") == "quick"
 """True if only the quick tier runs. Its tests must pass even if a process stalls for seconds."""
 
 
-def wait_until(condition: Callable[[], object], limit: float = LIMIT) -> None:
+def wait_until(condition: Callable[[], object], limit: float = HANG_TIMEOUT) -> None:
     """Waits until the condition is true."""
     end = time.monotonic() + limit
     while not condition():
@@ -57,7 +57,7 @@ class Program:
         """Returns the next line of output."""
         line = _pipe(self.process.stdout).readline().rstrip("\n")
         if not line:
-            _, errors = self.process.communicate(timeout=LIMIT)
+            _, errors = self.process.communicate(timeout=HANG_TIMEOUT)
             raise AssertionError(f"ended with {self.process.returncode}: {errors}")
         return line
 
@@ -71,7 +71,7 @@ class Program:
 
     def end(self, code: int = 0, errors: str = "") -> str:
         """Waits for the end, and checks the code and the errors. Returns the remaining output."""
-        output, found = self.process.communicate(timeout=LIMIT)
+        output, found = self.process.communicate(timeout=HANG_TIMEOUT)
         assert (self.process.returncode, found) == (code, errors)
         return output
 
@@ -89,7 +89,7 @@ class Program:
 
 
 def freeze(process: "subprocess.Popen[str] | subprocess.Popen[bytes]") -> None:
-    """Stops a process and waits until it has stopped. On a busy machine, a server could answer in
+    """Stops a process and waits until it has stopped. On a busy machine, a server could reply in
     between."""
     process.send_signal(signal.SIGSTOP)
     # WEXITED ends this wait if the process dies. WNOWAIT leaves the process for a later wait.
@@ -118,7 +118,7 @@ class RedisServer:
 
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
-        """Stops the server from answering while the block runs."""
+        """Stops the server from replying while the block runs."""
         freeze(self.process)
         try:
             yield
@@ -141,13 +141,13 @@ def redis_server(directory: Path) -> Iterator[RedisServer]:
     )
     try:
 
-        def answers() -> bool:
+        def replies() -> bool:
             assert process.poll() is None, "redis-server ended at once"
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
                 return True
             return False
 
-        wait_until(answers)
+        wait_until(replies)
         yield RedisServer(port, process)
     finally:
         process.send_signal(signal.SIGCONT)

@@ -57,7 +57,7 @@ def test_g10_a_timeout_is_0_to_10_years(client: Client, name: str, value: float)
 @pytest.mark.parametrize("value", [0, 0.0, -0.0, 1e-9, 0.0004, 5, 315_360_000, None])
 @pytest.mark.slow_on_redis
 def test_g10_good_timeouts(client: Client, name: str, value: float | None) -> None:
-    # Such a short wait may end before the server answers, but it is still a wait.
+    # Such a short wait may end before the server replies, but it is still a wait.
     for lock in (client.lock(name, timeout=value), client.lock(name)):
         try:
             lock.acquire(timeout=value).release()
@@ -66,7 +66,7 @@ def test_g10_good_timeouts(client: Client, name: str, value: float | None) -> No
             assert value and value < 1
 
 
-def test_g10_the_timeout_of_the_call_counts(client: Client, name: str) -> None:
+def test_g10_the_timeout_of_the_call_overrides_the_option(client: Client, name: str) -> None:
     lock = client.lock(name, timeout=0)
     with lock:
         with pytest.raises(fencelock.LockTimeout):

@@ -11,7 +11,7 @@ import pytest
 
 import fencelock
 from fencelock import Client, Lease, Lock
-from support import LIMIT, RedisServer, wait_until
+from support import HANG_TIMEOUT, RedisServer, wait_until
 
 Main = Coroutine[Any, Any, None]
 
@@ -25,7 +25,7 @@ def run(main: Callable[[], Main]) -> None:
 
 
 async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(LIMIT):
+    async with asyncio.timeout(HANG_TIMEOUT):
         while not condition():  # noqa: ASYNC110 - the state is a server's
             await asyncio.sleep(0.002)
 
@@ -38,7 +38,7 @@ async def lose(client: Client, lease: Lease) -> None:
 
 
 @pytest.mark.slow_on_redis
-def test_all_verbs(url: str, name: str) -> None:
+def test_all_operations(url: str, name: str) -> None:
     async def main() -> None:
         async with await fencelock.connect_async(url) as client:
             lock = client.lock(name, ttl=30)
@@ -135,7 +135,7 @@ def test_a_body_that_swallows_the_cancellation(client: Client, name: str) -> Non
 
 
 @pytest.mark.slow
-def test_the_error_of_the_body_goes_on(client: Client, name: str) -> None:
+def test_the_error_of_the_body_propagates(client: Client, name: str) -> None:
     async def main() -> None:
         with pytest.raises(KeyError) as raised:
             async with client.lock(name, ttl=0.2, renew=False):
@@ -264,7 +264,9 @@ def test_g7_cancelled_acquire_leaves_nothing(client: Client, other: Client, name
 
 
 @pytest.mark.slow
-def test_g7_wait_for_close_to_the_end(client: Client, other: Client, name: str) -> None:
+def test_g7_wait_for_that_expires_around_the_grant_leaves_nothing(
+    client: Client, other: Client, name: str
+) -> None:
     lock = client.lock(name, ttl=30)
 
     async def main() -> None:
@@ -291,7 +293,7 @@ def test_g7_wait_for_close_to_the_end(client: Client, other: Client, name: str) 
     run(main)
 
 
-def test_g7_a_result_that_meets_its_cancellation_is_released_at_once(
+def test_g7_a_lease_that_arrives_with_the_cancellation_is_released_at_once(
     client: Client, other: Client, name: str
 ) -> None:
     # The task is cancelled after its future got the lease and before the task ran again. The test
@@ -323,7 +325,7 @@ def test_g7_a_result_that_meets_its_cancellation_is_released_at_once(
     wait_until(lambda: other.inspect(name).state == "free")
 
 
-def test_g7_a_cancelled_release_goes_on(own_redis: RedisServer, name: str) -> None:
+def test_g7_a_cancelled_release_continues(own_redis: RedisServer, name: str) -> None:
     async def main() -> None:
         async with await fencelock.connect_async(own_redis.url) as client:
             lease = await client.lock(name, ttl=30).acquire_async()
@@ -334,7 +336,7 @@ def test_g7_a_cancelled_release_goes_on(own_redis: RedisServer, name: str) -> No
                 with pytest.raises(asyncio.CancelledError):
                     await release
                 assert not lease.held  # never "held" again, the request may have arrived
-            second = await client.lock(name).acquire_async(timeout=LIMIT)
+            second = await client.lock(name).acquire_async(timeout=HANG_TIMEOUT)
             await lease.release_async()
             assert second.held
             await second.release_async()
@@ -342,15 +344,15 @@ def test_g7_a_cancelled_release_goes_on(own_redis: RedisServer, name: str) -> No
     run(main)
 
 
-def test_g7_a_release_that_is_cancelled_before_its_first_step_goes_on(
+def test_g7_a_release_that_is_cancelled_before_its_first_step_continues(
     client: Client, other: Client, name: str
 ) -> None:
     async def main() -> None:
         kept = []  # like a traceback, or the results of `gather`
         rlock = client.rlock(name + "/r")
         for steps in (0, 1, 0, 1):
-            lease = await client.lock(name).acquire_async(timeout=LIMIT)
-            await rlock.acquire_async(timeout=LIMIT)
+            lease = await client.lock(name).acquire_async(timeout=HANG_TIMEOUT)
+            await rlock.acquire_async(timeout=HANG_TIMEOUT)
             kept.append(lease)
             for release in (lease.release_async(), rlock.release_async()):
                 task = asyncio.create_task(release)
@@ -364,7 +366,7 @@ def test_g7_a_release_that_is_cancelled_before_its_first_step_goes_on(
     run(main)
 
 
-def test_g7_a_close_that_is_cancelled_before_its_first_step_goes_on(
+def test_g7_a_close_that_is_cancelled_before_its_first_step_continues(
     url: str, other: Client, name: str
 ) -> None:
     async def main() -> None:
@@ -397,7 +399,7 @@ def test_g7_a_block_left_by_cancellation_releases_although_cancelled_again(
             task.cancel()  # while it releases
             with pytest.raises(asyncio.CancelledError):
                 await task
-            lease = await client.lock(name).acquire_async(timeout=LIMIT)
+            lease = await client.lock(name).acquire_async(timeout=HANG_TIMEOUT)
             await lease.release_async()
 
     run(main)

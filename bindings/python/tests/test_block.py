@@ -9,7 +9,7 @@ import pytest
 
 import fencelock
 from fencelock import Client, Lease
-from support import LIMIT, RedisServer, freeze
+from support import HANG_TIMEOUT, RedisServer, freeze
 
 
 class BodyError(Exception):
@@ -77,14 +77,14 @@ def test_an_error_of_the_body_releases(client: Client, name: str) -> None:
 def test_a_body_may_release_by_itself(client: Client, name: str) -> None:
     with client.lock(name) as lease:
         lease.release()
-        second = client.lock(name).acquire(timeout=LIMIT)
+        second = client.lock(name).acquire(timeout=HANG_TIMEOUT)
     assert second.held  # leaving did not touch it
     second.release()
 
 
 def test_a_lease_is_a_block_too(client: Client, name: str) -> None:
     lock = client.lock(name)
-    with lock.acquire(timeout=LIMIT) as lease:
+    with lock.acquire(timeout=HANG_TIMEOUT) as lease:
         assert lease.held
     assert not lease.held
     assert not lock.locked()
@@ -130,7 +130,7 @@ def test_leaving_does_not_raise_unavailable(
         assert any("background" in record.message for record in caplog.records)
     own_redis.process.send_signal(signal.SIGCONT)
     # The release continued, so the lock is free long before its ttl.
-    client.lock(name).acquire(timeout=LIMIT).release()
+    client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
     client.close()
 
 

@@ -12,7 +12,7 @@ import pytest
 import fencelock
 from conftest import SERVERS, backend_url
 from fencelock import Client, Lease
-from support import LATE, LIMIT, Program, RedisServer, freeze, wait_until
+from support import HANG_TIMEOUT, MAX_LATENESS, Program, RedisServer, freeze, wait_until
 
 TTL = 3.0
 BUSY = 1.25 * TTL
@@ -87,7 +87,9 @@ def test_g2_a_blocked_event_loop_does_not_stop_renewals(
     asyncio.run(main())
 
 
-def test_g2_a_stopped_process_says_lost_first_thing(shared_url: str, name: str) -> None:
+def test_g2_a_paused_process_sees_the_loss_as_soon_as_it_resumes(
+    shared_url: str, name: str
+) -> None:
     code = """
 import sys, time
 import fencelock
@@ -98,7 +100,7 @@ print(lease.token, flush=True)
 while True:
     now = time.clock_gettime(time.CLOCK_BOOTTIME)
     if now - before > 1.0:
-        # The very first look after the pause.
+        # The very first check after the pause.
         print(lease.held, flush=True)
         print(lease.lost.is_set(), flush=True)
         try:
@@ -113,8 +115,8 @@ while True:
         freeze(program.process)
         # Other clients get the lock within the ttl + 1 s.
         start = time.monotonic()
-        lease = client.lock(name).acquire(timeout=LIMIT)
-        assert time.monotonic() - start < 0.5 + 1 + LATE
+        lease = client.lock(name).acquire(timeout=HANG_TIMEOUT)
+        assert time.monotonic() - start < 0.5 + 1 + MAX_LATENESS
         assert lease.token > token
         time.sleep(max(0.0, 1.25 - (time.monotonic() - start)))
         program.send(signal.SIGCONT)
@@ -137,8 +139,8 @@ sys.stdin.readline()
         program.line()
         program.send(signal.SIGKILL)
         start = time.monotonic()
-        client.lock(name).acquire(timeout=LIMIT).release()
-        assert time.monotonic() - start < 0.5 + 1 + LATE
+        client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
+        assert time.monotonic() - start < 0.5 + 1 + MAX_LATENESS
 
 
 def test_g2_a_frozen_server_means_lost_by_the_deadline(own_redis: RedisServer, name: str) -> None:
@@ -146,15 +148,15 @@ def test_g2_a_frozen_server_means_lost_by_the_deadline(own_redis: RedisServer, n
         lease = client.lock(name, ttl=0.5).acquire()
         with own_redis.frozen():
             start = time.monotonic()
-            assert lease.lost.wait(LIMIT)
-            assert time.monotonic() - start < 0.5 + LATE
+            assert lease.lost.wait(HANG_TIMEOUT)
+            assert time.monotonic() - start < 0.5 + MAX_LATENESS
             assert not lease.held
             with pytest.raises(fencelock.LockLost):
                 start = time.monotonic()
                 lease.release()
-            assert time.monotonic() - start < LATE  # without a request
+            assert time.monotonic() - start < MAX_LATENESS  # without a request
         wait_until(lambda: client.lock(name).locked() is False)
-        client.lock(name).acquire(timeout=LIMIT).release()
+        client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
 
 
 def test_g2_a_frozen_server_cancels_the_body(own_redis: RedisServer, name: str) -> None:
@@ -179,18 +181,18 @@ def test_g10_waits_are_limited_whatever_the_server_does(own_redis: RedisServer, 
                 lock.try_acquire()
             with pytest.raises(fencelock.FencelockError):
                 lock.acquire(timeout=0)
-            assert time.monotonic() - start < 2 * (0.7 + 0.05) + LATE
+            assert time.monotonic() - start < 2 * (0.7 + 0.05) + MAX_LATENESS
             start = time.monotonic()
             with pytest.raises(fencelock.LockTimeout):
                 lock.acquire(timeout=0.2)
-            assert 0.2 <= time.monotonic() - start < 0.2 + 0.05 + LATE
+            assert 0.2 <= time.monotonic() - start < 0.2 + 0.05 + MAX_LATENESS
         # The server receives late requests now. Their waiters must withdraw.
         wait_until(lambda: (client.inspect(name).state, client.inspect(name).queue) == ("free", ()))
 
 
-def test_nobody_listening_is_told_at_once() -> None:
+def test_connecting_to_a_closed_port_fails_at_once() -> None:
     start = time.monotonic()
     with pytest.raises(fencelock.Unavailable) as error:
         fencelock.connect("redis://127.0.0.1:1/", connect_timeout=2)
-    assert time.monotonic() - start < 2 + LATE
+    assert time.monotonic() - start < 2 + MAX_LATENESS
     assert isinstance(error.value, ConnectionError)

@@ -17,7 +17,7 @@ from fencelock.compat import RedisLock
 from support import RedisServer
 
 TESTS = "tests/test_lock.py"
-LOOKS_INSIDE = {
+TESTS_OF_INTERNALS = {
     "test_lock": "reads the key's value out of lock.local, and wants a key that never expires",
     "test_lock_token": "wants its token as the key's value, where our owner id is",
     "test_lock_token_thread_local_false": "the same",
@@ -49,12 +49,12 @@ def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> Non
     )
     outcomes = re.findall(rf"^(PASSED|FAILED) {TESTS}::TestLock::(\w+)", run.stdout, re.MULTILINE)
     failed = {test for outcome, test in outcomes if outcome == "FAILED"}
-    assert failed == LOOKS_INSIDE.keys(), run.stdout
+    assert failed == TESTS_OF_INTERNALS.keys(), run.stdout
     assert len(outcomes) - len(failed) >= 20, run.stdout
 
 
 @pytest.mark.slow
-def test_the_locks_of_redis_py_and_ours_exclude_each_other(redis_url: str, name: str) -> None:
+def test_redis_py_and_fencelock_exclude_each_other(redis_url: str, name: str) -> None:
     client = redis.Redis.from_url(redis_url)
     ours, theirs = RedisLock(client, name, timeout=5), client.lock(name, timeout=5)
     for first, second in (ours, theirs), (theirs, ours):
@@ -78,7 +78,9 @@ assert lock.acquire()
     assert client.get(name) is None
 
 
-def test_it_connects_as_its_client_does(own_redis: RedisServer, name: str) -> None:
+def test_it_connects_with_the_settings_of_the_redis_client(
+    own_redis: RedisServer, name: str
+) -> None:
     admin = redis.Redis.from_url(own_redis.url)
     admin.acl_setuser(
         "a@b",
@@ -102,7 +104,7 @@ def test_it_connects_as_its_client_does(own_redis: RedisServer, name: str) -> No
 
 
 @pytest.mark.slow_on_redis
-def test_it_takes_any_client_of_ours(url: str, name: str) -> None:
+def test_it_accepts_any_fencelock_client(url: str, name: str) -> None:
     with fencelock.connect(url) as client, RedisLock(client, name, timeout=30) as lock:
         assert lock.owned() and not RedisLock(client, name).acquire(blocking=False)
         assert lock.extend(30) and lock.reacquire()

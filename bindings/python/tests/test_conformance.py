@@ -28,7 +28,7 @@ from fencelock import FencelockError, Lease, LockInfo
 
 CASES = Path(__file__).parents[3] / "tests/conformance/cases.py"
 
-PATIENCE = 30.0
+STEP_TIMEOUT = 30.0
 """Seconds after which a step counts as hanging."""
 
 Object = dict[str, Any]
@@ -123,7 +123,7 @@ class EventLoop:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def stop(self) -> None:
-        asyncio.run_coroutine_threadsafe(self._end_tasks(), self._loop).result(PATIENCE)
+        asyncio.run_coroutine_threadsafe(self._end_tasks(), self._loop).result(STEP_TIMEOUT)
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
@@ -166,7 +166,7 @@ class World:
         except FencelockError as error:
             if code is None:
                 raise
-            judge_error(step, error)
+            check_error(step, error)
             # The traceback would keep the objects of the step alive.
             error.__traceback__ = None
         else:
@@ -239,7 +239,7 @@ class World:
         expect(step, self.leases[step["lease"]].lost.is_set())
 
     def wait_lost(self, step: Object) -> None:
-        limit = seconds(step["within_ms"]) if "within_ms" in step else PATIENCE
+        limit = seconds(step["within_ms"]) if "within_ms" in step else STEP_TIMEOUT
         expect(step, self.leases[step["lease"]].lost.wait(limit))
 
     def remaining(self, step: Object) -> None:
@@ -260,14 +260,14 @@ class World:
         return info
 
     def inspect(self, step: Object) -> None:
-        judge_info(step.get("shows", {}), self.look(step), self.all_tokens)
+        check_info(step.get("shows", {}), self.look(step), self.all_tokens)
 
     def wait_until(self, step: Object) -> None:
-        end = time.monotonic() + PATIENCE * 2 / 3
+        end = time.monotonic() + STEP_TIMEOUT * 2 / 3
         while True:
             info = self.look(step)
             try:
-                judge_info(step["shows"], info, self.all_tokens)
+                check_info(step["shows"], info, self.all_tokens)
                 return
             except AssertionError:
                 if time.monotonic() > end:
@@ -307,7 +307,7 @@ def expect(step: Object, found: bool) -> None:
         assert found is step["expect"]
 
 
-def judge_error(step: Object, error: FencelockError) -> None:
+def check_error(step: Object, error: FencelockError) -> None:
     message = str(error)
     assert error.code == step["error"], message
     for part in step.get("says", ()):
@@ -320,7 +320,7 @@ def judge_error(step: Object, error: FencelockError) -> None:
 ID = re.compile(r"[0-9a-f]{32}")
 
 
-def judge_info(shows: Object, info: LockInfo, tokens: dict[str, int]) -> None:
+def check_info(shows: Object, info: LockInfo, tokens: dict[str, int]) -> None:
     for key, wanted in shows.items():
         if key == "owner" and wanted == "id":
             assert info.owner is not None and ID.fullmatch(info.owner)
@@ -405,7 +405,7 @@ def run(case: Object, directory: Path) -> None:
         try:
             for number, step in enumerate(case["steps"], start=1):
                 try:
-                    thread.submit(world.judged, step).result(PATIENCE)
+                    thread.submit(world.judged, step).result(STEP_TIMEOUT)
                 except Exception as difference:
                     difference.add_note(f"step {number}: {json.dumps(step)[:2000]}")
                     raise

@@ -66,7 +66,7 @@ def test_a_decorated_function_does_not_run_without_the_lock(client: Client, name
         never()
 
 
-def test_what_would_run_after_the_lock_is_refused(client: Client, name: str) -> None:
+def test_functions_that_would_run_after_the_release_are_rejected(client: Client, name: str) -> None:
     def numbers() -> Iterator[int]:
         yield 1
 

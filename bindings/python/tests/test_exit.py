@@ -1,4 +1,4 @@
-"""Tests of a process that ends while calls are under way. It ends quickly and quietly with code 0,
+"""Tests of a process that ends while calls are in flight. It ends quickly and quietly with code 0,
 and releases its leases."""
 
 import signal
@@ -8,7 +8,7 @@ import time
 import pytest
 
 import fencelock
-from support import LIMIT, Program, wait_until
+from support import HANG_TIMEOUT, Program, wait_until
 
 PRELUDE = """
 import asyncio, atexit, sys, threading, time
@@ -99,7 +99,7 @@ with lock as lease:
     sys.exit()
 """,
     "a reentrant lock": "lease = client.rlock(name).acquire()",
-    "a warning under way": """
+    "a warning in flight": """
 import logging
 logging.getLogger("fencelock").addHandler(logging.NullHandler())
 logging.getLogger("fencelock").propagate = False
@@ -119,7 +119,7 @@ def late():
         raise AssertionError(call)
     client.close()
     del globals()["lease"]
-# It runs after ours, which is registered by the first connect: registered before that.
+# This is registered before the first connect, so it runs after fencelock's handler.
 at_end.append(late)
 """,
 }
@@ -192,9 +192,9 @@ atexit.register(lambda: print(time.monotonic(), flush=True))
             connection.close()
 
 
-def test_an_exception_is_shown_as_always(shared_url: str, name: str) -> None:
+def test_an_uncaught_exception_is_printed_as_usual(shared_url: str, name: str) -> None:
     with Program(PRELUDE + "with lock:\n    raise KeyError('mine')", shared_url, name) as program:
-        program.process.wait(LIMIT)
+        program.process.wait(HANG_TIMEOUT)
         assert program.process.returncode == 1
         assert program.process.stderr is not None
         errors = program.process.stderr.read()

@@ -11,7 +11,7 @@ import pytest
 
 import fencelock
 from fencelock import Client, Lock
-from support import LIMIT
+from support import HANG_TIMEOUT
 
 
 def if_try_acquire(lock: Lock) -> None:
@@ -80,7 +80,7 @@ def test_g1_a_forgotten_lease_stays_held_and_is_named(
         assert record.levelno == logging.WARNING
         assert other.lock(name).try_acquire() is None
         client.close()
-        other.lock(name).acquire(timeout=LIMIT).release()
+        other.lock(name).acquire(timeout=HANG_TIMEOUT).release()
 
 
 def test_g1_one_job_at_a_time_under_if_try_acquire(client: Client, name: str) -> None:
@@ -90,11 +90,11 @@ def test_g1_one_job_at_a_time_under_if_try_acquire(client: Client, name: str) ->
     def job() -> None:
         if client.lock(name).try_acquire():
             inside.set()
-            assert leave.wait(LIMIT)
+            assert leave.wait(HANG_TIMEOUT)
 
     first = threading.Thread(target=job)
     first.start()
-    assert inside.wait(LIMIT)
+    assert inside.wait(HANG_TIMEOUT)
     assert client.lock(name).try_acquire() is None
     leave.set()
     first.join()
@@ -109,8 +109,8 @@ def test_g2_a_forgotten_lease_is_renewed(client: Client, other: Client, name: st
 
 def test_a_forgotten_lease_that_is_not_renewed_ends(client: Client, name: str) -> None:
     client.lock(name, ttl=0.3, renew=False).acquire()
-    client.lock(name, ttl=0.9, max_hold=1.2).acquire(timeout=LIMIT)
-    client.lock(name).acquire(timeout=LIMIT).release()
+    client.lock(name, ttl=0.9, max_hold=1.2).acquire(timeout=HANG_TIMEOUT)
+    client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
 
 
 def test_leases_that_have_ended_are_dropped_quietly(
@@ -133,6 +133,6 @@ def test_a_wait_for_the_loss_does_not_keep_a_released_lease(client: Client, name
     waiting = threading.Thread(target=lost.wait)
     waiting.start()
     lease.release()
-    waiting.join(LIMIT)
+    waiting.join(HANG_TIMEOUT)
     assert not waiting.is_alive()
     assert not lost.is_set()

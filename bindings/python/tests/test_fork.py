@@ -13,7 +13,7 @@ url, name = sys.argv[1:]
 client = fencelock.connect(url)
 lock = client.lock(name, ttl=3.0)
 
-def child_ends_well(pid):
+def assert_child_succeeds(pid):
     _, status = os.waitpid(pid, 0)
     assert status == 0, status
 
@@ -56,7 +56,7 @@ if pid == 0:
         pass
     del client
     sys.exit()
-child_ends_well(pid)
+assert_child_succeeds(pid)
 assert lease.held
 assert client.inspect(name).owner == owner
 assert not lost.wait(3.1)
@@ -72,7 +72,7 @@ with lock as lease:
     with lock.acquire(timeout=0.0) if pid else lease:
         pid = os.fork() if pid is None else pid
         if pid:
-            child_ends_well(pid)
+            assert_child_succeeds(pid)
             assert lease.held and client.inspect(name).owner == lease.owner
 if pid == 0:
     async def main():
@@ -109,7 +109,7 @@ with lock as lease:
             call.cancel()
         if pid == 0:
             os._exit(0)
-        child_ends_well(pid)
+        assert_child_succeeds(pid)
 stop = True
 for thread in threads:
     thread.join()
@@ -117,7 +117,7 @@ for thread in threads:
     run(code, fork_url, name)
 
 
-def test_g9_a_child_that_leaves_an_event_loop_takes_no_answer_of_its_parent(
+def test_g9_a_child_that_leaves_an_event_loop_reads_no_reply_for_its_parent(
     fork_url: str, name: str
 ) -> None:
     code = """
@@ -125,11 +125,11 @@ async def work():
     locks = [client.lock(f"{name}/{number}") for number in range(10)]
     for _ in range(10):
         acquiring = [asyncio.ensure_future(lock.acquire_async()) for lock in locks]
-        await asyncio.sleep(0)  # now the requests are under way
+        await asyncio.sleep(0)  # now the requests are in flight
         pid = os.fork()
         if pid == 0:
             sys.exit()  # asyncio.run then runs the loop again, to cancel its tasks
-        child_ends_well(pid)
+        assert_child_succeeds(pid)
         leases = await asyncio.gather(*acquiring)
         assert [lease.name for lease in leases] == [lock.name for lock in locks]
         for lease in leases:
@@ -158,7 +158,7 @@ with lock as lease, rlock:
             asyncio.run(main())
             forgotten = own.acquire()  # its exit releases it
             sys.exit()
-        child_ends_well(pid)
+        assert_child_succeeds(pid)
         assert not client.lock(name + "/child").locked()
         assert lease.held
 client.close()
@@ -168,7 +168,7 @@ if pid == 0:
         lock.acquire()
     except fencelock.Closed:
         sys.exit()
-child_ends_well(pid)
+assert_child_succeeds(pid)
 """
     run(code, fork_url, name)
 
@@ -193,14 +193,14 @@ for number in range(3):
             assert child.inspect(name).owner == lease.owner
         forgotten = own.acquire()  # its exit releases it
         sys.exit()
-    child_ends_well(pid)
+    assert_child_succeeds(pid)
     assert not client.lock(name + "/child").locked()
 assert lease.held
 """
     run(code, fork_url, name)
 
 
-def test_g9_a_new_zookeeper_client_in_the_child_is_refused_at_once(name: str) -> None:
+def test_g9_a_new_zookeeper_client_in_the_child_fails_at_once(name: str) -> None:
     code = """
 lease = lock.acquire()
 pid = os.fork()
@@ -216,7 +216,7 @@ if pid == 0:
     assert time.monotonic() - start < 4
     with fencelock.connect("memory:").lock(name):
         sys.exit()
-child_ends_well(pid)
+assert_child_succeeds(pid)
 assert lease.held
 """
     run(code, server_url("zookeeper"), name)
@@ -242,7 +242,7 @@ for number in range(30):
             with fencelock.connect(url).lock(name):
                 pass
         sys.exit() if number % 2 else os._exit(0)
-    child_ends_well(pid)
+    assert_child_succeeds(pid)
 stop = True
 for thread in threads:
     thread.join()

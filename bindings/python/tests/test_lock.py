@@ -9,7 +9,7 @@ import pytest
 
 import fencelock
 from fencelock import Client
-from support import LIMIT, wait_until
+from support import HANG_TIMEOUT, wait_until
 
 
 def test_g1_at_most_one_lease_is_held(client: Client, other: Client, name: str) -> None:
@@ -45,19 +45,19 @@ def test_g1_threads_that_share_one_lock_object_exclude_each_other(
     def work() -> int:
         with lock as lease:
             entered.set()
-            assert leave.wait(LIMIT)
+            assert leave.wait(HANG_TIMEOUT)
             assert lease.held  # the timeout in the other thread did not touch it
             return lease.token
 
     with ThreadPoolExecutor(1) as pool:
         token = pool.submit(work)
-        assert entered.wait(LIMIT)
+        assert entered.wait(HANG_TIMEOUT)
         with pytest.raises(fencelock.LockTimeout), lock:
             raise AssertionError("the body must not run")
         assert lock.try_acquire() is None
         leave.set()
-        with lock.acquire(timeout=LIMIT) as lease:
-            assert lease.token > token.result(LIMIT)
+        with lock.acquire(timeout=HANG_TIMEOUT) as lease:
+            assert lease.token > token.result(HANG_TIMEOUT)
 
 
 @pytest.mark.slow
@@ -66,7 +66,7 @@ def test_g2_a_lease_that_is_not_renewed_ends_before_its_ttl(client: Client, name
     lease = client.lock(name, ttl=0.4, renew=False).acquire()
     assert lease.held
     assert 0 < lease.remaining <= 0.4
-    assert lease.lost.wait(LIMIT)
+    assert lease.lost.wait(HANG_TIMEOUT)
     assert time.clock_gettime(time.CLOCK_BOOTTIME) - before >= 0.3
     assert not lease.held
     assert lease.lost.is_set()
@@ -91,7 +91,7 @@ def test_g2_renew_sets_a_fixed_lease_to_a_full_ttl(client: Client, name: str) ->
     time.sleep(0.5)
     start = time.monotonic()
     lease.renew()
-    assert lease.lost.wait(LIMIT)
+    assert lease.lost.wait(HANG_TIMEOUT)
     # If a lease lives in a session, `remaining` doesn't show its whole time at once.
     assert time.monotonic() - start > 3.95
     with pytest.raises(fencelock.LockLost):
@@ -100,8 +100,8 @@ def test_g2_renew_sets_a_fixed_lease_to_a_full_ttl(client: Client, name: str) ->
 
 def test_g2_max_hold_ends_a_lease_that_is_renewed(client: Client, name: str) -> None:
     lease = client.lock(name, ttl=0.9, max_hold=1.8).acquire()
-    assert lease.lost.wait(LIMIT)
-    assert client.lock(name).acquire(timeout=LIMIT).held
+    assert lease.lost.wait(HANG_TIMEOUT)
+    assert client.lock(name).acquire(timeout=HANG_TIMEOUT).held
 
 
 def test_g3_tokens_rise(client: Client, other: Client, name: str) -> None:
@@ -145,9 +145,11 @@ def test_g5_try_and_timeout_0_succeed_on_a_free_lock(client: Client, name: str) 
         assert lease.held
 
 
-def test_g6_a_late_owner_disturbs_nobody(client: Client, other: Client, name: str) -> None:
+def test_g6_a_former_holder_does_not_affect_the_new_one(
+    client: Client, other: Client, name: str
+) -> None:
     late = client.lock(name, ttl=0.2, renew=False).acquire()
-    lease = other.lock(name).acquire(timeout=LIMIT)
+    lease = other.lock(name).acquire(timeout=HANG_TIMEOUT)
     assert not late.held
     with pytest.raises(fencelock.LockLost):
         late.release()
@@ -204,7 +206,7 @@ def test_g8_release_may_be_repeated(client: Client, name: str) -> None:
 def test_a_lease_may_be_released_by_another_thread(client: Client, name: str) -> None:
     lease = client.lock(name).acquire()
     with ThreadPoolExecutor(1) as pool:
-        pool.submit(lease.release).result(LIMIT)
+        pool.submit(lease.release).result(HANG_TIMEOUT)
     assert not lease.held
     assert not client.lock(name).locked()
 
@@ -218,7 +220,7 @@ def test_closing_a_client_releases_and_ends_waits(url: str, other: Client, name:
         wait_until(lambda: client.inspect(name).queue)
         client.close()
         with pytest.raises(fencelock.Closed):
-            wait.result(LIMIT)
+            wait.result(HANG_TIMEOUT)
     assert client.closed
     client.close()
     assert not lease.held
@@ -253,7 +255,7 @@ def test_close_during_calls_from_20_threads(url: str, name: str) -> None:
         wait_until(lambda: calls > 100)
         client.close()
         for done in works:
-            done.result(LIMIT)
+            done.result(HANG_TIMEOUT)
 
 
 def test_inspect_list_and_force_release(client: Client, other: Client, name: str, url: str) -> None:
@@ -280,7 +282,7 @@ def test_inspect_list_and_force_release(client: Client, other: Client, name: str
             info.state = "free"  # type: ignore[misc]
 
         assert client.force_release(name)
-        next_lease = waiting.result(LIMIT)
+        next_lease = waiting.result(HANG_TIMEOUT)
     assert next_lease.token > lease.token
     with pytest.raises(fencelock.LockLost):
         lease.release()

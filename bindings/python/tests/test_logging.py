@@ -7,7 +7,7 @@ import pytest
 
 import fencelock
 from fencelock import Client
-from support import LIMIT, wait_until
+from support import HANG_TIMEOUT, wait_until
 
 
 @pytest.mark.slow_on_redis
@@ -16,7 +16,7 @@ def test_a_lost_lease_is_a_warning(
 ) -> None:
     with caplog.at_level(logging.WARNING, "fencelock"):
         lease = client.lock(name, ttl=0.1, renew=False).acquire()
-        assert lease.lost.wait(LIMIT)
+        assert lease.lost.wait(HANG_TIMEOUT)
         wait_until(lambda: any(name in record.getMessage() for record in caplog.records))
     (record,) = [record for record in caplog.records if name in record.getMessage()]
     assert record.name == "fencelock"
@@ -32,7 +32,7 @@ def test_a_handler_may_block_and_use_locks(client: Client, name: str) -> None:
         def emit(self, record: logging.LogRecord) -> None:
             if name in record.getMessage():
                 entered.set()
-                assert leave.wait(LIMIT)
+                assert leave.wait(HANG_TIMEOUT)
                 with client.lock(name + "/used by the handler"):
                     used.set()
 
@@ -41,13 +41,13 @@ def test_a_handler_may_block_and_use_locks(client: Client, name: str) -> None:
     logger.addHandler(handler)
     try:
         lease = client.lock(name, ttl=0.1, renew=False).acquire()
-        assert lease.lost.wait(LIMIT)
-        assert entered.wait(LIMIT)
+        assert lease.lost.wait(HANG_TIMEOUT)
+        assert entered.wait(HANG_TIMEOUT)
         # The handler blocks now. Renewals must continue.
         with client.lock(name, ttl=3.0) as second:
             assert not second.lost.wait(3.5)
         leave.set()
-        assert used.wait(LIMIT)
+        assert used.wait(HANG_TIMEOUT)
     finally:
         leave.set()
         logger.removeHandler(handler)

@@ -35,7 +35,7 @@ def test_every_kind_of_error_has_its_class() -> None:
         assert (type(copy), copy.args) == (type(error), error.args)
 
 
-def test_the_exceptions_fit_in_with_pythons_own() -> None:
+def test_the_exceptions_extend_the_builtin_ones() -> None:
     assert issubclass(fencelock.LockTimeout, TimeoutError)
     assert issubclass(fencelock.Unavailable, ConnectionError)
     assert issubclass(fencelock.InvalidArgument, ValueError)
@@ -54,7 +54,7 @@ def test_infos_are_values() -> None:
     assert hash(info) == hash(LockInfo("a", "held", "o", 1, 2, None, "m", (waiter,)))
 
 
-def test_public_things_are_documented_and_shown() -> None:
+def test_public_names_have_docstrings_and_reprs() -> None:
     for name in fencelock.__all__:
         value = getattr(fencelock, name)
         assert not callable(value) or value.__doc__, name

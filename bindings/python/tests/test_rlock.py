@@ -11,7 +11,7 @@ import pytest
 
 import fencelock
 from fencelock import Client, InvalidArgument, LockLost, NotOwner
-from support import LIMIT
+from support import HANG_TIMEOUT
 
 
 def test_re_entry_counts_and_two_objects_agree(client: Client, other: Client, name: str) -> None:
@@ -51,12 +51,12 @@ def test_g6_another_thread_is_another_owner(client: Client, name: str) -> None:
             lock.release()
 
     with lock as lease, ThreadPoolExecutor(1) as pool:
-        pool.submit(intrude).result(LIMIT)
+        pool.submit(intrude).result(HANG_TIMEOUT)
         assert lease.held
 
 
 def test_g6_a_thread_never_inherits_from_a_dead_one(client: Client, name: str) -> None:
-    # The system reuses the number of a dead thread at once.
+    # The system reuses the id of a dead thread at once.
     lock = client.rlock(name)
     thread = threading.Thread(target=lock.acquire)
     thread.start()
@@ -69,7 +69,7 @@ def test_g6_a_thread_never_inherits_from_a_dead_one(client: Client, name: str) -
     assert found == [None] * 5
 
 
-def test_each_hold_is_given_back_once(client: Client, name: str) -> None:
+def test_each_hold_is_released_once(client: Client, name: str) -> None:
     lock = client.rlock(name)
     outer = lock.acquire()
     inner = lock.acquire()
@@ -79,11 +79,11 @@ def test_each_hold_is_given_back_once(client: Client, name: str) -> None:
     with pytest.raises(LockLost, match="given back"):
         inner.check()
     with lock as again:
-        again.release()  # leaving the block must not give back the outer hold
+        again.release()  # leaving the block must not release the outer hold
     assert outer.held
     # Any thread that has the lease may release it.
     with ThreadPoolExecutor(1) as pool:
-        pool.submit(outer.release).result(LIMIT)
+        pool.submit(outer.release).result(HANG_TIMEOUT)
     assert not lock.locked()
 
 
@@ -127,8 +127,8 @@ def test_tasks_are_owners(client: Client, name: str) -> None:
 
     async def main() -> None:
         await asyncio.gather(*(work() for _ in range(10)))
-        lease = await asyncio.wait_for(lock.acquire_async(), LIMIT)
-        again = await asyncio.wait_for(lock.try_acquire_async(), LIMIT)
+        lease = await asyncio.wait_for(lock.acquire_async(), HANG_TIMEOUT)
+        again = await asyncio.wait_for(lock.try_acquire_async(), HANG_TIMEOUT)
         assert again is not None and again.token == lease.token
         await lock.release_async()
         await lock.release_async()
@@ -139,7 +139,7 @@ def test_tasks_are_owners(client: Client, name: str) -> None:
     assert not lock.locked()
 
 
-def test_a_nested_body_is_cancelled_once_and_told_lost(client: Client, name: str) -> None:
+def test_a_nested_body_is_cancelled_once_and_raises_lock_lost(client: Client, name: str) -> None:
     lock = client.rlock(name, ttl=0.3, renew=False)
 
     async def main() -> None:
@@ -165,8 +165,8 @@ def test_g6_a_thread_that_threading_did_not_start_never_inherits(client: Client,
             ended.set()
 
         _thread.start_new_thread(body, ())
-        assert ended.wait(LIMIT)
-        time.sleep(0.01)  # until the number of the thread is free
+        assert ended.wait(HANG_TIMEOUT)
+        time.sleep(0.01)  # until the id of the thread is free
 
     run(lock.acquire)
     for _ in range(5):
@@ -176,14 +176,14 @@ def test_g6_a_thread_that_threading_did_not_start_never_inherits(client: Client,
 
 
 @pytest.mark.slow
-def test_a_fixed_lease_that_ran_out_bars_nobody(client: Client, name: str) -> None:
+def test_an_expired_fixed_lease_does_not_prevent_a_new_acquire(client: Client, name: str) -> None:
     once_a_minute = client.rlock(name, ttl=0.2, renew=False)
     tokens = []
     for _ in range(3):
-        lease = once_a_minute.acquire(timeout=LIMIT)
+        lease = once_a_minute.acquire(timeout=HANG_TIMEOUT)
         assert once_a_minute.held
         tokens.append(lease.token)
-        assert lease.lost.wait(LIMIT)
+        assert lease.lost.wait(HANG_TIMEOUT)
         assert not once_a_minute.held
     assert tokens == sorted(set(tokens))
 
@@ -193,7 +193,7 @@ def test_held_tells_whether_this_owner_holds_the_lock(client: Client, name: str)
     assert not lock.held
     with lock, ThreadPoolExecutor(1) as pool:
         assert lock.held and client.rlock(name).held
-        assert not pool.submit(lambda: lock.held).result(LIMIT)
+        assert not pool.submit(lambda: lock.held).result(HANG_TIMEOUT)
     assert not lock.held
 
 

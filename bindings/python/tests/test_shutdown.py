@@ -99,7 +99,7 @@ inside.wait()
 """
 
 
-def test_g7_exit_waits_for_the_warning_under_way() -> None:
+def test_g7_exit_waits_for_a_warning_that_is_being_logged() -> None:
     with Program(PRELUDE + SLOW_STDOUT) as program:
         output = program.end()
     assert output.startswith("WARNING:fencelock:")

@@ -1,4 +1,4 @@
-"""Tests of transactions that begin by raising the fence of their lock, and exclude others until the
+"""Tests of transactions that begin by writing the fence of their lock, and exclude others until the
 commit."""
 
 import asyncio
@@ -31,7 +31,7 @@ from sqlalchemy.orm import (
 import fencelock
 from databases import database
 from fencelock import Client, InvalidArgument, LockLost, LockTimeout, _native
-from support import LIMIT
+from support import HANG_TIMEOUT
 
 
 class Base(DeclarativeBase):
@@ -204,7 +204,7 @@ def test_each_library_of_asyncio(client: Client, name: str, engine: Engine) -> N
     assert stock(engine) == 100 - sold
 
 
-def test_what_no_transaction_can_begin_on_is_refused(client: Client, name: str) -> None:
+def test_an_unknown_target_is_rejected(client: Client, name: str) -> None:
     with pytest.raises(TypeError, match="SQLAlchemy, or a connection of psycopg"):
         client.lock(name).transaction("postgresql://localhost/shop")
 
@@ -212,7 +212,7 @@ def test_what_no_transaction_can_begin_on_is_refused(client: Client, name: str) 
 # Failures.
 
 
-def test_an_open_transaction_is_refused(client: Client, name: str, engine: Engine) -> None:
+def test_an_open_transaction_is_rejected(client: Client, name: str, engine: Engine) -> None:
     with Session(engine) as session:
         product = session.get_one(Product, 1)
         product.stock = 5
@@ -232,7 +232,7 @@ def test_g4_a_holder_that_was_overtaken_writes_nothing(
     client.force_release(name)
     with pytest.raises(LockLost):
         late.renew()
-    with client.lock(name, timeout=LIMIT).transaction(engine) as connection:
+    with client.lock(name, timeout=HANG_TIMEOUT).transaction(engine) as connection:
         connection.execute(text(SELL))
 
     # The lease would fail its own check. This simulates a holder that was overtaken right after
@@ -353,16 +353,14 @@ def test_a_commit_that_would_roll_back_quietly_raises(
     engine.dispose()
 
 
-def test_a_connection_that_commits_each_statement_is_refused(
-    client: Client, name: str, postgresql: URL
-) -> None:
+def test_an_autocommit_connection_is_rejected(client: Client, name: str, postgresql: URL) -> None:
     engine = create_engine(postgresql, isolation_level="AUTOCOMMIT")
     with pytest.raises(InvalidArgument, match="Turn AUTOCOMMIT off"):
         client.lock(name).transaction(engine).__enter__()
     engine.dispose()
 
 
-def test_a_session_on_a_connection_in_a_transaction_is_refused(
+def test_a_session_on_a_connection_in_a_transaction_is_rejected(
     client: Client, name: str, engine: Engine
 ) -> None:
     lock = client.lock(name)
@@ -395,7 +393,9 @@ def test_a_body_may_commit_by_itself(client: Client, name: str, engine: Engine) 
     assert stock(engine) == 99
 
 
-def test_the_error_of_the_body_is_the_one_to_see(client: Client, name: str, engine: Engine) -> None:
+def test_the_error_of_the_body_wins_over_that_of_the_rollback(
+    client: Client, name: str, engine: Engine
+) -> None:
     """This also holds if the connection is broken, so that the rollback fails."""
 
     def body(target: Any) -> None:
@@ -458,14 +458,14 @@ def test_g7_a_cancelled_task_rolls_back_and_releases(
             async with client.lock(name).transaction(engine) as connection:
                 await connection.execute(text(SELL))
                 inside.set()
-                await asyncio.sleep(LIMIT)
+                await asyncio.sleep(HANG_TIMEOUT)
 
         task = asyncio.create_task(body())
         await inside.wait()
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
-        (await client.lock(name).acquire_async(timeout=LIMIT)).release()
+        (await client.lock(name).acquire_async(timeout=HANG_TIMEOUT)).release()
         await engine.dispose()
 
     asyncio.run(main())
@@ -475,7 +475,7 @@ def test_g7_a_cancelled_task_rolls_back_and_releases(
 
 
 @pytest.mark.slow
-def test_what_follows_a_deadlock_is_not_committed(
+def test_statements_after_a_deadlock_are_not_committed(
     client: Client, name: str, tmp_path: Path
 ) -> None:
     """MariaDB rolls back everything, including the fence. The next statement begins a new
@@ -498,9 +498,7 @@ def test_what_follows_a_deadlock_is_not_committed(
 
 
 @pytest.mark.slow
-def test_a_connection_that_commits_each_statement_does_so_again_afterwards(
-    client: Client, name: str, tmp_path: Path
-) -> None:
+def test_autocommit_is_restored_afterwards(client: Client, name: str, tmp_path: Path) -> None:
     with database("mariadb", tmp_path) as url:
         shop = filled(url)
         options = {"host": url.host, "port": url.port, "user": url.username}

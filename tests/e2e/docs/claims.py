@@ -80,7 +80,7 @@ CLAIMS = [
     Claim(
         "core/docs/migrate/*.md",
         ["python"],
-        "bindings/python/tests/test_migrate_pages.py",
+        "bindings/python/tests/test_migration_docs.py",
         "migrate",
     ),
     Claim(

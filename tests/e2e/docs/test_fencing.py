@@ -67,7 +67,7 @@ def test_sql_several_rows(database: sqlite3.Connection) -> None:
             for statement in transaction[1:-1]:
                 assert database.execute(statement, {"token": token}).rowcount == 1
         except sqlite3.IntegrityError as error:
-            assert fencelock._native.FENCE_REFUSED in str(error)
+            assert fencelock._native.FENCE_CONSTRAINT in str(error)
             database.execute("ROLLBACK")
             return False
         database.execute("COMMIT")

@@ -1,4 +1,4 @@
-//! The command: starts it, signals it, and finds out about its end.
+//! The child process that runs the command: spawning, signalling and reaping it.
 
 use std::ffi::OsString;
 use std::io;
@@ -12,30 +12,30 @@ use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, getsid, kill_process, kill_process_group, wait,
 };
 
-use super::tree::{Process, Tree, die_with_us};
-use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND, SYSTEM};
-use crate::signals::Arrival;
+use super::tree::{Process, ProcessTree, kill_on_parent_death};
+use crate::exit::{CliError, NOT_EXECUTABLE, NOT_FOUND, SYSTEM};
+use crate::signals::ReceivedSignal;
 
 pub(super) struct Child {
     id: Pid,
-    tree: Tree,
+    tree: ProcessTree,
     /// True if the command leads a process group of its own. With a terminal, such a group would
     /// cut the command off from Ctrl-C, from typed input and from its pipeline. So it then stays in
     /// fencelock's group.
     leads_a_group: bool,
     status: Option<ExitStatus>,
     is_stopped: bool,
-    is_to_stop: bool,
+    is_stop_requested: bool,
 }
 
 impl Child {
     /// Starts the command. Call this function on the main thread, because the system kills the
     /// command when the thread that started it ends.
-    pub(super) fn start(words: &[OsString], lease: &Lease) -> Result<Self, Failure> {
-        let Some((program, arguments)) = words.split_first() else {
-            return Err(Failure::new(NOT_FOUND, "no command was given"));
+    pub(super) fn start(argv: &[OsString], lease: &Lease) -> Result<Self, CliError> {
+        let Some((program, arguments)) = argv.split_first() else {
+            return Err(CliError::new(NOT_FOUND, "no command was given"));
         };
-        let tree = Tree::plant();
+        let tree = ProcessTree::new();
         let mut command = Command::new(program);
         command
             .args(arguments)
@@ -45,19 +45,26 @@ impl Child {
         if leads_a_group {
             command.process_group(0);
         }
-        die_with_us(&mut command);
-        // The handle is not kept: `ended` waits for the command and for orphaned descendants.
-        let process = command.spawn().map_err(|error| not_started(program, &error))?;
+        kill_on_parent_death(&mut command);
+        // The handle is not kept: `try_wait` waits for the command and for orphaned descendants.
+        let process = command.spawn().map_err(|error| spawn_error(program, &error))?;
         let id = Pid::from_child(&process);
-        Ok(Child { id, tree, leads_a_group, status: None, is_stopped: false, is_to_stop: false })
+        Ok(Child {
+            id,
+            tree,
+            leads_a_group,
+            status: None,
+            is_stopped: false,
+            is_stop_requested: false,
+        })
     }
 
     /// Returns true if the sender of this signal has sent it to the command as well.
-    pub(super) fn has_got(&self, arrival: Arrival) -> bool {
+    pub(super) fn already_received(&self, received: ReceivedSignal) -> bool {
         if self.leads_a_group {
             return false;
         }
-        match (arrival.sender, arrival.signal) {
+        match (received.sender, received.signal) {
             // The command signals its whole group.
             (Some(sender), _) => sender == self.id.as_raw_nonzero().get(),
             // The kernel sent it. A terminal signals the whole group, but a hang-up goes to the
@@ -71,76 +78,81 @@ impl Child {
     }
 
     /// Signals the command alone.
-    pub(super) fn tell(&self, signal: Signal) {
-        // Until the command's status is read, no other process can get its number.
+    pub(super) fn send_signal(&self, signal: Signal) {
+        // Until the command's status is read, no other process can get its pid.
         if self.status.is_none() {
             let _ = kill_process(self.id, signal);
         }
     }
 
     /// Signals the command and all processes that it started.
-    pub(super) fn tell_all(&self, signal: Signal) {
+    pub(super) fn send_signal_to_all(&self, signal: Signal) {
         let group = self.group();
         match group {
             Some(group) => drop(kill_process_group(group, signal)),
-            None => self.tell(signal),
+            None => self.send_signal(signal),
         }
         let group = group.map(|group| group.as_raw_nonzero().get());
         let command = self.status.is_none().then_some(self.id);
-        let told = |process: &Process| Some(process.id) == command || Some(process.group) == group;
-        self.tree.processes().iter().filter(|process| !told(process)).for_each(|p| p.tell(signal));
+        let is_signalled =
+            |process: &Process| Some(process.id) == command || Some(process.group) == group;
+        self.tree
+            .processes()
+            .iter()
+            .filter(|process| !is_signalled(process))
+            .for_each(|p| p.send_signal(signal));
     }
 
-    /// Returns true if processes live on that an ended command started.
-    pub(super) fn has_left_something(&self) -> bool {
+    /// Returns true if processes that the command started are still running.
+    pub(super) fn has_live_descendants(&self) -> bool {
         self.group().is_some() || !self.tree.processes().is_empty()
     }
 
     /// Returns the command's own process group, while it has members that need a signal. No other
-    /// process can get its number during that time.
+    /// process can get its id during that time.
     fn group(&self) -> Option<Pid> {
         let is_needed = || self.status.is_none() || self.tree.may_miss_members_of(self.id);
         (self.leads_a_group && is_needed()).then_some(self.id)
     }
 
     /// Returns the exit status of the command, once it has ended.
-    pub(super) fn ended(&mut self) -> Result<Option<ExitStatus>, Failure> {
+    pub(super) fn try_wait(&mut self) -> Result<Option<ExitStatus>, CliError> {
         let options = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
         loop {
             match wait(options) {
-                Ok(Some((id, status))) if id == self.id => self.now_is(status),
+                Ok(Some((id, status))) if id == self.id => self.update_status(status),
                 // An orphaned descendant has ended. `wait` has removed it from the process table.
-                Ok(Some((id, status))) if is_end(status) => self.tree.forget(id),
+                Ok(Some((id, status))) if has_terminated(status) => self.tree.forget(id),
                 Ok(Some(_)) => {}
                 Ok(None) | Err(Errno::CHILD) => return Ok(self.status),
                 Err(Errno::INTR) => {}
-                Err(error) => return Err(Failure::system("waiting for the command", error)),
+                Err(error) => return Err(CliError::system("waiting for the command", error)),
             }
         }
     }
 
-    fn now_is(&mut self, status: WaitStatus) {
+    fn update_status(&mut self, status: WaitStatus) {
         self.is_stopped = status.stopped();
-        if is_end(status) {
+        if has_terminated(status) {
             self.status = Some(ExitStatus::from_raw(status.as_raw()));
         }
     }
 
     /// Notes that the command was asked to stop. It may stop now, later or never.
-    pub(super) fn stop_is_asked_for(&mut self) {
-        self.is_to_stop = true;
+    pub(super) fn request_stop(&mut self) {
+        self.is_stop_requested = true;
     }
 
     /// Returns true once for each requested stop, when the command has stopped as a part of
     /// fencelock's job.
-    pub(super) fn has_stopped_as_asked(&mut self) -> bool {
-        let stopped = self.is_to_stop && self.is_stopped && !self.leads_a_group;
-        self.is_to_stop &= !stopped;
+    pub(super) fn take_requested_stop(&mut self) -> bool {
+        let stopped = self.is_stop_requested && self.is_stopped && !self.leads_a_group;
+        self.is_stop_requested &= !stopped;
         stopped
     }
 }
 
-fn is_end(status: WaitStatus) -> bool {
+fn has_terminated(status: WaitStatus) -> bool {
     status.exited() || status.signaled()
 }
 
@@ -149,12 +161,12 @@ fn has_terminal() -> bool {
     open("/dev/tty", flags, Mode::empty()).is_ok()
 }
 
-fn not_started(program: &OsString, error: &io::Error) -> Failure {
+fn spawn_error(program: &OsString, error: &io::Error) -> CliError {
     let code = match error.kind() {
         io::ErrorKind::NotFound => NOT_FOUND,
         io::ErrorKind::OutOfMemory | io::ErrorKind::WouldBlock => SYSTEM,
         _ => NOT_EXECUTABLE,
     };
     let program = program.to_string_lossy();
-    Failure::new(code, format!("failed to execute {program}: {error}"))
+    CliError::new(code, format!("failed to execute {program}: {error}"))
 }

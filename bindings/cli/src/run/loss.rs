@@ -7,29 +7,29 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::child::Child;
-use super::pass_on;
-use crate::exit::Failure;
+use super::forward;
+use crate::exit::CliError;
 use crate::output;
 use crate::signals::Signals;
 
 /// The time between two checks for remaining processes. The system does not report their end.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time to wait after KILL. A process left after that belongs to another user, or is stuck in
 /// the kernel.
-const LAST: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn stop(
     child: &mut Child,
     signals: &mut Signals,
     grace: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     for signal in [Signal::TERM, Signal::CONT] {
-        child.tell_all(signal);
+        child.send_signal_to_all(signal);
     }
     let kill_at = Instant::now().checked_add(grace);
     let mut killed: Option<Instant> = None;
-    let is_over = |killed: Option<Instant>| killed.is_some_and(|at| at.elapsed() > LAST);
-    while !is_over(killed) && (child.ended()?.is_none() || child.has_left_something()) {
+    let is_over = |killed: Option<Instant>| killed.is_some_and(|at| at.elapsed() > KILL_TIMEOUT);
+    while !is_over(killed) && (child.try_wait()?.is_none() || child.has_live_descendants()) {
         let kill = async {
             match kill_at {
                 Some(at) if killed.is_none() => sleep_until(at).await,
@@ -39,20 +39,20 @@ pub(super) async fn stop(
         tokio::select! {
             biased;
             () = kill => killed = Some(Instant::now()),
-            arrival = signals.next() => {
-                let has_got = child.has_got(arrival);
-                pass_on(child, arrival.signal, has_got)?;
+            received = signals.next() => {
+                let already_received = child.already_received(received);
+                forward(child, received.signal, already_received)?;
             }
-            () = sleep(LOOK) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
-        // Repeat this on each turn, because the last one may have missed a process that was just
-        // starting.
+        // Repeat this in each iteration, because the last one may have missed a process that was
+        // just starting.
         if killed.is_some() {
-            child.tell_all(Signal::KILL);
+            child.send_signal_to_all(Signal::KILL);
         }
     }
-    if child.ended()?.is_none() {
-        output::complain("the command goes on: it cannot be stopped from here");
+    if child.try_wait()?.is_none() {
+        output::report("the command is still running; fencelock cannot stop it");
     }
     Ok(())
 }

@@ -2,26 +2,26 @@
 
 use serde_json::{Value, json};
 
-use crate::site::{Site, on_each_backend};
+use crate::fixture::{Fixture, on_each_backend};
 
-fn listed(site: &Site, pattern: &str) -> Vec<Value> {
-    let ended = site.ended(&["ls", "--json", pattern]);
-    assert_eq!(ended.code(), 0, "{ended:?}");
-    serde_json::from_str(&ended.output).unwrap()
+fn listed(fixture: &Fixture, pattern: &str) -> Vec<Value> {
+    let finished = fixture.run(&["ls", "--json", pattern]);
+    assert_eq!(finished.code(), 0, "{finished:?}");
+    serde_json::from_str(&finished.output).unwrap()
 }
 
 on_each_backend! {
-    fn inspect_shows_the_holder_and_who_waits(site) {
-        let name = site.name();
+    fn inspect_shows_the_holder_and_the_waiters(fixture) {
+        let name = fixture.name();
         let free = json!({
             "name": name, "state": "free", "owner": null, "token": null, "held_ms": null,
             "ttl_left_ms": null, "metadata": null, "holders": [], "queue": [],
         });
-        assert_eq!(site.inspect(&name), free);
-        let holder = site.hold(&name, &[]);
-        let waiting = site.start(&["run", &name, "true"]);
-        site.wait_for_queue(&name, 1);
-        let held = site.inspect(&name);
+        assert_eq!(fixture.inspect(&name), free);
+        let holder = fixture.hold(&name, &[]);
+        let waiting = fixture.start(&["run", &name, "true"]);
+        fixture.wait_for_queue(&name, 1);
+        let held = fixture.inspect(&name);
         assert_eq!((&held["name"], &held["state"]), (&json!(name), &json!("held")));
         assert_eq!(held["owner"].as_str().unwrap().len(), 32);
         assert!(held["token"].as_u64().unwrap() > 0);
@@ -36,20 +36,20 @@ on_each_backend! {
         known.sort();
         assert_eq!(fields, known);
 
-        let text = site.ended(&["inspect", &name]).output;
+        let text = fixture.run(&["inspect", &name]).output;
         let rows: Vec<&str> = text.lines().map(|line| line.split("  ").next().unwrap()).collect();
         assert_eq!((rows[0], rows[1]), ("name", "state"), "{text}");
         assert!(text.contains("state     held\n") && text.contains("\nqueue     1\n"), "{text}");
         assert!(text.contains(", waiting for "), "{text}");
         assert_eq!(holder.end().code(), 0);
         waiting.end().assert_silent(0);
-        assert_eq!(site.inspect(&name), free);
+        assert_eq!(fixture.inspect(&name), free);
     }
 
-    fn ls_shows_what_matches(site) {
-        let name = site.name();
+    fn ls_shows_the_locks_that_match_the_pattern(fixture) {
+        let name = fixture.name();
         let names = [format!("{name}/a"), format!("{name}/b/c"), format!("{name}[x]")];
-        let holders: Vec<_> = names.iter().map(|name| site.hold(name, &[])).collect();
+        let holders: Vec<_> = names.iter().map(|name| fixture.hold(name, &[])).collect();
         for (pattern, expected) in [
             (format!("{name}*"), vec![0, 1, 2]),
             (format!("{name}***"), vec![0, 1, 2]),
@@ -61,101 +61,101 @@ on_each_backend! {
             (name.clone(), vec![]),
         ] {
             let mut found: Vec<_> =
-                listed(site, &pattern).iter().map(|lock| lock["name"].clone()).collect();
+                listed(fixture, &pattern).iter().map(|lock| lock["name"].clone()).collect();
             found.sort_by_key(ToString::to_string);
             let mut expected: Vec<_> = expected.iter().map(|&i: &usize| json!(names[i])).collect();
             expected.sort_by_key(ToString::to_string);
             assert_eq!(found, expected, "{pattern}");
         }
-        let shown = listed(site, &names[0]);
+        let shown = listed(fixture, &names[0]);
         assert_eq!(shown[0]["state"], "held");
-        assert_eq!(shown[0]["owner"], site.inspect(&names[0])["owner"]);
-        let table = site.ended(&["ls", &format!("{name}*")]).output;
+        assert_eq!(shown[0]["owner"], fixture.inspect(&names[0])["owner"]);
+        let table = fixture.run(&["ls", &format!("{name}*")]).output;
         assert!(table.starts_with("NAME ") && table.lines().count() == 4, "{table}");
         let all: Vec<Value> =
-            serde_json::from_str(&site.ended(&["ls", "--json"]).output).unwrap();
+            serde_json::from_str(&fixture.run(&["ls", "--json"]).output).unwrap();
         assert!(names.iter().all(|name| all.iter().any(|lock| lock["name"] == **name)));
         holders.into_iter().for_each(|holder| drop(holder.end()));
-        site.ended(&["ls", &format!("{name}*")]).assert_silent(0);
+        fixture.run(&["ls", &format!("{name}*")]).assert_silent(0);
     }
 
-    fn break_ends_a_lease_only_where_it_may(site) {
-        let name = site.name();
-        site.ended(&["break", "--yes", &name]).assert_failed(1, "is free");
-        let holder = site.hold(&name, &[]);
-        let owner = site.inspect(&name)["owner"].clone();
-        site.ended(&["break", &name]).assert_failed(64, "--yes");
-        assert_eq!(site.inspect(&name)["owner"], owner);
-        let broken = site.ended(&["break", "-y", "--json", &name]);
+    fn break_ends_a_lease_only_after_confirmation(fixture) {
+        let name = fixture.name();
+        fixture.run(&["break", "--yes", &name]).assert_failed(1, "is free");
+        let holder = fixture.hold(&name, &[]);
+        let owner = fixture.inspect(&name)["owner"].clone();
+        fixture.run(&["break", &name]).assert_failed(64, "--yes");
+        assert_eq!(fixture.inspect(&name)["owner"], owner);
+        let broken = fixture.run(&["break", "-y", "--json", &name]);
         assert_eq!(broken.code(), 0, "{broken:?}");
         let broken: Value = serde_json::from_str(&broken.output).unwrap();
         assert_eq!((&broken["broken"], &broken["owner"]), (&json!(true), &owner));
-        site.ended(&["run", "-w", "50", &name, "true"]).assert_silent(0);
+        fixture.run(&["run", "-w", "50", &name, "true"]).assert_silent(0);
         drop(holder);
     }
 
-    fn wait_is_over_when_those_before_are_done_slow(site) {
-        let name = site.name();
-        site.ended(&["wait", &name]).assert_silent(0);
-        let holder = site.hold(&name, &[]);
-        site.ended(&["wait", "-n", &name]).assert_silent(1);
-        site.ended(&["wait", "-w", "0.2", "-E", "9", &name]).assert_silent(9);
-        let late = site.ended(&["wait", "-w", "0.2", "--json", &name]);
+    fn wait_returns_when_all_earlier_waiters_are_done_slow(fixture) {
+        let name = fixture.name();
+        fixture.run(&["wait", &name]).assert_silent(0);
+        let holder = fixture.hold(&name, &[]);
+        fixture.run(&["wait", "-n", &name]).assert_silent(1);
+        fixture.run(&["wait", "-w", "0.2", "-E", "9", &name]).assert_silent(9);
+        let late = fixture.run(&["wait", "-w", "0.2", "--json", &name]);
         let waited: Value = serde_json::from_str(&late.output).unwrap();
         assert_eq!((late.code(), &waited["state"]), (1, &json!("held")));
         assert!(waited["waited_ms"].as_u64().unwrap() >= 200);
 
-        let before = site.start(&["run", &name, "true"]);
-        site.wait_for_queue(&name, 1);
-        let waiting = site.start(&["wait", "--json", &name]);
-        site.wait_for_queue(&name, 2);
+        let before = fixture.start(&["run", &name, "true"]);
+        fixture.wait_for_queue(&name, 1);
+        let waiting = fixture.start(&["wait", "--json", &name]);
+        fixture.wait_for_queue(&name, 2);
         assert_eq!(holder.end().code(), 0);
         before.end().assert_silent(0);
-        let ended = waiting.end();
-        let waited: Value = serde_json::from_str(&ended.output).unwrap();
-        assert_eq!(waited["state"], "free", "{ended:?}");
+        let finished = waiting.end();
+        let waited: Value = serde_json::from_str(&finished.output).unwrap();
+        assert_eq!(waited["state"], "free", "{finished:?}");
         // The command doesn't keep the lock that it waited for.
-        site.ended(&["run", "-n", &name, "true"]).assert_silent(0);
+        fixture.run(&["run", "-n", &name, "true"]).assert_silent(0);
     }
 }
 
 #[test]
-fn a_name_that_a_terminal_would_obey_is_shown_harmless() {
-    let site = Site::file();
+fn control_characters_in_a_name_are_escaped() {
+    let fixture = Fixture::file();
     let name = "a\x1b[2J\nb";
-    let holder = site.hold(name, &[]);
-    for words in [&["ls"][..], &["inspect", name]] {
-        let ended = site.ended(words);
+    let holder = fixture.hold(name, &[]);
+    for args in [&["ls"][..], &["inspect", name]] {
+        let finished = fixture.run(args);
         assert!(
-            !ended.output.contains('\x1b') && ended.output.contains("\\u{1b}[2J\\nb"),
-            "{ended:?}"
+            !finished.output.contains('\x1b') && finished.output.contains("\\u{1b}[2J\\nb"),
+            "{finished:?}"
         );
     }
-    assert_eq!(site.inspect(name)["name"], name);
+    assert_eq!(fixture.inspect(name)["name"], name);
     assert_eq!(holder.end().code(), 0);
 }
 
 #[test]
-fn a_pattern_that_is_none_is_refused() {
-    Site::file().ended(&["ls", "a["]).assert_failed(64, "pattern");
+fn an_invalid_pattern_is_rejected() {
+    Fixture::file().run(&["ls", "a["]).assert_failed(64, "pattern");
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_failure() {
-    let site = Site::file();
+fn a_closed_output_pipe_is_not_an_error() {
+    let fixture = Fixture::file();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     let mut command = std::process::Command::new("bash");
     let script = format!("{bin} man run | true; echo ${{PIPESTATUS[0]}}");
-    command.args(["-c", &script]).env("FENCELOCK_URL", &site.url);
-    let ended = crate::site::Running::start(command).end();
-    assert_eq!((&*ended.output, &*ended.errors), ("0\n", ""));
+    command.args(["-c", &script]).env("FENCELOCK_URL", &fixture.url);
+    let finished = crate::fixture::Running::start(command).end();
+    assert_eq!((&*finished.output, &*finished.errors), ("0\n", ""));
 }
 
 #[test]
-fn deadlocks_names_who_waits_for_whom_and_top_shows_both() {
-    let site = Site::file();
-    site.ended(&["deadlocks"]).assert_silent(0);
-    let client = fencelock::blocking::Client::connect(&site.url).unwrap();
+fn deadlocks_names_the_cycle_and_top_shows_its_locks() {
+    let fixture = Fixture::file();
+    fixture.run(&["deadlocks"]).assert_silent(0);
+    let client = fencelock::blocking::Client::connect(&fixture.url).unwrap();
     let both_hold = std::sync::Arc::new(std::sync::Barrier::new(2));
     let embrace = |first: &str, second: &str| {
         let [first, second] = [first, second].map(|name| client.lock(name).unwrap());
@@ -169,16 +169,16 @@ fn deadlocks_names_who_waits_for_whom_and_top_shows_both() {
         })
     };
     let embraced = [embrace("a", "b"), embrace("b", "a")];
-    site.wait_for_queue("a", 1);
-    site.wait_for_queue("b", 1);
-    let found = site.ended(&["deadlocks"]);
+    fixture.wait_for_queue("a", 1);
+    fixture.wait_for_queue("b", 1);
+    let found = fixture.run(&["deadlocks"]);
     assert!(found.code() == 1 && found.output.contains("waits for \"a\""), "{found:?}");
-    let found: Value = serde_json::from_str(&site.ended(&["deadlocks", "--json"]).output).unwrap();
+    let found: Value = serde_json::from_str(&fixture.run(&["deadlocks", "--json"]).output).unwrap();
     assert_eq!(found[0].as_array().unwrap().len(), 2, "{found}");
-    let top = site.ended(&["top", "--once"]).output;
+    let top = fixture.run(&["top", "--once"]).output;
     assert!(top.starts_with("NAME") && top.lines().count() == 3, "{top}");
     let top: Value =
-        serde_json::from_str(&site.ended(&["top", "--once", "--json"]).output).unwrap();
+        serde_json::from_str(&fixture.run(&["top", "--once", "--json"]).output).unwrap();
     let task_ids = [0, 1].map(|number| &found[0][number]["waiter"]["task_id"]);
     assert!(task_ids.contains(&&top[0]["queue"][0]["task_id"]), "{top} {found}");
     client.close();
@@ -186,16 +186,19 @@ fn deadlocks_names_who_waits_for_whom_and_top_shows_both() {
 }
 
 #[test]
-fn doctor_says_what_a_server_gives_and_fails_if_locks_can_be_lost() {
-    let site = Site::file();
-    let ended = site.ended(&["doctor"]);
-    assert!(ended.code() == 0 && ended.output.starts_with("safe     reach "), "{ended:?}");
+fn doctor_prints_the_guarantees_and_fails_if_locks_can_be_lost() {
+    let fixture = Fixture::file();
+    let finished = fixture.run(&["doctor"]);
+    assert!(finished.code() == 0 && finished.output.starts_with("safe     reach "), "{finished:?}");
     // The test servers don't save anything to disk.
-    let redis = Site::server("REDIS");
-    let ended = site.ended(&["doctor", &redis.url]);
-    assert!(ended.code() == 1 && ended.output.contains("risk     restart "), "{ended:?}");
-    assert!(ended.output.contains("For more: redis-cli CONFIG SET appendonly yes"), "{ended:?}");
-    let ended = redis.ended(&["doctor", "--json"]);
-    let found: Value = serde_json::from_str(&ended.output).unwrap();
+    let redis = Fixture::server("REDIS");
+    let finished = fixture.run(&["doctor", &redis.url]);
+    assert!(finished.code() == 1 && finished.output.contains("risk     restart "), "{finished:?}");
+    assert!(
+        finished.output.contains("For more: redis-cli CONFIG SET appendonly yes"),
+        "{finished:?}"
+    );
+    let finished = redis.run(&["doctor", "--json"]);
+    let found: Value = serde_json::from_str(&finished.output).unwrap();
     assert_eq!((&found[0]["subject"], &found[0]["safety"]), (&json!("restart"), &json!("risk")));
 }

@@ -4,40 +4,46 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::site::{Ended, Running, Site};
+use crate::fixture::{Finished, Fixture, Running};
 
-/// Returns the command `flock` with a lock file of its own, as `Site` does for fencelock.
-fn flock(site: &Site, words: &[&str]) -> Command {
+/// Returns the command `flock` with a lock file of its own, as `Fixture` does for fencelock.
+fn flock(fixture: &Fixture, args: &[&str]) -> Command {
     let mut command = Command::new("flock");
-    command.args(words).current_dir(site.folder.path());
+    command.args(args).current_dir(fixture.folder.path());
     command
 }
 
 /// Runs both with the same options and command, on a lock that is free or held.
-fn both(site: &Site, options: &[&str], is_held: bool, command: &[&str], input: &str) -> [Ended; 2] {
-    let name = site.name().replace('/', "-");
+fn both(
+    fixture: &Fixture,
+    options: &[&str],
+    is_held: bool,
+    command: &[&str],
+    input: &str,
+) -> [Finished; 2] {
+    let name = fixture.name().replace('/', "-");
     let theirs = [options, &[&name], command].concat();
     let ours = [&["run"], &*theirs].concat();
     let mut holders = Vec::new();
     if is_held {
-        let mut holder = Running::start(flock(site, &[&name, "sh", "-c", "echo held; cat"]));
+        let mut holder = Running::start(flock(fixture, &[&name, "sh", "-c", "echo held; cat"]));
         assert_eq!(holder.line(), "held");
-        holders = vec![holder, site.hold(&name, &[])];
+        holders = vec![holder, fixture.hold(&name, &[])];
     }
-    let ended = [site.fencelock(&ours), flock(site, &theirs)].map(|command| {
+    let finished = [fixture.fencelock(&ours), flock(fixture, &theirs)].map(|command| {
         let mut running = Running::start(command);
         if !input.is_empty() {
-            running.type_in(input);
+            running.write_input(input);
         }
         running.end()
     });
     holders.into_iter().for_each(|holder| drop(holder.end()));
-    ended
+    finished
 }
 
 #[test]
 fn exit_codes_are_those_of_flock() {
-    let site = Site::file();
+    let fixture = Fixture::file();
     let (free, held) = (false, true);
     let sh = |script| vec!["sh", "-c", script];
     let truth = || vec!["true"];
@@ -86,7 +92,7 @@ fn exit_codes_are_those_of_flock() {
         (vec!["--nosuch"], free, truth(), 64),
         (vec![], free, vec![], 64),
     ] {
-        let [ours, theirs] = both(&site, &options, is_held, &command, "");
+        let [ours, theirs] = both(&fixture, &options, is_held, &command, "");
         assert_eq!(theirs.code(), code, "flock {options:?} {command:?}: {theirs:?}");
         assert_eq!(ours.code(), code, "run {options:?} {command:?}: {ours:?}");
         assert_eq!(ours.output, theirs.output);
@@ -96,16 +102,16 @@ fn exit_codes_are_those_of_flock() {
 }
 
 #[test]
-fn what_differs_from_flock_on_purpose() {
-    let site = Site::file();
-    let [ours, theirs] = both(&site, &[], false, &["/nosuch/program"], "");
+fn intended_differences_from_flock() {
+    let fixture = Fixture::file();
+    let [ours, theirs] = both(&fixture, &[], false, &["/nosuch/program"], "");
     assert_eq!((ours.code(), theirs.code()), (127, 69), "as env, nohup, timeout and shells say it");
     ours.assert_failed(127, "failed to execute /nosuch/program: No such file");
-    let [ours, theirs] = both(&site, &[], false, &["/"], "");
+    let [ours, theirs] = both(&fixture, &[], false, &["/"], "");
     assert_eq!((ours.code(), theirs.code()), (126, 69));
     ours.assert_failed(126, "failed to execute /: Permission denied");
     for wait in ["-1", "inf"] {
-        let [ours, theirs] = both(&site, &["-w", wait], false, &["true"], "");
+        let [ours, theirs] = both(&fixture, &["-w", wait], false, &["true"], "");
         assert_eq!(
             (ours.code(), theirs.code()),
             (64, 71),
@@ -113,62 +119,66 @@ fn what_differs_from_flock_on_purpose() {
         );
     }
     // `--` before the command, options after the name.
-    assert_eq!(site.ended(&["run", &site.name(), "-n", "--", "sh", "-c", "exit 3"]).code(), 3);
+    assert_eq!(fixture.run(&["run", &fixture.name(), "-n", "--", "sh", "-c", "exit 3"]).code(), 3);
 }
 
 #[test]
 fn a_command_that_cannot_be_executed_leaves_the_lock_free() {
-    let site = Site::file();
-    let name = site.name();
-    site.ended(&["run", &name, "--", "/nosuch/program"]).assert_failed(127, "/nosuch/program");
-    site.ended(&["run", "-n", &name, "true"]).assert_silent(0);
+    let fixture = Fixture::file();
+    let name = fixture.name();
+    fixture.run(&["run", &name, "--", "/nosuch/program"]).assert_failed(127, "/nosuch/program");
+    fixture.run(&["run", "-n", &name, "true"]).assert_silent(0);
 }
 
 #[test]
-fn standard_input_and_output_are_the_commands_as_with_flock() {
-    let site = Site::file();
+fn the_command_inherits_stdin_and_stdout_as_with_flock() {
+    let fixture = Fixture::file();
     let script = "cat; echo end; echo oops >&2";
-    for ended in both(&site, &[], false, &["sh", "-c", script], "one\ntwo\n") {
-        assert_eq!(ended.code(), 0);
-        assert_eq!((&*ended.output, &*ended.errors), ("one\ntwo\nend\n", "oops\n"));
+    for finished in both(&fixture, &[], false, &["sh", "-c", script], "one\ntwo\n") {
+        assert_eq!(finished.code(), 0);
+        assert_eq!((&*finished.output, &*finished.errors), ("one\ntwo\nend\n", "oops\n"));
     }
 }
 
 #[test]
 fn arguments_reach_the_command_as_they_are() {
-    let site = Site::file();
-    let words = ["printf", "%s|", "-n", "--", "a b", "$HOME", "*", "", "--ttl", "é\n"];
-    for ended in both(&site, &[], false, &words, "") {
-        assert_eq!(ended.output, "-n|--|a b|$HOME|*||--ttl|é\n|\n");
+    let fixture = Fixture::file();
+    let args = ["printf", "%s|", "-n", "--", "a b", "$HOME", "*", "", "--ttl", "é\n"];
+    for finished in both(&fixture, &[], false, &args, "") {
+        assert_eq!(finished.output, "-n|--|a b|$HOME|*||--ttl|é\n|\n");
     }
 }
 
 #[test]
-fn who_waits_gets_the_lock_when_it_is_free_as_with_flock() {
-    let site = Site::file();
+fn a_waiter_gets_the_lock_when_it_is_free_as_with_flock() {
+    let fixture = Fixture::file();
     let name = "free-later".to_owned();
-    let mut theirs = Running::start(flock(&site, &[&name, "sh", "-c", "echo held; cat"]));
+    let mut theirs = Running::start(flock(&fixture, &[&name, "sh", "-c", "echo held; cat"]));
     assert_eq!(theirs.line(), "held");
-    let ours = site.hold(&name, &[]);
+    let ours = fixture.hold(&name, &[]);
     let command = ["-w", "60", &name, "sh", "-c", "exit 5"];
-    let waiting =
-        [Running::start(flock(&site, &command)), site.start(&[&["run"], &command[..]].concat())];
-    site.wait_for_queue(&name, 1);
+    let waiting = [
+        Running::start(flock(&fixture, &command)),
+        fixture.start(&[&["run"], &command[..]].concat()),
+    ];
+    fixture.wait_for_queue(&name, 1);
     assert_eq!((theirs.end().code(), ours.end().code()), (0, 0));
     assert_eq!(waiting.map(|waiting| waiting.end().code()), [5, 5]);
 }
 
 #[test]
-fn a_signal_ends_who_waits_as_it_ends_flock() {
-    let site = Site::file();
+fn a_signal_ends_a_waiter_as_with_flock() {
+    let fixture = Fixture::file();
     let name = "waiting".to_owned();
-    let mut theirs = Running::start(flock(&site, &[&name, "sh", "-c", "echo held; cat"]));
+    let mut theirs = Running::start(flock(&fixture, &[&name, "sh", "-c", "echo held; cat"]));
     assert_eq!(theirs.line(), "held");
-    let ours = site.hold(&name, &[]);
+    let ours = fixture.hold(&name, &[]);
     for which in [Signal::TERM, Signal::INT, Signal::HUP, Signal::USR1] {
-        let waiting =
-            [site.start(&["run", &name, "true"]), Running::start(flock(&site, &[&name, "true"]))];
-        site.wait_for_queue(&name, 1);
+        let waiting = [
+            fixture.start(&["run", &name, "true"]),
+            Running::start(flock(&fixture, &[&name, "true"])),
+        ];
+        fixture.wait_for_queue(&name, 1);
         // The test can't see when flock begins to wait. flock behaves the same before that.
         let codes = waiting.map(|waiting| {
             waiting.signal(which);

@@ -6,71 +6,71 @@ use std::time::{Duration, Instant};
 use fencelock_test_support::redis_server::RedisServer;
 use rustix::process::Signal;
 
-use crate::site::{Running, Site, is_alive, on_each_backend, state, until};
+use crate::fixture::{Fixture, Running, is_alive, on_each_backend, state, until};
 
 const LOST: i32 = 75;
-const LOST_AT_THE_END: i32 = 76;
+const LOST_AT_RELEASE: i32 = 76;
 
 /// Prints a line on TERM, and ends. Standard error is discarded, because a shell reports each child
 /// that dies of a signal.
-const OBEDIENT: &str =
+const EXITS_ON_TERM: &str =
     "exec 2>/dev/null; trap 'echo TERM; exit 9' TERM; echo $$; while :; do sleep 0.05; done";
 /// Ignores TERM, and so does its child.
-const STUBBORN: &str =
+const IGNORES_TERM: &str =
     "trap '' TERM; (while :; do sleep 0.1; done) & echo $! $$; while :; do sleep 0.1; done";
 
-fn start(site: &Site, options: &[&str], script: &str) -> (String, Running) {
-    let name = site.name();
-    let words = [&["run"], options, &[&name, "--", "sh", "-c", script]].concat();
-    let run = site.start(&words);
+fn start(fixture: &Fixture, options: &[&str], script: &str) -> (String, Running) {
+    let name = fixture.name();
+    let args = [&["run"], options, &[&name, "--", "sh", "-c", script]].concat();
+    let run = fixture.start(&args);
     (name, run)
 }
 
 on_each_backend! {
-    fn g2_a_command_whose_lock_was_broken_gets_term(site) {
-        let (name, mut run) = start(site, &["--ttl", "20s", "--grace", "50s"], OBEDIENT);
+    fn g2_a_command_whose_lock_was_broken_gets_term(fixture) {
+        let (name, mut run) = start(fixture, &["--ttl", "20s", "--grace", "50s"], EXITS_ON_TERM);
         let command = run.line().parse().unwrap();
-        site.ended(&["break", "--yes", &name]).assert_silent(0);
+        fixture.run(&["break", "--yes", &name]).assert_silent(0);
         assert_eq!(run.line(), "TERM");
-        let ended = run.wait();
-        ended.assert_failed(LOST, "is lost; stopping the command");
+        let finished = run.wait();
+        finished.assert_failed(LOST, "is lost; stopping the command");
         assert!(!is_alive(command));
         // Another command can hold the name now.
-        site.ended(&["run", "-w", "60", &name, "true"]).assert_silent(0);
+        fixture.run(&["run", "-w", "60", &name, "true"]).assert_silent(0);
     }
 
-    fn g2_what_knows_no_term_gets_kill_after_the_grace(site) {
+    fn g2_a_command_that_ignores_term_gets_kill_after_the_grace_period(fixture) {
         let options = ["--ttl", "20s", "--grace", "700ms"];
-        let (name, mut run) = start(site, &options, STUBBORN);
+        let (name, mut run) = start(fixture, &options, IGNORES_TERM);
         let pids = run.line();
         let pids: Vec<i32> = pids.split(' ').map(|pid| pid.parse().unwrap()).collect();
-        site.ended(&["break", "--yes", &name]).assert_silent(0);
+        fixture.run(&["break", "--yes", &name]).assert_silent(0);
         run.wait().assert_failed(LOST, "is lost");
         assert!(pids.iter().all(|pid| !is_alive(*pid)), "{pids:?}");
     }
 
-    fn g2_a_fencelock_that_stood_still_for_longer_than_its_ttl_stops_the_command_slow(site) {
-        let (name, mut run) = start(site, &["--ttl", "1s"], OBEDIENT);
+    fn g2_a_fencelock_that_was_paused_beyond_its_ttl_stops_the_command_slow(fixture) {
+        let (name, mut run) = start(fixture, &["--ttl", "1s"], EXITS_ON_TERM);
         let command = run.line().parse().unwrap();
         run.signal(Signal::STOP);
         until(|| state(run.pid()) == Some('T'));
         // The next command gets the lock while the first one is stopped.
-        site.ended(&["run", "-w", "50", &name, "true"]).assert_silent(0);
+        fixture.run(&["run", "-w", "50", &name, "true"]).assert_silent(0);
         assert!(is_alive(command));
         run.signal(Signal::CONT);
         assert_eq!(run.line(), "TERM");
         run.wait().assert_failed(LOST, "is lost");
     }
 
-    fn g2_a_loss_that_shows_only_at_the_end_has_a_code_of_its_own(site) {
-        for (code, expected) in [(0, LOST_AT_THE_END), (4, 4)] {
-            let go = site.path("go");
+    fn g2_a_loss_that_shows_only_at_the_end_has_a_code_of_its_own(fixture) {
+        for (code, expected) in [(0, LOST_AT_RELEASE), (4, 4)] {
+            let go = fixture.path("go");
             let script = format!("echo $$; until [ -e {go} ]; do sleep 0.02; done; exit {code}");
-            let (name, mut run) = start(site, &[], &script);
+            let (name, mut run) = start(fixture, &[], &script);
             let command = run.line().parse().unwrap();
             run.signal(Signal::STOP);
             until(|| state(run.pid()) == Some('T'));
-            site.ended(&["break", "--yes", &name]).assert_silent(0);
+            fixture.run(&["break", "--yes", &name]).assert_silent(0);
             fs::write(&go, "").unwrap();
             until(|| state(command) == Some('Z'));
             run.signal(Signal::CONT);
@@ -79,89 +79,89 @@ on_each_backend! {
         }
     }
 
-    fn g2_max_hold_stops_a_command_that_hangs_slow(site) {
+    fn g2_max_hold_stops_a_command_that_hangs_slow(fixture) {
         let options = ["--ttl", "1s", "--max-hold", "1500ms"];
         let started = Instant::now();
-        let (name, mut run) = start(site, &options, OBEDIENT);
+        let (name, mut run) = start(fixture, &options, EXITS_ON_TERM);
         let _ = run.line();
         assert_eq!(run.line(), "TERM");
         assert!(started.elapsed() > Duration::from_millis(1400));
         run.wait().assert_failed(LOST, "is lost");
-        site.ended(&["run", "-w", "50", &name, "true"]).assert_silent(0);
+        fixture.run(&["run", "-w", "50", &name, "true"]).assert_silent(0);
     }
 }
 
 #[test]
 fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command_slow() {
     let server = RedisServer::start().unwrap();
-    let site = Site { url: server.url(), ..Site::file() };
-    let (_, mut run) = start(&site, &["--ttl", "1s"], OBEDIENT);
+    let fixture = Fixture { url: server.url(), ..Fixture::file() };
+    let (_, mut run) = start(&fixture, &["--ttl", "1s"], EXITS_ON_TERM);
     let _ = run.line();
     drop(server);
     let gone = Instant::now();
     assert_eq!(run.line(), "TERM");
-    // The loss comes by the deadline, even without an answer. The rest is for a slow machine.
+    // The loss comes by the deadline, even without a reply. The rest is for a slow machine.
     assert!(gone.elapsed() < Duration::from_secs(10), "{:?}", gone.elapsed());
-    let ended = run.wait();
-    assert_eq!(ended.code(), LOST, "{ended:?}");
+    let finished = run.wait();
+    assert_eq!(finished.code(), LOST, "{finished:?}");
 }
 
 #[test]
-fn a_server_that_does_not_answer_the_release_is_no_failure_of_the_command_slow() {
+fn an_unanswered_release_keeps_the_exit_code_of_the_command_slow() {
     let server = RedisServer::start().unwrap();
-    let site = Site { url: server.url(), ..Site::file() };
-    let (_, mut run) = start(&site, &[], "echo ready; cat; exit 5");
+    let fixture = Fixture { url: server.url(), ..Fixture::file() };
+    let (_, mut run) = start(&fixture, &[], "echo ready; cat; exit 5");
     assert_eq!(run.line(), "ready");
     drop(server);
     // The lock was held to the end, and expires after its ttl.
-    let ended = run.end();
-    assert_eq!(ended.code(), 5, "{ended:?}");
-    assert!(ended.errors.starts_with("fencelock: "), "{ended:?}");
+    let finished = run.end();
+    assert_eq!(finished.code(), 5, "{finished:?}");
+    assert!(finished.errors.starts_with("fencelock: "), "{finished:?}");
 }
 
 #[test]
 fn a_stopped_command_is_continued_to_see_its_term() {
-    let site = Site::file();
-    let (name, mut run) = start(&site, &["--grace", "50s"], OBEDIENT);
+    let fixture = Fixture::file();
+    let (name, mut run) = start(&fixture, &["--grace", "50s"], EXITS_ON_TERM);
     let command = run.line().parse().unwrap();
-    crate::site::signal(command, Signal::STOP);
+    crate::fixture::signal(command, Signal::STOP);
     until(|| state(command) == Some('T'));
-    site.ended(&["break", "--yes", &name]).assert_silent(0);
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
     assert_eq!(run.line(), "TERM");
     run.wait().assert_failed(LOST, "is lost");
 }
 
 #[test]
-fn what_the_command_started_has_the_whole_grace_even_if_the_command_has_not() {
-    let site = Site::file();
+fn descendants_get_the_whole_grace_period_even_if_the_command_exits() {
+    let fixture = Fixture::file();
     // The shell dies of TERM. Its child takes a while to clean up.
     let script = "exec 2>/dev/null; sh -c 'trap \"sleep 0.5; echo clean; exit\" TERM; echo $$; while :; do sleep 0.05; done'; :";
-    let (name, mut run) = start(&site, &["--grace", "50s"], script);
+    let (name, mut run) = start(&fixture, &["--grace", "50s"], script);
     let child = run.line().parse().unwrap();
-    site.ended(&["break", "--yes", &name]).assert_silent(0);
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
     assert_eq!(run.line(), "clean");
     run.wait().assert_failed(LOST, "is lost");
     assert!(!is_alive(child));
 }
 
 #[test]
-fn g2_a_loss_stops_the_command_although_nobody_reads_what_we_say() {
-    let site = Site::file();
-    let name = site.name();
+fn g2_a_loss_stops_the_command_even_if_stderr_is_full() {
+    let fixture = Fixture::file();
+    let name = fixture.name();
     let (reader, writer) = std::io::pipe().unwrap();
-    fill(&writer);
+    fill_pipe(&writer);
     let script = "exec 2>/dev/null; echo $$; exec sleep 600";
-    let words = ["run", &name, "--", "sh", "-c", script];
-    let mut run = Running::start_with_errors(site.fencelock(&words), writer.into());
+    let args = ["run", &name, "--", "sh", "-c", script];
+    let mut run = Running::start_with_errors(fixture.fencelock(&args), writer.into());
     let command = run.line().parse().unwrap();
-    site.ended(&["break", "--yes", &name]).assert_silent(0);
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
     assert_eq!(run.wait().code(), LOST);
     assert!(!is_alive(command));
     drop(reader);
 }
 
 /// Writes until the pipe is full.
-fn fill(pipe: &std::io::PipeWriter) {
+fn fill_pipe(pipe: &std::io::PipeWriter) {
     use std::io::Write;
 
     use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
@@ -174,18 +174,22 @@ fn fill(pipe: &std::io::PipeWriter) {
 }
 
 /// Ignores TERM, and starts another process after it.
-const LATE: &str = "trap '' TERM; echo ready; read go; sh -c 'echo $$; exec sleep 600'";
+const SPAWNS_AFTER_TERM: &str =
+    "trap '' TERM; echo ready; read go; sh -c 'echo $$; exec sleep 600'";
 
 #[test]
-fn g2_what_is_started_after_term_gets_kill_too_slow() {
-    let site = Site::file();
-    for script in [LATE.to_owned(), format!("sh -c \"{}\"; :", LATE.replace("$$", "\\$\\$"))] {
-        let (name, mut run) = start(&site, &["--grace", "1500ms"], &script);
+fn g2_a_process_started_after_term_gets_kill_too_slow() {
+    let fixture = Fixture::file();
+    for script in [
+        SPAWNS_AFTER_TERM.to_owned(),
+        format!("sh -c \"{}\"; :", SPAWNS_AFTER_TERM.replace("$$", "\\$\\$")),
+    ] {
+        let (name, mut run) = start(&fixture, &["--grace", "1500ms"], &script);
         assert_eq!(run.line(), "ready");
-        site.ended(&["break", "--yes", &name]).assert_silent(0);
-        until(|| site.inspect(&name)["state"] == "free");
+        fixture.run(&["break", "--yes", &name]).assert_silent(0);
+        until(|| fixture.inspect(&name)["state"] == "free");
         std::thread::sleep(Duration::from_millis(300));
-        run.type_in("go\n");
+        run.write_input("go\n");
         let late = run.line().parse().unwrap();
         assert_eq!(run.wait().code(), LOST);
         assert!(!is_alive(late));
@@ -193,22 +197,22 @@ fn g2_what_is_started_after_term_gets_kill_too_slow() {
 }
 
 #[test]
-fn who_was_there_before_us_is_left_alone() {
-    let site = Site::file();
-    let name = site.name();
+fn children_from_before_the_exec_get_no_signal() {
+    let fixture = Fixture::file();
+    let name = fixture.name();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     let script = format!(
-        "sleep 600 >/dev/null 2>&1 & echo $!; exec {bin} run {name} -- sh -c '{OBEDIENT}'",
-        OBEDIENT = OBEDIENT.replace('\'', "'\\''")
+        "sleep 600 >/dev/null 2>&1 & echo $!; exec {bin} run {name} -- sh -c '{EXITS_ON_TERM}'",
+        EXITS_ON_TERM = EXITS_ON_TERM.replace('\'', "'\\''")
     );
     let mut command = std::process::Command::new("setsid");
-    command.args(["sh", "-c", &script]).env("FENCELOCK_URL", &site.url);
+    command.args(["sh", "-c", &script]).env("FENCELOCK_URL", &fixture.url);
     let mut run = Running::start(command);
     let helper = run.line().parse().unwrap();
     run.line();
-    site.ended(&["break", "--yes", &name]).assert_silent(0);
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
     assert_eq!(run.line(), "TERM");
     run.wait().assert_failed(LOST, "is lost");
     assert!(is_alive(helper));
-    crate::site::signal(helper, Signal::KILL);
+    crate::fixture::signal(helper, Signal::KILL);
 }

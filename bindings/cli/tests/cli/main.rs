@@ -3,17 +3,17 @@
 // A panic in a helper function fails the test, as it should.
 #![allow(clippy::unwrap_used)]
 
-mod site;
+mod fixture;
 
 mod admin;
 mod exclusion;
 mod flock;
 mod leftovers;
 mod loss;
-mod peers;
+mod other_tools;
 mod readme;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod signals;
-mod surroundings;
 mod terminal;
+mod usage;

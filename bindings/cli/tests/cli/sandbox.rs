@@ -7,7 +7,7 @@ use std::process::Command;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long, seccomp_data};
 
-use crate::site::{Running, Site, is_alive, until};
+use crate::fixture::{Fixture, Running, is_alive, until};
 
 /// Makes a system call fail in the command: always, or only with this first argument.
 fn reject(command: &mut Command, call: c_long, argument: Option<c_int>) {
@@ -36,18 +36,19 @@ fn reject(command: &mut Command, call: c_long, argument: Option<c_int>) {
 
 /// Breaks the lock of a command that obeys TERM, while its child doesn't. Returns the messages.
 fn lose_the_lock_without(call: c_long, argument: Option<c_int>) -> String {
-    let site = Site::file();
-    let name = site.name();
+    let fixture = Fixture::file();
+    let name = fixture.name();
     let script = r#"sh -c 'trap "" TERM; echo $$; exec sleep 100 >&- 2>&-' & wait"#;
-    let mut command = site.fencelock(&["run", "--grace", "200ms", &name, "--", "sh", "-c", script]);
+    let mut command =
+        fixture.fencelock(&["run", "--grace", "200ms", &name, "--", "sh", "-c", script]);
     reject(&mut command, call, argument);
     let mut run = Running::start(command);
     let orphan = run.line().parse().unwrap();
-    site.ended(&["break", "--yes", &name]).assert_silent(0);
-    let ended = run.wait();
-    assert_eq!(ended.code(), 75, "{ended:?}");
+    fixture.run(&["break", "--yes", &name]).assert_silent(0);
+    let finished = run.wait();
+    assert_eq!(finished.code(), 75, "{finished:?}");
     until(|| !is_alive(orphan));
-    ended.errors
+    finished.errors
 }
 
 #[test]

@@ -2,22 +2,22 @@
 
 use rustix::process::Signal;
 
-use crate::site::{Running, Site, is_alive, signal, state, until};
+use crate::fixture::{Fixture, Running, is_alive, signal, state, until};
 
 /// Prints each signal by its name.
-fn printer(site: &Site) -> Running {
+fn start_signal_printer(fixture: &Fixture) -> Running {
     let traps: String =
         ["TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "ALRM", "WINCH", "CONT", "TSTP"]
             .map(|name| format!("trap 'echo {name}' {name}; "))
             .concat();
     let script = format!("exec 2>/dev/null; {traps} echo $$; while :; do sleep 0.02; done");
-    site.start(&["run", &site.name(), "--", "sh", "-c", &script])
+    fixture.start(&["run", &fixture.name(), "--", "sh", "-c", &script])
 }
 
 #[test]
 fn each_signal_reaches_the_command_once() {
-    let site = Site::file();
-    let mut run = printer(&site);
+    let fixture = Fixture::file();
+    let mut run = start_signal_printer(&fixture);
     let command = run.line().parse().unwrap();
     for (which, name) in [
         (Signal::TERM, "TERM"),
@@ -41,8 +41,8 @@ fn each_signal_reaches_the_command_once() {
 }
 
 #[test]
-fn the_exit_code_is_the_commands_also_after_a_signal() {
-    let site = Site::file();
+fn the_exit_code_is_that_of_the_command_even_after_a_signal() {
+    let fixture = Fixture::file();
     for (script, which, code) in [
         (
             "exec 2>/dev/null; trap 'exit 3' TERM; echo ready; while :; do sleep 0.02; done",
@@ -54,7 +54,7 @@ fn the_exit_code_is_the_commands_also_after_a_signal() {
         ("echo ready; exec sleep 600", Signal::HUP, 129),
         ("echo ready; exec sleep 600", Signal::USR2, 140),
     ] {
-        let mut run = site.start(&["run", &site.name(), "--", "sh", "-c", script]);
+        let mut run = fixture.start(&["run", &fixture.name(), "--", "sh", "-c", script]);
         assert_eq!(run.line(), "ready");
         run.signal(which);
         run.wait().assert_silent(code);
@@ -65,39 +65,39 @@ fn the_exit_code_is_the_commands_also_after_a_signal() {
 fn a_script_sees_that_a_command_was_interrupted() {
     use std::os::unix::process::ExitStatusExt;
 
-    let site = Site::file();
-    let ended = site.ended(&["run", &site.name(), "--", "sh", "-c", "kill -INT $$"]);
-    assert_eq!(ended.status.signal(), Some(2));
-    let ended = site.ended(&["run", &site.name(), "--", "sh", "-c", "kill -TERM $$"]);
-    assert_eq!(ended.status.code(), Some(143));
+    let fixture = Fixture::file();
+    let finished = fixture.run(&["run", &fixture.name(), "--", "sh", "-c", "kill -INT $$"]);
+    assert_eq!(finished.status.signal(), Some(2));
+    let finished = fixture.run(&["run", &fixture.name(), "--", "sh", "-c", "kill -TERM $$"]);
+    assert_eq!(finished.status.code(), Some(143));
 }
 
 #[test]
-fn term_reaches_what_the_command_started_and_usr1_does_not() {
-    let site = Site::file();
+fn term_reaches_descendants_and_usr1_does_not() {
+    let fixture = Fixture::file();
     let script = "trap 'echo USR1' USR1; trap 'echo TERM; exit 8' TERM; \
         sh -c 'echo $$; exec sleep 600' & while :; do wait; done";
-    let mut run = site.start(&["run", &site.name(), "--", "sh", "-c", script]);
+    let mut run = fixture.start(&["run", &fixture.name(), "--", "sh", "-c", script]);
     let grandchild = run.line().parse().unwrap();
     run.signal(Signal::USR1);
     assert_eq!(run.line(), "USR1");
     assert!(is_alive(grandchild));
     run.signal(Signal::TERM);
-    let ended = run.wait();
-    assert!(ended.code() == 8 && ended.output.ends_with("TERM\n"), "{ended:?}");
+    let finished = run.wait();
+    assert!(finished.code() == 8 && finished.output.ends_with("TERM\n"), "{finished:?}");
     until(|| !is_alive(grandchild));
 }
 
 #[test]
-fn what_is_ignored_stays_ignored() {
-    let site = Site::file();
-    let name = site.name();
+fn ignored_signals_stay_ignored() {
+    let fixture = Fixture::file();
+    let name = fixture.name();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     let mut nohup = std::process::Command::new("sh");
     let script = format!(
         "trap '' HUP USR1; exec {bin} run {name} sh -c 'grep SigIgn /proc/self/status; cat'"
     );
-    nohup.args(["-c", &script]).env("FENCELOCK_URL", &site.url);
+    nohup.args(["-c", &script]).env("FENCELOCK_URL", &fixture.url);
     let mut run = Running::start(nohup);
     let line = run.line();
     let mask = u64::from_str_radix(line.split_whitespace().last().unwrap(), 16).unwrap();
@@ -110,30 +110,30 @@ fn what_is_ignored_stays_ignored() {
 }
 
 #[test]
-fn a_stop_stops_the_command_and_the_lock_stays_held() {
-    let site = Site::file();
-    let name = site.name();
+fn tstp_stops_the_command_and_the_lock_stays_held() {
+    let fixture = Fixture::file();
+    let name = fixture.name();
     let script = "sh -c 'echo $$; exec sleep 600' & echo $!; cat";
-    let mut run = site.start(&["run", "--ttl", "1s", &name, "--", "sh", "-c", script]);
+    let mut run = fixture.start(&["run", "--ttl", "1s", &name, "--", "sh", "-c", script]);
     let grandchild = run.line().parse().unwrap();
     assert_eq!(run.line(), format!("{grandchild}"));
     run.signal(Signal::TSTP);
     until(|| state(grandchild) == Some('T'));
     // Stay stopped for much longer than the ttl.
-    site.ended(&["run", "-w", "2", &name, "true"]).assert_silent(1);
+    fixture.run(&["run", "-w", "2", &name, "true"]).assert_silent(1);
     run.signal(Signal::CONT);
     until(|| state(grandchild) == Some('S'));
-    run.type_in("on\n");
+    run.write_input("on\n");
     assert_eq!(run.line(), "on");
     signal(grandchild, Signal::KILL);
     run.end().assert_silent(0);
 }
 
 #[test]
-fn term_reaches_those_in_other_groups_and_those_without_a_parent() {
-    let site = Site::file();
+fn term_reaches_other_process_groups_and_orphans() {
+    let fixture = Fixture::file();
     let script = "(setsid sh -c 'echo $$; exec sleep 600' &); timeout 600 sh -c 'echo $$; exec sleep 600'; :";
-    let mut run = site.start(&["run", &site.name(), "--", "sh", "-c", script]);
+    let mut run = fixture.start(&["run", &fixture.name(), "--", "sh", "-c", script]);
     let started: Vec<i32> = (0..2).map(|_| run.line().parse().unwrap()).collect();
     run.signal(Signal::TERM);
     assert_eq!(run.wait().code(), 143);
@@ -141,33 +141,33 @@ fn term_reaches_those_in_other_groups_and_those_without_a_parent() {
 }
 
 #[test]
-fn term_from_the_command_itself_ends_what_it_started() {
-    let site = Site::file();
+fn term_from_the_command_itself_ends_its_descendants() {
+    let fixture = Fixture::file();
     let script = "kill -TERM $PPID; exec sleep 600";
-    site.ended(&["run", &site.name(), "--", "sh", "-c", script]).assert_silent(143);
+    fixture.run(&["run", &fixture.name(), "--", "sh", "-c", script]).assert_silent(143);
 }
 
 #[test]
-fn who_blocks_the_news_of_ended_children_is_told_the_exit_code_all_the_same() {
-    let site = Site::file();
+fn the_exit_code_arrives_even_if_sigchld_was_blocked() {
+    let fixture = Fixture::file();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     let blocked = "use POSIX; sigprocmask(SIG_BLOCK, POSIX::SigSet->new(SIGCHLD)); exec @ARGV";
     let mut command = std::process::Command::new("perl");
     command
-        .args(["-e", blocked, bin, "run", &site.name(), "sh", "-c", "exit 6"])
-        .env("FENCELOCK_URL", &site.url);
+        .args(["-e", blocked, bin, "run", &fixture.name(), "sh", "-c", "exit 6"])
+        .env("FENCELOCK_URL", &fixture.url);
     Running::start(command).end().assert_silent(6);
 }
 
 #[test]
-fn children_that_nobody_may_wait_for_have_an_exit_code_all_the_same() {
-    let site = Site::file();
+fn the_exit_code_arrives_even_if_sigchld_was_ignored() {
+    let fixture = Fixture::file();
     let bin = env!("CARGO_BIN_EXE_fencelock");
     // perl, because shells don't let their children ignore CHLD.
     let mut command = std::process::Command::new("perl");
     command
         .args(["-e", "$SIG{CHLD} = 'IGNORE'; exec @ARGV", bin, "run"])
-        .args([&site.name(), "sh", "-c", "exit 6"])
-        .env("FENCELOCK_URL", &site.url);
+        .args([&fixture.name(), "sh", "-c", "exit 6"])
+        .env("FENCELOCK_URL", &fixture.url);
     Running::start(command).end().assert_silent(6);
 }

@@ -19,7 +19,7 @@ export function expect(step, found) {
   if (!('error' in step)) assert.equal(found, step.expect)
 }
 
-export function judgeError(step, error) {
+export function checkError(step, error) {
   assert.equal(error.code, step.error, error.message)
   for (const part of step.says ?? []) {
     assert.ok(error.message.includes(part), `${JSON.stringify(error.message)} has no ${part}`)
@@ -71,7 +71,7 @@ const SHOWS = {
   },
 }
 
-export function judgeInfo(shows, info, tokens) {
+export function checkInfo(shows, info, tokens) {
   for (const [key, wanted] of Object.entries(shows)) {
     assert.ok(key in SHOWS, `unknown: ${key} in shows`)
     SHOWS[key](wanted, info, tokens)

@@ -5,10 +5,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import * as fencelock from '../../index.mjs'
 import { pause, waitUntil } from '../support.mjs'
-import { expect, judgeError, judgeInfo, millis, within } from './values.mjs'
+import { checkError, checkInfo, expect, millis, within } from './values.mjs'
 
 /** Milliseconds after which a step counts as hanging. */
-const PATIENCE = 30_000
+const STEP_TIMEOUT = 30_000
 
 const plain = (value) => value
 
@@ -63,12 +63,12 @@ export class World {
 
   /** Executes a step and checks its outcome. */
   async judged(step) {
-    assert.ok(Object.hasOwn(WORDS, step.do), `unknown step: ${step.do}`)
+    assert.ok(Object.hasOwn(STEPS, step.do), `unknown step: ${step.do}`)
     try {
-      await limited(WORDS[step.do](this, step))
+      await limited(STEPS[step.do](this, step))
     } catch (error) {
       if (!('error' in step) || !(error instanceof fencelock.FencelockError)) throw error
-      judgeError(step, error)
+      checkError(step, error)
       return
     }
     assert.ok(!('error' in step), `succeeded, not ${step.error}`)
@@ -89,7 +89,7 @@ export class World {
 /** Limits the time of a step. A step that hangs must fail its case, not stop the run. */
 async function limited(work) {
   const end = new AbortController()
-  const late = sleep(PATIENCE, undefined, { signal: end.signal, ref: true }).then(
+  const late = sleep(STEP_TIMEOUT, undefined, { signal: end.signal, ref: true }).then(
     () => assert.fail('it hangs'),
     () => {},
   )
@@ -135,7 +135,7 @@ async function waitLost(world, step) {
   const lease = world.leases.get(step.lease)
   const { signal } = lease
   const end = new AbortController()
-  const over = pause('within_ms' in step ? millis(step.within_ms) : PATIENCE, end)
+  const over = pause('within_ms' in step ? millis(step.within_ms) : STEP_TIMEOUT, end)
   // A lease that was released can't be lost later.
   if (!signal.aborted && lease.held) {
     signal.addEventListener('abort', () => end.abort())
@@ -162,7 +162,7 @@ const lease = (world, step) => world.leases.get(step.lease)
 const byBytes = (a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b))
 
 /** The steps by their names. */
-const WORDS = {
+const STEPS = {
   connect,
   close: (world, step) => world.clients.get(step.client).close(),
   lock: async (world, step) => {
@@ -201,13 +201,13 @@ const WORDS = {
     assert.deepEqual(Object.keys(tokens), step.names)
     assert.equal(tokens[step.names[0]], token)
   },
-  inspect: async (world, step) => judgeInfo(step.shows ?? {}, await world.look(step), world.tokens),
+  inspect: async (world, step) => checkInfo(step.shows ?? {}, await world.look(step), world.tokens),
   wait_until: async (world, step) => {
     let difference
     const seen = async () => {
       const info = await world.look(step)
       try {
-        judgeInfo(step.shows, info, world.tokens)
+        checkInfo(step.shows, info, world.tokens)
         return true
       } catch (error) {
         difference = error

@@ -10,7 +10,7 @@ from . import _native
 Callback: TypeAlias = Callable[[Any, BaseException | None], None]
 
 
-class User(Protocol):
+class LockUser(Protocol):
     """A lease that was acquired in an event loop, or a task that waits for one there."""
 
     @property
@@ -19,7 +19,7 @@ class User(Protocol):
     def held(self) -> bool: ...
 
 
-class Waiting:
+class PendingAcquire:
     """A task that waits for a lock. It may get the lock at any moment."""
 
     def __init__(self, name: str) -> None:
@@ -33,23 +33,23 @@ class Bridge:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._completions = _native.Completions()
         self._callbacks: dict[int, Callback] = {}
-        self.users: weakref.WeakSet[User] = weakref.WeakSet()
+        self.users: weakref.WeakSet[LockUser] = weakref.WeakSet()
         loop.add_reader(self._completions.fileno(), self._deliver)
 
     def start(self, call: _native.Call, callback: Callback) -> int:
         """Starts the call. When the call ends, ``callback(value, error)`` runs in the loop."""
-        number = call.start(self._completions)
-        self._callbacks[number] = callback
-        return number
+        call_id = call.start(self._completions)
+        self._callbacks[call_id] = callback
+        return call_id
 
-    def forget(self, number: int, call: _native.Call) -> None:
+    def forget(self, call_id: int, call: _native.Call) -> None:
         """Cancels the call. Its callback doesn't run any more."""
-        self._callbacks.pop(number, None)
+        self._callbacks.pop(call_id, None)
         call.cancel()
 
     def _deliver(self) -> None:
-        for number, value, error in self._completions.drain():
-            callback = self._callbacks.pop(number, None)
+        for call_id, value, error in self._completions.drain():
+            callback = self._callbacks.pop(call_id, None)
             # Without a callback, the call was cancelled while its result was on the way here.
             # Dropping a lease in the result releases it.
             if callback is not None:
@@ -75,7 +75,7 @@ def bridge(loop: asyncio.AbstractEventLoop) -> Bridge:
     return found
 
 
-def note_user(user: User) -> None:
+def register_user(user: LockUser) -> None:
     """Registers a user of a lock with the running event loop, if one runs in this thread."""
     loop = asyncio._get_running_loop()
     if loop is not None:
@@ -95,8 +95,8 @@ def used_by_running_loop(name: str) -> bool:
 
 async def run_acquire(call: _native.Call, name: str) -> Any:
     """Does the same as ``run`` for a call that waits for a lock."""
-    waiting = Waiting(name)
-    note_user(waiting)
+    waiting = PendingAcquire(name)
+    register_user(waiting)
     try:
         return await run(call)
     finally:
@@ -105,10 +105,10 @@ async def run_acquire(call: _native.Call, name: str) -> Any:
 
 async def run(call: _native.Call) -> Any:
     """Makes the call. A cancellation ends the call, or drops its result."""
-    return await _end(call, *_start(call))
+    return await _await_result(call, *_start(call))
 
 
-def run_on(call: _native.Call) -> Coroutine[Any, Any, Any]:
+def run_uncancellable(call: _native.Call) -> Coroutine[Any, Any, Any]:
     """Does the same as ``run`` for a call that continues after a cancellation.
 
     The call starts at once, because a task that is cancelled before its first step never runs its
@@ -120,7 +120,7 @@ def run_on(call: _native.Call) -> Coroutine[Any, Any, Any]:
     # This marks an error as retrieved, even if nothing awaits the call. Otherwise asyncio would
     # report the error.
     started[1].add_done_callback(lambda ended: ended.cancelled() or ended.exception())
-    return _end(call, *started)
+    return _await_result(call, *started)
 
 
 def _start(call: _native.Call) -> tuple[Bridge, asyncio.Future[Any], int]:
@@ -135,15 +135,17 @@ def _start(call: _native.Call) -> tuple[Bridge, asyncio.Future[Any], int]:
         else:
             future.set_exception(error)
 
-    here = bridge(loop)
-    return here, future, here.start(call, done)
+    loop_bridge = bridge(loop)
+    return loop_bridge, future, loop_bridge.start(call, done)
 
 
-async def _end(call: _native.Call, here: Bridge, future: asyncio.Future[Any], number: int) -> Any:
+async def _await_result(
+    call: _native.Call, loop_bridge: Bridge, future: asyncio.Future[Any], call_id: int
+) -> Any:
     try:
         return await future
     except BaseException:
-        here.forget(number, call)
+        loop_bridge.forget(call_id, call)
         if future.done() and not future.cancelled():
             future.exception()  # marks the error as retrieved; otherwise asyncio would report it
         # A traceback may keep this frame alive. A lease that came together with the cancellation
@@ -152,5 +154,5 @@ async def _end(call: _native.Call, here: Bridge, future: asyncio.Future[Any], nu
         raise
 
 
-async def nothing() -> None:
+async def no_op() -> None:
     """Does nothing, for a call that has nothing left to do."""

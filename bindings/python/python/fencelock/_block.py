@@ -1,4 +1,4 @@
-"""The parts of ``Lock`` and ``RLock`` that enter and leave a block."""
+"""The context manager and decorator that ``Lock`` and ``RLock`` share."""
 
 import asyncio
 import functools
@@ -10,20 +10,20 @@ from typing import Any, Final, ParamSpec, TypeVar, cast
 
 from ._errors import InvalidArgument
 from ._lease import Lease
-from ._with import dropped_by_with, entering
+from ._with import guarded_exit, pending_exit
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 
-class Default:
-    """The type of the default value for an argument."""
+class UseLockTimeout:
+    """The type of the default ``timeout`` of a call: the lock's own timeout applies."""
 
     def __repr__(self) -> str:
         return "<the lock's own>"
 
 
-DEFAULT: Final = Default()
+LOCK_TIMEOUT: Final = UseLockTimeout()
 
 
 _this_thread = threading.local()
@@ -32,7 +32,7 @@ _this_thread = threading.local()
 def current_owner() -> object:
     """Returns an object that identifies the running task, or the thread if no task runs.
 
-    The system reuses the number of a dead thread. ``threading`` then gives the same object to both
+    The system reuses the id of a dead thread. ``threading`` then gives the same object to both
     threads if it started neither of them. So a thread-local object distinguishes them. Greenlets
     may share the thread-local object, but never the one of ``threading``.
     """
@@ -59,7 +59,7 @@ class Block:
     Entering acquires the lock. It raises the errors of ``acquire``, and the body then doesn't run.
 
     Leaving releases the lock, and raises ``LockLost`` if the lease was lost. If the body raised an
-    error, you get that error, with the loss attached. If the backend doesn't answer the release,
+    error, you get that error, with the loss attached. If the backend doesn't reply to the release,
     you get a warning in the log instead of an error. The release then continues in the background
     until the deadline.
 
@@ -80,11 +80,13 @@ class Block:
         """The name of the lock."""
         return self._name
 
-    def acquire(self, *, timeout: float | Default | None = DEFAULT) -> Lease:
+    def acquire(self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT) -> Lease:
         """Waits for the lock."""
         raise NotImplementedError
 
-    async def acquire_async(self, *, timeout: float | Default | None = DEFAULT) -> Lease:
+    async def acquire_async(
+        self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT
+    ) -> Lease:
         """Waits for the lock."""
         raise NotImplementedError
 
@@ -120,21 +122,21 @@ class Block:
         return cast(Callable[Arguments, Result], chosen)
 
     def __enter__(self) -> Lease:
-        statement = entering(self)
+        statement = pending_exit(self)
         lease = None
         try:
             lease = self.acquire()
             if statement is not None:
-                statement.when_dropped = functools.partial(self._over, lease)
+                statement.when_dropped = functools.partial(self._release_if_held, lease)
             self._open.append((current_owner(), lease))
             return lease
         except BaseException:
             # A signal handler raised before the body began, so the block was not entered.
             if lease is not None:
-                self._over(lease)
+                self._release_if_held(lease)
             raise
 
-    @dropped_by_with
+    @guarded_exit
     def __exit__(
         self,
         exc_type: type[BaseException] | None,
@@ -150,7 +152,7 @@ class Block:
             self._open.append((current_owner(), lease))
             return lease
         except BaseException:
-            self._over(lease)
+            self._release_if_held(lease)
             raise
 
     async def __aexit__(
@@ -176,12 +178,12 @@ class Block:
         self._open.remove(blocks[-1])
         return blocks[-1][1]
 
-    def _over(self, lease: Lease) -> None:
+    def _release_if_held(self, lease: Lease) -> None:
         """Cleans up after a block, if a signal handler interrupted its end."""
         for block in self._open.copy():
             if block[1] is lease:
                 self._open.remove(block)
-        lease._over()
+        lease._release_if_held()
 
     def __repr__(self) -> str:
         return f"<fencelock.{type(self).__name__} {self._name!r}>"

@@ -1,4 +1,4 @@
-"""The caller of a lock: a unit of work and its trace."""
+"""The caller of a lock: a task or thread, and its trace."""
 
 import asyncio
 import sys
@@ -10,14 +10,14 @@ Caller: TypeAlias = tuple[int | None, str | None]
 
 
 def caller() -> Caller:
-    """Returns the unit of work and the active trace.
+    """Returns the task id and the active trace.
 
-    The unit is the running task or greenlet, or 0 for the thread.
+    The id is that of the running task or greenlet, or 0 for the thread.
     """
-    return _unit(), _trace()
+    return _task_id(), _trace()
 
 
-def _unit() -> int | None:
+def _task_id() -> int | None:
     loop = asyncio._get_running_loop()
     if loop is not None:
         task = asyncio.current_task(loop)

@@ -7,10 +7,10 @@ from types import TracebackType
 from typing import Any, Self, TypedDict, Unpack
 
 from . import _native
-from ._aio import nothing, run, run_on
+from ._aio import no_op, run, run_uncancellable
 from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lock import Lock
-from ._rlock import Holdings, RLock
+from ._rlock import OwnedLeases, RLock
 from ._wait import wait
 
 
@@ -22,7 +22,7 @@ class ClientOptions(TypedDict, total=False):
     """
 
     connect_timeout: float | None
-    """The limit for connecting, and for an acquire that never gets an answer. Default 5."""
+    """The limit for connecting, and for an acquire that never gets a reply. Default 5."""
     request_timeout: float | None
     """The limit for one request. Default 2."""
     lazy: bool | None
@@ -42,7 +42,7 @@ class ClientOptions(TypedDict, total=False):
     """ZooKeeper: the lock library that your other services use. Its locks and fencelock's exclude
     each other. ``curator``, ``kazoo``, ``curator-rw``, ``kazoo-rw`` or ``plain``."""
     tls_ca: str | None
-    """Redis, ZooKeeper: a PEM file with certificate authorities, in place of the system's."""
+    """Redis, ZooKeeper: a PEM file with certificate authorities, instead of the system's."""
     tls_cert: str | None
     """Redis, ZooKeeper: a PEM file with the client's certificate."""
     tls_key: str | None
@@ -90,19 +90,19 @@ def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client
 
     Raises InvalidArgument, Unsupported, AuthFailed, or Unavailable within the connect timeout.
     """
-    return Client(wait(_connecting(url, options)))
+    return Client(wait(_connect_call(url, options)))
 
 
 async def connect_async(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client":
     """``connect`` for asyncio. Cancel-safe. You can use the client in all loops and threads."""
-    return Client(await run(_connecting(url, options)))
+    return Client(await run(_connect_call(url, options)))
 
 
-def _connecting(url: str | None, options: ClientOptions) -> _native.Call:
-    return _native.Client.connect(url, _checked("connect", options, ClientOptions))
+def _connect_call(url: str | None, options: ClientOptions) -> _native.Call:
+    return _native.Client.connect(url, _check_option_names("connect", options, ClientOptions))
 
 
-def _checked(function: str, options: Any, allowed: Any) -> dict[str, Any]:
+def _check_option_names(function: str, options: Any, allowed: Any) -> dict[str, Any]:
     """Rejects an option that the function doesn't have, as Python does."""
     for name in options.keys() - allowed.__annotations__.keys():
         raise TypeError(f"{function}() got an unexpected keyword argument {name!r}")
@@ -119,11 +119,11 @@ class Client:
     ``async``.
     """
 
-    __slots__ = ("__weakref__", "_holdings", "_native")
+    __slots__ = ("__weakref__", "_native", "_owned_leases")
 
     def __init__(self, native: _native.Client) -> None:
         self._native = native
-        self._holdings = Holdings()
+        self._owned_leases = OwnedLeases()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock. No I/O. ``options``: see ``LockOptions``.
@@ -147,10 +147,10 @@ class Client:
         """Creates a reentrant lock, owned by the current task, or by the thread if no task runs."""
         lock = self._lock("rlock", [name], options)
         limit = math.inf if options.get("shared") else options.get("limit") or 1
-        return RLock(lock, self._holdings, options.get("renew", True), limit)
+        return RLock(lock, self._owned_leases, options.get("renew", True), limit)
 
     def _lock(self, function: str, names: builtins.list[str], options: LockOptions) -> Lock:
-        given = _checked(function, options, LockOptions)
+        given = _check_option_names(function, options, LockOptions)
         return Lock(self._native, self._native.lock(names, given))
 
     def inspect(self, name: str) -> LockInfo:
@@ -176,7 +176,7 @@ class Client:
         return from_json(list[LockInfo], await run(self._native.list()))
 
     def stats(self) -> builtins.list[Stats]:
-        """Returns the numbers of this client in this process, by group of locks. No I/O.
+        """Returns the stats of this client in this process, by group of locks. No I/O.
 
         ``fencelock.prometheus`` and ``fencelock.opentelemetry`` export them.
         """
@@ -185,8 +185,8 @@ class Client:
     def guarantees(self) -> builtins.list[Guarantee]:
         """Returns the deployment's guarantees, as reported by its servers.
 
-        Do locks survive a restart, a full memory, a failover? Some servers don't answer every
-        question.
+        Do locks survive a restart, a full memory, a failover? Some servers don't reveal
+        everything.
         """
         return from_json(list[Guarantee], wait(self._native.guarantees()))
 
@@ -220,7 +220,7 @@ class Client:
     def close_async(self) -> Coroutine[Any, Any, None]:
         """``close`` for asyncio. If it is cancelled, it continues in the background."""
         call = self._native.close()
-        return nothing() if self.closed else run_on(call)
+        return no_op() if self.closed else run_uncancellable(call)
 
     @property
     def closed(self) -> bool:

@@ -1,4 +1,4 @@
-"""The ways in which database libraries begin a transaction, blocking or in an event loop.
+"""Adapters that begin a transaction with each database library, blocking or asynchronous.
 
 The class of the target shows its library, so this module needn't import the others.
 """
@@ -47,13 +47,13 @@ class Target(Protocol):
         ...
 
 
-async def settled(value: Any) -> Any:
+async def maybe_await(value: Any) -> Any:
     """Returns the value, and awaits it first if necessary."""
     return await value if inspect.isawaitable(value) else value
 
 
 @asynccontextmanager
-async def either(block: Any) -> AsyncIterator[Any]:
+async def enter_sync_or_async(block: Any) -> AsyncIterator[Any]:
     """Enters a block of ``with`` or of ``async with``."""
     if hasattr(block, "__aenter__"):
         async with block as value:
@@ -63,7 +63,7 @@ async def either(block: Any) -> AsyncIterator[Any]:
             yield value
 
 
-def state(driver: Any) -> int | None:
+def transaction_status(driver: Any) -> int | None:
     """Returns the state of a driver's connection, without a round trip; None if it can't tell."""
     if hasattr(driver, "info"):
         status: int | None = getattr(driver.info, "transaction_status", None)
@@ -79,31 +79,31 @@ def state(driver: Any) -> int | None:
 
 def check_begun(transaction: Transaction) -> None:
     """Raises InvalidArgument if the connection commits each statement separately."""
-    if state(transaction.driver) == IDLE:
+    if transaction_status(transaction.driver) == IDLE:
         raise InvalidArgument(
             "the connection commits each statement by itself, so it has no transaction that a lock "
             "could protect. Turn AUTOCOMMIT off"
         )
 
 
-async def mark(transaction: Transaction) -> None:
+async def set_savepoint(transaction: Transaction) -> None:
     """Sets a savepoint. ``check_commit`` recognises the transaction by it."""
     if transaction.is_mysql:
-        await settled(transaction.execute("SAVEPOINT fencelock", {}))
+        await maybe_await(transaction.execute("SAVEPOINT fencelock", {}))
 
 
 async def check_commit(transaction: Transaction) -> None:
     """Raises if a statement has failed, the block continued, and the commit would lose its work.
 
-    PostgreSQL answers such a COMMIT with a silent ROLLBACK. After a deadlock, MySQL and MariaDB
+    PostgreSQL replies to such a COMMIT with a silent ROLLBACK. After a deadlock, MySQL and MariaDB
     have already rolled back, and would commit only the later statements. The user would see a
     confirmation of a sale that doesn't exist.
     """
-    if transaction.database == "postgresql" and state(transaction.driver) != OPEN:
-        await settled(transaction.execute("SELECT 1", {}))
+    if transaction.database == "postgresql" and transaction_status(transaction.driver) != OPEN:
+        await maybe_await(transaction.execute("SELECT 1", {}))
     elif transaction.is_mysql:
         try:
-            await settled(transaction.execute("RELEASE SAVEPOINT fencelock", {}))
+            await maybe_await(transaction.execute("RELEASE SAVEPOINT fencelock", {}))
         except Exception as error:
             if "SAVEPOINT fencelock does not exist" not in str(error):
                 raise
@@ -113,7 +113,7 @@ async def check_commit(transaction: Transaction) -> None:
             ) from error
 
 
-class Sqlalchemy:
+class SqlalchemyTarget:
     """An engine, session, sessionmaker or connection of SQLAlchemy."""
 
     def __init__(self, target: Any, is_async: bool) -> None:
@@ -138,26 +138,26 @@ class Sqlalchemy:
     async def begin(self) -> AsyncIterator[Transaction]:
         from sqlalchemy import text
 
-        async with either(self._target.begin()) as made:
+        async with enter_sync_or_async(self._target.begin()) as made:
             value = made if self._is_factory else self._target
             connection = value
             if hasattr(value, "expire_all"):
                 # Objects that the session read before the lock would return old values from memory.
                 value.expire_all()
-                connection = await settled(value.connection())
-            below = getattr(connection, "sync_connection", connection)
+                connection = await maybe_await(value.connection())
+            sync_connection = getattr(connection, "sync_connection", connection)
             transaction = Transaction(
-                below.dialect.name,
+                sync_connection.dialect.name,
                 value,
                 lambda sql, values: value.execute(text(sql), values),
-                below.connection.driver_connection,
+                sync_connection.connection.driver_connection,
             )
             yield transaction
             if value.in_transaction():  # the body may have committed by itself
                 await check_commit(transaction)
 
 
-class Psycopg:
+class PsycopgTarget:
     """A connection of psycopg 3."""
 
     def __init__(self, connection: Any, is_async: bool) -> None:
@@ -175,18 +175,18 @@ class Psycopg:
                 "a pipeline is open on the connection, and would tell too late that another holder "
                 "was faster. Open it inside the block"
             )
-        async with either(connection.transaction()):
+        async with enter_sync_or_async(connection.transaction()):
             transaction = Transaction(
                 "postgresql",
                 connection,
-                lambda sql, values: connection.execute(python_format(sql), values),
+                lambda sql, values: connection.execute(to_pyformat(sql), values),
                 connection,
             )
             yield transaction
             await check_commit(transaction)
 
 
-class Asyncpg:
+class AsyncpgTarget:
     """A connection of asyncpg."""
 
     is_async = True
@@ -210,12 +210,17 @@ class Asyncpg:
             await check_commit(transaction)
 
 
-class Pool:
+class PoolTarget:
     """A pool of connections. Waiters for the lock don't occupy connections."""
 
-    def __init__(self, lend: Callable[[], Any], of: type[Psycopg] | type[Asyncpg], is_async: bool):
-        self._lend = lend
-        self._of = of
+    def __init__(
+        self,
+        borrow: Callable[[], Any],
+        adapter: type[PsycopgTarget] | type[AsyncpgTarget],
+        is_async: bool,
+    ):
+        self._borrow = borrow
+        self._adapter = adapter
         self.is_async = is_async
 
     def is_open(self) -> bool:
@@ -224,13 +229,13 @@ class Pool:
     @asynccontextmanager
     async def begin(self) -> AsyncIterator[Transaction]:
         async with (
-            either(self._lend()) as connection,
-            self._of(connection, self.is_async).begin() as transaction,
+            enter_sync_or_async(self._borrow()) as connection,
+            self._adapter(connection, self.is_async).begin() as transaction,
         ):
             yield transaction
 
 
-class MysqlConnector:
+class MysqlConnectorTarget:
     """A connection of mysql-connector."""
 
     is_async = False
@@ -274,11 +279,11 @@ class MysqlConnector:
 
     def _execute(self, sql: str, values: dict[str, Any]) -> Any:
         cursor = self._connection.cursor()
-        cursor.execute(python_format(sql), values)
+        cursor.execute(to_pyformat(sql), values)
         return cursor
 
 
-class Pymysql(MysqlConnector):
+class PymysqlTarget(MysqlConnectorTarget):
     """A connection of PyMySQL."""
 
     def is_open(self) -> bool:
@@ -286,10 +291,10 @@ class Pymysql(MysqlConnector):
         if not self._connection.server_status & autocommit:
             # After a SELECT, the connection doesn't know its state.
             self._connection.ping(reconnect=False)
-        return state(self._connection) == OPEN
+        return transaction_status(self._connection) == OPEN
 
 
-class Sqlite(MysqlConnector):
+class SqliteTarget(MysqlConnectorTarget):
     """A connection of sqlite3, in any of its modes."""
 
     database = "sqlite"
@@ -312,12 +317,12 @@ class Sqlite(MysqlConnector):
         return self._connection.execute(sql, values)
 
 
-def python_format(sql: str) -> str:
+def to_pyformat(sql: str) -> str:
     """Writes the parameters in the format that most drivers read."""
     return sql.replace(":name", "%(name)s").replace(":token", "%(token)s")
 
 
-def found(target: Any) -> Target:
+def target_for(target: Any) -> Target:
     """Returns a target that begins transactions on the user's object.
 
     Raises TypeError if no transaction can begin on it.
@@ -326,21 +331,23 @@ def found(target: Any) -> Target:
     libraries = {module.partition(".")[0] for module in modules}
     is_async = any("async" in module for module in modules) or "Async" in type(target).__name__
     if "sqlalchemy" in libraries and hasattr(target, "begin"):
-        return Sqlalchemy(target, is_async)
+        return SqlalchemyTarget(target, is_async)
     if "psycopg" in libraries and hasattr(target, "transaction"):
-        return Psycopg(target, is_async)
+        return PsycopgTarget(target, is_async)
     if "psycopg_pool" in libraries:
-        return Pool(target.connection, Psycopg, is_async)
+        return PoolTarget(target.connection, PsycopgTarget, is_async)
     if "asyncpg" in libraries:
         return (
-            Pool(target.acquire, Asyncpg, True) if hasattr(target, "acquire") else Asyncpg(target)
+            PoolTarget(target.acquire, AsyncpgTarget, True)
+            if hasattr(target, "acquire")
+            else AsyncpgTarget(target)
         )
     if "sqlite3" in libraries:
-        return Sqlite(target)
+        return SqliteTarget(target)
     if "pymysql" in libraries:
-        return Pymysql(target)
+        return PymysqlTarget(target)
     if "mysql" in libraries:
-        return MysqlConnector(target)
+        return MysqlConnectorTarget(target)
     raise TypeError(
         f"no transaction can begin on {modules[0]}.{type(target).__name__}; give an engine, "
         "session or connection of SQLAlchemy, or a connection of psycopg, asyncpg, PyMySQL, "

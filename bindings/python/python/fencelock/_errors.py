@@ -16,12 +16,12 @@ class FencelockError(Exception):
 
 
 class LockTimeout(FencelockError, TimeoutError):
-    """The wait for the lock reached its time limit. It leaves nothing behind."""
+    """The wait for the lock reached its timeout. It leaves nothing behind."""
 
     code = "TIMEOUT"
 
     holder: HolderInfo | None = None
-    """The holder at that time; None if the lock was just free, or the backend didn't answer in
+    """The holder at that time; None if the lock was just free, or the backend didn't reply in
     time."""
     ahead: int | None = None
     """The number of waiters ahead of this one in the queue."""
@@ -72,7 +72,7 @@ class Unsupported(FencelockError):
 
 
 class Unavailable(FencelockError, ConnectionError):
-    """The backend didn't answer, or can't serve locks now."""
+    """The backend didn't reply, or can't serve locks now."""
 
     code = "UNAVAILABLE"
 
@@ -84,13 +84,13 @@ class AuthFailed(FencelockError):
 
 
 class Conflict(FencelockError):
-    """The backend has something else in the place of the lock. It was left untouched."""
+    """The backend has other data under the key of the lock. fencelock left it untouched."""
 
     code = "CONFLICT"
 
 
 class Internal(FencelockError):
-    """A fault of fencelock."""
+    """A bug in fencelock."""
 
     code = "INTERNAL"
 

@@ -7,15 +7,15 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from . import _databases, _native
-from ._aio import bridge, note_user, nothing, run, run_on
+from ._aio import bridge, no_op, register_user, run, run_uncancellable
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
-from ._transaction import OfLease, transaction
+from ._transaction import ExistingLease, transaction
 from ._wait import wait
-from ._with import dropped_by_with, entering
+from ._with import guarded_exit, pending_exit
 
 _log = logging.getLogger("fencelock")
 
-Made = TypeVar("Made")
+Wrapped = TypeVar("Wrapped")
 
 
 class Lost:
@@ -41,7 +41,7 @@ class Lost:
 
     def wait(self, timeout: float | None = None) -> bool:
         """Waits until the lease is lost. That happens by its deadline, even if the server doesn't
-        answer.
+        reply.
 
         ``timeout`` in seconds, None = wait forever. Returns True if the lease was lost. Returns
         False if the time is over, or the lease was released. Raises InvalidArgument, Forked.
@@ -73,9 +73,9 @@ class Lease:
     __slots__ = ("__weakref__", "_body", "_native")
 
     def __init__(self, native: _native.Lease) -> None:
-        self._body: _Body | None = None
+        self._body: _CancelOnLoss | None = None
         self._native = native
-        note_user(self)
+        register_user(self)
 
     def __del__(self) -> None:
         if hasattr(self, "_native") and self.held:
@@ -144,7 +144,7 @@ class Lease:
         shortened.
 
         Raises LockLost when the lock is no longer yours. Raises Unavailable when the backend
-        doesn't answer; the lease then lasts until its deadline. Raises Closed, Forked.
+        doesn't reply; the lease then lasts until its deadline. Raises Closed, Forked.
         """
         wait(self._native.renew(ttl))
 
@@ -160,7 +160,7 @@ class Lease:
         case, this transaction has written nothing.
         """
         self._native.check_transaction()
-        return transaction(OfLease, self, _databases.found(target))
+        return transaction(ExistingLease, self, _databases.target_for(target))
 
     def release(self) -> None:
         """Releases the lock and hands it to the next waiter.
@@ -169,7 +169,7 @@ class Lease:
         after an error it asks the backend again.
 
         Raises LockLost when the lease had ended before; at once, without I/O, when fencelock knows
-        that. Raises Unavailable when the backend doesn't answer; the release then continues in the
+        that. Raises Unavailable when the backend doesn't reply; the release then continues in the
         background until the deadline. Raises Forked.
         """
         call = self._release()
@@ -179,7 +179,7 @@ class Lease:
     def release_async(self) -> Coroutine[Any, Any, None]:
         """``release`` for asyncio. If it is cancelled, it continues in the background."""
         call = self._release()
-        return nothing() if call is None else run_on(call)
+        return no_op() if call is None else run_uncancellable(call)
 
     def _release(self) -> _native.Call | None:
         """Returns the call that releases this lease, or None if nothing is left to do."""
@@ -191,20 +191,20 @@ class Lease:
 
     def _enter_task(self) -> None:
         """Makes the loss of the lease cancel the current task from now on."""
-        self._body = _Body(self._native)
+        self._body = _CancelOnLoss(self._native)
 
     def __enter__(self) -> Self:
         try:
-            statement = entering(self)
+            statement = pending_exit(self)
             if statement is not None:
-                statement.when_dropped = self._over
+                statement.when_dropped = self._release_if_held
             self.check()
             return self
         except BaseException:
-            self._over()
+            self._release_if_held()
             raise
 
-    @dropped_by_with
+    @guarded_exit
     def __exit__(
         self,
         exc_type: type[BaseException] | None,
@@ -214,9 +214,9 @@ class Lease:
         try:
             self.release()
         except FencelockError as error:
-            _settle(error, exc)
+            _handle_release_error(error, exc)
 
-    def _over(self) -> None:
+    def _release_if_held(self) -> None:
         """Releases the lease if a signal handler interrupted the end of its block."""
         if self._native.held:
             self._abandon()
@@ -243,9 +243,9 @@ class Lease:
         except FencelockError as error:
             if cancelled and isinstance(exc, asyncio.CancelledError):
                 raise error from exc
-            _settle(error, exc)
+            _handle_release_error(error, exc)
         finally:
-            self._over()  # for a task that is collected after its loop has ended
+            self._release_if_held()  # for a task that is collected after its loop has ended
 
     def _check_lost(self) -> None:
         try:
@@ -261,7 +261,7 @@ class Lease:
         return f"<fencelock.Lease {self.name!r} token={self.token} {state}>"
 
 
-def received(call: _native.Call, make: Callable[[Any], Made]) -> Made:
+def wait_for_lease(call: _native.Call, make: Callable[[Any], Wrapped]) -> Wrapped:
     """Waits for a lease and wraps it. If a signal handler raises meanwhile, the lease is
     released."""
     native = None
@@ -274,7 +274,7 @@ def received(call: _native.Call, make: Callable[[Any], Made]) -> Made:
         raise
 
 
-class _Body:
+class _CancelOnLoss:
     """Cancels the task that runs the body of an ``async with`` when its lease is lost.
 
     It works like ``asyncio.timeout``. A cancellation from outside must not be swallowed, and must
@@ -287,7 +287,7 @@ class _Body:
         self._cancelled = False
         self._bridge = bridge(asyncio.get_running_loop())
         self._call = native.watch.wait_lost(None)
-        self._number = self._bridge.start(self._call, self._ended)
+        self._call_id = self._bridge.start(self._call, self._ended)
 
     def _ended(self, lost: bool, _error: BaseException | None) -> None:
         if lost and self._task is not None:
@@ -297,13 +297,13 @@ class _Body:
     def leave(self) -> bool:
         """Stops watching at the end of the body. Returns True if only the loss has cancelled the
         task."""
-        self._bridge.forget(self._number, self._call)
+        self._bridge.forget(self._call_id, self._call)
         if not self._cancelled or self._task is None:
             return False
         return self._task.uncancel() <= self._cancelling
 
 
-def _settle(error: FencelockError, body: BaseException | None) -> None:
+def _handle_release_error(error: FencelockError, body: BaseException | None) -> None:
     """Handles an error of the release at the end of a block: ignores, logs, raises or attaches
     it."""
     if isinstance(error, (Forked, Closed)):

@@ -5,23 +5,25 @@ from typing import Any, TypeVar
 
 from . import _databases, _exit, _native
 from ._aio import run, run_acquire, used_by_running_loop
-from ._block import DEFAULT, Block, Default
+from ._block import LOCK_TIMEOUT, Block, UseLockTimeout
 from ._caller import caller, link
 from ._errors import InvalidArgument
 from ._info import LockInfo, from_json
-from ._lease import Lease, received
-from ._transaction import OfLock, transaction
+from ._lease import Lease, wait_for_lease
+from ._transaction import LeaseFromLock, transaction
 from ._wait import wait
 
-Made = TypeVar("Made", bound=Lease)
+Wrapped = TypeVar("Wrapped", bound=Lease)
 
 
-def if_any(make: Callable[[_native.Lease], Made]) -> Callable[[_native.Lease | None], Made | None]:
+def wrap_optional(
+    make: Callable[[_native.Lease], Wrapped],
+) -> Callable[[_native.Lease | None], Wrapped | None]:
     """Wraps the result of ``try_acquire``. None stays None."""
     return lambda native: None if native is None else make(native)
 
 
-def _linked(native: _native.Lease, make: Callable[[_native.Lease], Made]) -> Made:
+def _wrap_and_link(native: _native.Lease, make: Callable[[_native.Lease], Wrapped]) -> Wrapped:
     lease = make(native)
     link(native)
     return lease
@@ -41,32 +43,36 @@ class Lock(Block):
         self._client = client
         self._native = native
 
-    def acquire(self, *, timeout: float | Default | None = DEFAULT) -> Lease:
+    def acquire(self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT) -> Lease:
         """Waits for the lock, without the GIL. Ctrl-C works.
 
         ``timeout`` in seconds: 0 = one attempt, None = wait forever, default = the lock's own. The
-        call returns within ``timeout`` + 50 ms, even if the server doesn't answer.
+        call returns within ``timeout`` + 50 ms, even if the server doesn't reply.
 
         Raises LockTimeout, AuthFailed, Conflict, Unsupported, Closed, InvalidArgument. Raises
-        Unavailable when the backend never answered within the connect timeout. Once the call is
-        queued, it tolerates 30 s without an answer. A failed acquire leaves nothing behind.
+        Unavailable when the backend never replied within the connect timeout. Once the call is
+        queued, it tolerates 30 s without a reply. A failed acquire leaves nothing behind.
 
         In a coroutine, this blocks the event loop, so use ``async with`` there. It never waits for
         a task of the same loop, but raises InvalidArgument at once.
         """
         return self._wait(timeout, Lease)
 
-    async def acquire_async(self, *, timeout: float | Default | None = DEFAULT) -> Lease:
+    async def acquire_async(
+        self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT
+    ) -> Lease:
         """``acquire`` for asyncio. It never blocks the loop. A cancelled call leaves nothing
         behind."""
         return Lease(await self._wait_async(timeout))
 
-    def _wait(self, timeout: float | Default | None, make: Callable[[_native.Lease], Made]) -> Made:
+    def _wait(
+        self, timeout: float | UseLockTimeout | None, make: Callable[[_native.Lease], Wrapped]
+    ) -> Wrapped:
         call = self._acquire_call(timeout)
-        is_one_attempt = (self._native.timeout if timeout is DEFAULT else timeout) == 0
+        is_one_attempt = (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) == 0
         if is_one_attempt or not used_by_running_loop(self.name):
-            return received(call, lambda native: _linked(native, make))
-        lease = received(self._try(), if_any(make))
+            return wait_for_lease(call, lambda native: _wrap_and_link(native, make))
+        lease = wait_for_lease(self._try_acquire_call(), wrap_optional(make))
         if lease is None:
             raise InvalidArgument(
                 f'lock "{self.name}": a task of this event loop uses it, and a blocking call would '
@@ -74,18 +80,19 @@ class Lock(Block):
             )
         return lease
 
-    async def _wait_async(self, timeout: float | Default | None) -> _native.Lease:
+    async def _wait_async(self, timeout: float | UseLockTimeout | None) -> _native.Lease:
         native: _native.Lease = await run_acquire(self._acquire_call(timeout), self.name)
         link(native)
         return native
 
-    def _acquire_call(self, timeout: float | Default | None) -> _native.Call:
-        return self._here().acquire(... if timeout is DEFAULT else timeout, *caller())
+    def _acquire_call(self, timeout: float | UseLockTimeout | None) -> _native.Call:
+        given = ... if timeout is LOCK_TIMEOUT else timeout  # `...` tells the core "not given"
+        return self._native_for_call().acquire(given, *caller())
 
-    def _try(self) -> _native.Call:
-        return self._here().try_acquire(*caller())
+    def _try_acquire_call(self) -> _native.Call:
+        return self._native_for_call().try_acquire(*caller())
 
-    def _here(self) -> _native.Lock:
+    def _native_for_call(self) -> _native.Lock:
         _exit.register()  # at each use, because this process may be a new fork
         return self._native
 
@@ -94,11 +101,11 @@ class Lock(Block):
 
         It makes one request and never queues. Raises the errors of ``acquire``, except LockTimeout.
         """
-        return received(self._try(), if_any(Lease))
+        return wait_for_lease(self._try_acquire_call(), wrap_optional(Lease))
 
     async def try_acquire_async(self) -> Lease | None:
         """``try_acquire`` for asyncio. Cancel-safe."""
-        return if_any(Lease)(await run(self._try()))
+        return wrap_optional(Lease)(await run(self._try_acquire_call()))
 
     def transaction(self, target: Any) -> Any:
         """Runs a database transaction under the lock, and releases the lock after the commit.
@@ -121,10 +128,10 @@ class Lock(Block):
         errors. After the commit, nothing is raised.
         """
         self._native.check_transaction()
-        return transaction(OfLock, self, _databases.found(target))
+        return transaction(LeaseFromLock, self, _databases.target_for(target))
 
     def locked(self) -> bool:
-        """Returns True unless the lock is free. The answer may be out of date when you read it."""
+        """Returns True unless the lock is free. The result may be out of date when you read it."""
         infos = (
             from_json(LockInfo, wait(self._client.inspect(name))) for name in self._native.names
         )

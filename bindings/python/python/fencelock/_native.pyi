@@ -2,7 +2,7 @@ from typing import Any, final
 
 __all__ = [
     "BUCKETS",
-    "FENCE_REFUSED",
+    "FENCE_CONSTRAINT",
     "Call",
     "Client",
     "Completions",
@@ -18,7 +18,7 @@ __all__ = [
 ]
 
 BUCKETS: list[float]
-FENCE_REFUSED: str
+FENCE_CONSTRAINT: str
 __version__: str
 
 @final
@@ -56,8 +56,8 @@ class Lock:
     @property
     def timeout(self) -> float | None: ...
     def check_transaction(self) -> None: ...
-    def acquire(self, timeout: object, unit: int | None, trace: str | None) -> Call: ...
-    def try_acquire(self, unit: int | None, trace: str | None) -> Call: ...
+    def acquire(self, timeout: object, task_id: int | None, trace: str | None) -> Call: ...
+    def try_acquire(self, task_id: int | None, trace: str | None) -> Call: ...
 
 @final
 class Lease:

@@ -7,13 +7,13 @@ from typing import Any
 
 from . import _native
 from ._aio import run
-from ._block import DEFAULT, Block, Default, current_owner
+from ._block import LOCK_TIMEOUT, Block, UseLockTimeout, current_owner
 from ._errors import InvalidArgument, LockLost, NotOwner
-from ._lease import Lease, received
-from ._lock import Lock, if_any
+from ._lease import Lease, wait_for_lease
+from ._lock import Lock, wrap_optional
 
 
-class Holding:
+class OwnedLease:
     """One lease of one owner, and the open holds on it."""
 
     __slots__ = ("holds", "limit", "native")
@@ -24,7 +24,7 @@ class Holding:
         self.holds: list[Hold] = []
 
 
-class Holdings:
+class OwnedLeases:
     """The leases of a client's reentrant locks, by name and owner.
 
     The holds are counted here and not in the lock object, so that two objects of one name agree.
@@ -32,94 +32,98 @@ class Holdings:
 
     def __init__(self) -> None:
         # This has no mutex, because a signal handler may use locks while its thread is in here.
-        self._by_owner: dict[tuple[str, object], Holding] = {}
+        self._by_owner: dict[tuple[str, object], OwnedLease] = {}
         self._process = os.getpid()
 
-    def again(self, name: str, owner: object, renewed: bool) -> "Hold | None":
+    def reenter(self, name: str, owner: object, renewed: bool) -> "Hold | None":
         """Adds a hold if the owner has the lock. Raises LockLost if the owner has lost it.
 
         The owner may have let a lease without renewal expire, so that isn't a loss. A lease that
         was released because a signal handler raised isn't a loss either.
         """
-        holding = self.find(name, owner)
-        if holding is None:
+        owned = self.find(name, owner)
+        if owned is None:
             return None
-        if not holding.native.held:
-            if renewed and holding.native.watch.is_lost():
-                holding.native.check()
+        if not owned.native.held:
+            if renewed and owned.native.watch.is_lost():
+                owned.native.check()
             return None
-        return self._add(name, owner, holding)
+        return self._add(name, owner, owned)
 
-    def first(self, name: str, owner: object, limit: float, native: _native.Lease) -> "Hold":
+    def add_first(self, name: str, owner: object, limit: float, native: _native.Lease) -> "Hold":
         """Adds the first hold on a new lease."""
-        return self._add(name, owner, Holding(native, limit))
+        return self._add(name, owner, OwnedLease(native, limit))
 
-    def excludes(self, name: str, owner: object, limit: float) -> bool:
+    def would_self_deadlock(self, name: str, owner: object, limit: float) -> bool:
         """Returns True if the owner's present lease would exclude the new one, so that it waits for
         itself."""
-        holding = self.find(name, owner)
-        return holding is not None and holding.limit > limit and holding.native.held
+        owned = self.find(name, owner)
+        return owned is not None and owned.limit > limit and owned.native.held
 
-    def find(self, name: str, owner: object) -> Holding | None:
+    def find(self, name: str, owner: object) -> OwnedLease | None:
         """Returns the lease and holds of the owner. A forked child has none of its parent's."""
         if self._process != os.getpid():
             self._process, self._by_owner = os.getpid(), {}
         return self._by_owner.get((name, owner))
 
-    def _add(self, name: str, owner: object, holding: Holding) -> "Hold":
+    def _add(self, name: str, owner: object, owned: OwnedLease) -> "Hold":
         hold = None
         try:
-            hold = Hold(self, name, owner, holding)
-            holding.holds.append(hold)
-            self._by_owner[name, owner] = holding
+            hold = Hold(self, name, owner, owned)
+            owned.holds.append(hold)
+            self._by_owner[name, owner] = owned
             return hold
         except BaseException:
             if hold is not None:
                 hold._abandon()
             raise
 
-    def give_back(self, name: str, owner: object, holding: Holding, hold: "Hold") -> bool:
+    def remove_hold(self, name: str, owner: object, owned: OwnedLease, hold: "Hold") -> bool:
         """Removes one hold. Returns True if it was the last one."""
-        if hold in holding.holds:
-            holding.holds.remove(hold)
-        if holding.holds:
+        if hold in owned.holds:
+            owned.holds.remove(hold)
+        if owned.holds:
             return False
-        if self._by_owner.get((name, owner)) is holding:
+        if self._by_owner.get((name, owner)) is owned:
             self._by_owner.pop((name, owner), None)
         return True
 
 
 class Hold(Lease):
-    """One hold on a reentrant lock. Releasing this lease gives back exactly this hold, once."""
+    """One hold on a reentrant lock. Releasing this lease releases exactly this hold, once."""
 
-    __slots__ = ("_given_back", "_holding", "_holdings", "_last", "_lock_owner")
+    __slots__ = ("_is_released", "_last", "_lock_owner", "_owned", "_owned_leases")
 
-    def __init__(self, holdings: Holdings, name: str, owner: object, holding: Holding) -> None:
-        self._holdings = holdings
-        self._holding = holding
+    def __init__(
+        self, owned_leases: OwnedLeases, name: str, owner: object, owned: OwnedLease
+    ) -> None:
+        self._owned_leases = owned_leases
+        self._owned = owned
         self._lock_owner = owner
-        self._given_back = False
+        self._is_released = False
         self._last = False
-        super().__init__(holding.native)
+        super().__init__(owned.native)
 
     @property
     def held(self) -> bool:
-        return not self._given_back and super().held
+        return not self._is_released and super().held
 
     @property
     def remaining(self) -> float:
-        return 0.0 if self._given_back else super().remaining
+        return 0.0 if self._is_released else super().remaining
 
     def check(self) -> None:
-        if self._given_back:
-            raise LockLost(f"lock {self.name}: this hold was given back")
+        if self._is_released:
+            raise LockLost(f"lock {self.name}: this hold was released")
         super().check()
 
     def _release(self) -> _native.Call | None:
-        if not self._given_back:
+        if not self._is_released:
             release = self._native.release()  # first, because it raises in a forked child
-            self._last = self._holdings.give_back(self.name, self._lock_owner, self._holding, self)
-            self._given_back = True
+            self._last = self._owned_leases.remove_hold(
+                self.name, self._lock_owner, self._owned, self
+            )
+            self._is_released = True
             if not self._last:
                 self._native.check()
                 return None
@@ -137,20 +141,20 @@ class RLock(Block):
     ``Client.rlock`` returns it. Its owner is the running task, or the thread if no task runs. The
     client counts the holds, so two objects of one name agree.
 
-    Each ``acquire`` returns a lease that gives back exactly this hold, once. Dropping the lease
-    gives nothing back. You can still call ``release`` on the lock, or close the client.
+    Each ``acquire`` returns a lease that releases exactly this hold, once. Dropping the lease
+    releases nothing. You can still call ``release`` on the lock, or close the client.
     """
 
-    __slots__ = ("__weakref__", "_holdings", "_limit", "_lock", "_renewed")
+    __slots__ = ("__weakref__", "_limit", "_lock", "_owned_leases", "_renewed")
 
-    def __init__(self, lock: Lock, holdings: Holdings, renewed: bool, limit: float) -> None:
+    def __init__(self, lock: Lock, owned_leases: OwnedLeases, renewed: bool, limit: float) -> None:
         super().__init__(lock.name)
         self._lock = lock
-        self._holdings = holdings
+        self._owned_leases = owned_leases
         self._renewed = renewed
         self._limit = limit
 
-    def acquire(self, *, timeout: float | Default | None = DEFAULT) -> Lease:
+    def acquire(self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT) -> Lease:
         """Waits for the lock like ``Lock.acquire``. Succeeds at once if the current owner holds the
         lock.
 
@@ -159,70 +163,73 @@ class RLock(Block):
         and wants an exclusive one, because it would wait for itself.
         """
         owner = current_owner()
-        return self._again(owner) or self._lock._wait(timeout, self._first(owner))
+        return self._reenter(owner) or self._lock._wait(timeout, self._first_hold(owner))
 
     # This can't be an `async def`. Up to Python 3.11, `wait_for` runs a coroutine in a new task,
     # and that task would own the lock.
     def acquire_async(
-        self, *, timeout: float | Default | None = DEFAULT
+        self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT
     ) -> Coroutine[Any, Any, Lease]:
         """``acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
         return self._acquire_async(current_owner(), timeout)
 
-    async def _acquire_async(self, owner: object, timeout: float | Default | None) -> Lease:
-        return self._again(owner) or self._first(owner)(await self._lock._wait_async(timeout))
+    async def _acquire_async(self, owner: object, timeout: float | UseLockTimeout | None) -> Lease:
+        wrap = self._first_hold(owner)
+        return self._reenter(owner) or wrap(await self._lock._wait_async(timeout))
 
     def try_acquire(self) -> Lease | None:
         """Makes one attempt like ``Lock.try_acquire``. Succeeds if the current owner holds the
         lock."""
         owner = current_owner()
-        if self._holdings.excludes(self.name, owner, self._limit):
+        if self._owned_leases.would_self_deadlock(self.name, owner, self._limit):
             return None
-        return self._again(owner) or received(self._lock._try(), if_any(self._first(owner)))
+        wrap = wrap_optional(self._first_hold(owner))
+        return self._reenter(owner) or wait_for_lease(self._lock._try_acquire_call(), wrap)
 
     def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
         """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
         return self._try_acquire_async(current_owner())
 
     async def _try_acquire_async(self, owner: object) -> Lease | None:
-        if self._holdings.excludes(self.name, owner, self._limit):
+        if self._owned_leases.would_self_deadlock(self.name, owner, self._limit):
             return None
-        return self._again(owner) or if_any(self._first(owner))(await run(self._lock._try()))
+        wrap = wrap_optional(self._first_hold(owner))
+        return self._reenter(owner) or wrap(await run(self._lock._try_acquire_call()))
 
-    def _again(self, owner: object) -> "Hold | None":
-        if self._holdings.excludes(self.name, owner, self._limit):
+    def _reenter(self, owner: object) -> "Hold | None":
+        if self._owned_leases.would_self_deadlock(self.name, owner, self._limit):
             raise InvalidArgument(
                 f'lock "{self.name}": this task or thread would wait for itself, because it '
                 "already holds a lease that others can share; release that first"
             )
-        return self._holdings.again(self.name, owner, self._renewed)
+        return self._owned_leases.reenter(self.name, owner, self._renewed)
 
-    def _first(self, owner: object) -> Callable[[_native.Lease], "Hold"]:
-        return functools.partial(self._holdings.first, self.name, owner, self._limit)
+    def _first_hold(self, owner: object) -> Callable[[_native.Lease], "Hold"]:
+        return functools.partial(self._owned_leases.add_first, self.name, owner, self._limit)
 
     @property
     def held(self) -> bool:
         """True while the current task or thread holds the lock. No I/O."""
-        holding = self._holdings.find(self.name, current_owner())
-        return holding is not None and holding.native.held
+        owned = self._owned_leases.find(self.name, current_owner())
+        return owned is not None and owned.native.held
 
     def release(self) -> None:
-        """Gives back the current owner's latest hold.
+        """Releases the current owner's latest hold.
 
         Raises NotOwner, a RuntimeError, if the current task or thread has none. The other errors
         are those of ``Lease.release``.
         """
-        self._latest().release()
+        self._latest_hold().release()
 
     def release_async(self) -> Coroutine[Any, Any, None]:
         """``release`` for asyncio. If it is cancelled, it continues in the background."""
-        return self._latest().release_async()
+        return self._latest_hold().release_async()
 
-    def _latest(self) -> Lease:
-        holding = self._holdings.find(self.name, current_owner())
-        if holding is None:
+    def _latest_hold(self) -> Lease:
+        owned = self._owned_leases.find(self.name, current_owner())
+        if owned is None:
             raise NotOwner(f"lock {self.name}: this task or thread does not hold it")
-        return holding.holds[-1]
+        return owned.holds[-1]
 
     def locked(self) -> bool:
         """``Lock.locked``."""

@@ -1,8 +1,8 @@
 """Transactions that exclude other holders until the commit.
 
-Each transaction begins by raising the lock's fence, a row in the user's own database. The fence
-rejects a holder that was overtaken. It also makes the next holder wait for the commit, even if the
-lock has expired before.
+Each transaction begins by writing its token to the lock's fence, a row in the user's own database.
+The fence rejects a holder that was overtaken. It also makes the next holder wait for the commit,
+even if the lock has expired before.
 
 The steps are coroutines. With a blocking target, they never wait for an event loop, so ``with`` can
 run them to their end.
@@ -18,24 +18,24 @@ from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
 from . import _native
-from ._databases import Target, Transaction, check_begun, mark, settled
+from ._databases import Target, Transaction, check_begun, maybe_await, set_savepoint
 from ._errors import Conflict, FencelockError, InvalidArgument, LockLost, LockTimeout, Unsupported
-from ._with import dropped_by_with, entering
+from ._with import guarded_exit, pending_exit
 
-PATIENCE = 5.0
-"""Seconds for which a lock without a time limit tries again to begin its transaction."""
+RETRY_BUDGET = 5.0
+"""Seconds for which a lock without a timeout tries again to begin its transaction."""
 
-RESTART = {"40001", "40P01", 1213, 1020}
+RETRYABLE_CODES = {"40001", "40P01", 1213, 1020}
 """Error codes of a deadlock or a failed serialisation. The transaction can begin again."""
-BUSY = {"55P03", 1205, "SQLITE_BUSY", "SQLITE_BUSY_SNAPSHOT", "SQLITE_LOCKED"}
-NO_TABLE = {"42P01", 1146, "SQLITE_ERROR"}
+BUSY_CODES = {"55P03", 1205, "SQLITE_BUSY", "SQLITE_BUSY_SNAPSHOT", "SQLITE_LOCKED"}
+MISSING_TABLE_CODES = {"42P01", 1146, "SQLITE_ERROR"}
 
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
-class Held(Protocol):
-    """The parts of a lease that a transaction needs."""
+class LeaseLike(Protocol):
+    """The attributes of a lease that a transaction needs."""
 
     @property
     def token(self) -> int: ...
@@ -43,20 +43,20 @@ class Held(Protocol):
     def held(self) -> bool: ...
 
 
-class Holder(Protocol):
+class LeaseSource(Protocol):
     """The source of a transaction's lease: a lock for one transaction, or a lease for several."""
 
     name: str
     timeout: float | None
 
-    async def acquire(self, timeout: float | None) -> Held: ...
+    async def acquire(self, timeout: float | None) -> LeaseLike: ...
     def release(self) -> None: ...
     async def wait_for_release(self) -> None: ...
-    def refused(self, lease: Held) -> None:
-        """Raises if the holder can't get a newer lease."""
+    def on_rejected(self, lease: LeaseLike) -> None:
+        """Handles a lease that the fence rejected. Raises if no newer lease is possible."""
 
 
-class OfLock:
+class LeaseFromLock:
     """Takes the lock for one transaction, and releases it after the commit."""
 
     def __init__(self, lock: Any, is_async: bool) -> None:
@@ -66,12 +66,12 @@ class OfLock:
         self.name: str = lock.name
         self.timeout: float | None = lock._native.timeout
 
-    async def acquire(self, timeout: float | None) -> Held:
+    async def acquire(self, timeout: float | None) -> LeaseLike:
         if self._is_async:
             self._lease = await self._lock.acquire_async(timeout=timeout)
         else:
             self._lease = self._lock.acquire(timeout=timeout)
-        lease: Held = self._lease
+        lease: LeaseLike = self._lease
         return lease
 
     def release(self) -> None:
@@ -81,20 +81,22 @@ class OfLock:
         the transaction.
         """
         if self._lease is not None:
-            self._lease._over()
+            self._lease._release_if_held()
 
     async def wait_for_release(self) -> None:
         """Waits for the release, so that the next attempt doesn't time out behind this one."""
         with suppress(FencelockError):
-            await settled(self._lease.release_async() if self._is_async else self._lease.release())
+            await maybe_await(
+                self._lease.release_async() if self._is_async else self._lease.release()
+            )
 
-    def refused(self, lease: Held) -> None:
-        """Does nothing. A newer holder has been there, so the next attempt acquires the lock
+    def on_rejected(self, lease: LeaseLike) -> None:
+        """Does nothing. A newer holder wrote the fence, so the next attempt acquires the lock
         again."""
 
 
-class OfLease:
-    """Several transactions under one lease."""
+class ExistingLease:
+    """Uses a lease that the caller holds, for any number of transactions."""
 
     timeout: float | None = None
 
@@ -102,9 +104,9 @@ class OfLease:
         self._lease = lease
         self.name: str = lease.name
 
-    async def acquire(self, timeout: float | None) -> Held:
+    async def acquire(self, timeout: float | None) -> LeaseLike:
         self._lease.check()
-        lease: Held = self._lease
+        lease: LeaseLike = self._lease
         return lease
 
     def release(self) -> None:
@@ -113,30 +115,34 @@ class OfLease:
     async def wait_for_release(self) -> None:
         """Does nothing, because the next attempt uses the same lease."""
 
-    def refused(self, lease: Held) -> None:
+    def on_rejected(self, lease: LeaseLike) -> None:
         raise LockLost(
             f'lock "{self.name}": another holder has been in the database since this lease began; '
             "the transaction was rolled back"
         )
 
 
-def transaction(holder: type[OfLock] | type[OfLease], owner: Any, target: Target) -> Any:
+def transaction(
+    source: type[LeaseFromLock] | type[ExistingLease], owner: Any, target: Target
+) -> Any:
     """Returns a block for ``with`` or ``async with``, as the target requires."""
 
-    def make() -> Holder:
-        return holder(owner, target.is_async)
+    def make() -> LeaseSource:
+        return source(owner, target.is_async)
 
-    return steps(make(), target) if target.is_async else Blocking(make, target)
+    return (
+        fenced_transaction(make(), target) if target.is_async else BlockingTransaction(make, target)
+    )
 
 
-class Blocking(ContextDecorator):
+class BlockingTransaction(ContextDecorator):
     """A ``with`` over steps that never wait in an event loop."""
 
-    def __init__(self, make: Callable[[], Holder], target: Target) -> None:
+    def __init__(self, make: Callable[[], LeaseSource], target: Target) -> None:
         self._make = make
         self._target = target
-        self._holder = make()
-        self._steps = steps(self._holder, target)
+        self._source = make()
+        self._steps = fenced_transaction(self._source, target)
 
     def _recreate_cm(self) -> Self:
         return type(self)(self._make, self._target)
@@ -151,22 +157,22 @@ class Blocking(ContextDecorator):
         return super().__call__(function)
 
     def __enter__(self) -> Any:
-        statement = entering(self)
+        statement = pending_exit(self)
         if statement is not None:
-            statement.when_dropped = self._holder.release
-        return to_end(self._steps.__aenter__())
+            statement.when_dropped = self._source.release
+        return run_without_loop(self._steps.__aenter__())
 
-    @dropped_by_with
+    @guarded_exit
     def __exit__(
         self,
         exc_type: type[BaseException] | None,
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> Any:
-        return to_end(self._steps.__aexit__(exc_type, exc, traceback))
+        return run_without_loop(self._steps.__aexit__(exc_type, exc, traceback))
 
 
-def to_end(steps: Coroutine[Any, Any, Any]) -> Any:
+def run_without_loop(steps: Coroutine[Any, Any, Any]) -> Any:
     try:
         steps.send(None)
     except StopIteration as end:
@@ -175,27 +181,27 @@ def to_end(steps: Coroutine[Any, Any, Any]) -> Any:
 
 
 @asynccontextmanager
-async def steps(holder: Holder, target: Target) -> AsyncIterator[Any]:
-    """Takes the lock, begins, raises the fence, runs the body, commits and releases.
+async def fenced_transaction(source: LeaseSource, target: Target) -> AsyncIterator[Any]:
+    """Takes the lock, begins, writes the fence, runs the body, commits and releases.
 
     If an attempt fails before the body begins, and another one can help, it tries again.
     """
     if target.is_open():
         raise InvalidArgument(
-            f'lock "{holder.name}": a transaction is open, so what it has read may be older than '
+            f'lock "{source.name}": a transaction is open, so what it has read may be older than '
             "the lock. Take the lock where the transaction begins"
         )
-    end = None if holder.timeout is None else time.monotonic() + holder.timeout
-    patience = time.monotonic() + (PATIENCE if holder.timeout is None else holder.timeout)
-    pause = 0.01
-    refusals = 0
+    deadline = None if source.timeout is None else time.monotonic() + source.timeout
+    retry_deadline = time.monotonic() + (RETRY_BUDGET if source.timeout is None else source.timeout)
+    backoff = 0.01
+    rejections = 0
     while True:
-        lease = await holder.acquire(left(end))
+        lease = await source.acquire(time_left(deadline))
         begun = None
         in_body = False
         try:
             async with target.begin() as begun:
-                await fence_sql(begun, holder.name, lease.token, left(end))
+                await write_fence(begun, source.name, lease.token, time_left(deadline))
                 check_begun(begun)
                 in_body = True
                 yield begun.value
@@ -203,61 +209,65 @@ async def steps(holder: Holder, target: Target) -> AsyncIterator[Any]:
         except Exception as error:
             if in_body:
                 raise
-            kinds = set(codes(error))
-            if _native.FENCE_REFUSED in kinds:
-                refusals += 1
-                if refusals > 1 and lease.held and time.monotonic() > patience:
-                    raise await conflict(target, holder.name, lease.token) from error
-                holder.refused(lease)
-            elif kinds & BUSY:
-                if left(end) == 0:
+            codes = set(error_codes(error))
+            if _native.FENCE_CONSTRAINT in codes:
+                rejections += 1
+                if rejections > 1 and lease.held and time.monotonic() > retry_deadline:
+                    raise await conflict_error(target, source.name, lease.token) from error
+                source.on_rejected(lease)
+            elif codes & BUSY_CODES:
+                if time_left(deadline) == 0:
                     raise LockTimeout(
-                        f'lock "{holder.name}": not acquired in time; the transaction of an '
+                        f'lock "{source.name}": not acquired in time; the transaction of an '
                         "earlier holder is still open in the database"
                     ) from error
-            elif kinds & NO_TABLE and begun is not None and "fencelock_fence" in str(error):
+            elif (
+                codes & MISSING_TABLE_CODES
+                and begun is not None
+                and "fencelock_fence" in str(error)
+            ):
                 raise Unsupported(
-                    f'lock "{holder.name}": its database has no table for the fence. Create it: '
+                    f'lock "{source.name}": its database has no table for the fence. Create it: '
                     f"{_native.fence_table(begun.database)}"
                 ) from error
-            elif not kinds & RESTART or time.monotonic() > patience:
+            elif not codes & RETRYABLE_CODES or time.monotonic() > retry_deadline:
                 raise
         finally:
-            holder.release()
-        await holder.wait_for_release()
-        await settled(rest(random.uniform(0, pause), target.is_async))
-        pause = min(2 * pause, 0.5)
+            source.release()
+        await source.wait_for_release()
+        await maybe_await(sleep(random.uniform(0, backoff), target.is_async))
+        backoff = min(2 * backoff, 0.5)
 
 
-async def fence_sql(begun: Transaction, name: str, token: int, limit: float | None) -> None:
+async def write_fence(begun: Transaction, name: str, token: int, limit: float | None) -> None:
     sql = _native.fence_sql(begun.database, limit)
-    await settled(begun.execute(sql, {"name": key(begun, name), "token": token}))
-    await mark(begun)
+    await maybe_await(begun.execute(sql, {"name": fence_key(begun, name), "token": token}))
+    await set_savepoint(begun)
 
 
-def key(begun: Transaction, name: str) -> str | bytes:
+def fence_key(begun: Transaction, name: str) -> str | bytes:
     """Returns the key of a name. As text in MySQL, names that differ only in case or accents are
     equal."""
     return name.encode() if begun.is_mysql else name
 
 
-def rest(seconds: float, is_async: bool) -> Any:
+def sleep(seconds: float, is_async: bool) -> Any:
     if is_async:
         return asyncio.sleep(seconds)
     time.sleep(seconds)
     return None
 
 
-def left(end: float | None) -> float | None:
-    return None if end is None else max(0.0, end - time.monotonic())
+def time_left(deadline: float | None) -> float | None:
+    return None if deadline is None else max(0.0, deadline - time.monotonic())
 
 
-async def conflict(target: Target, name: str, token: int) -> Conflict:
+async def conflict_error(target: Target, name: str, token: int) -> Conflict:
     async with target.begin() as begun:
-        await mark(begun)
+        await set_savepoint(begun)
         sql = "SELECT token FROM fencelock_fence WHERE name = :name"
-        answer = await settled(begun.execute(sql, {"name": key(begun, name)}))
-        row = await settled(answer.fetchone()) if hasattr(answer, "fetchone") else answer
+        result = await maybe_await(begun.execute(sql, {"name": fence_key(begun, name)}))
+        row = await maybe_await(result.fetchone()) if hasattr(result, "fetchone") else result
     seen = row["token"] if isinstance(row, dict) else row[0]
     return Conflict(
         f'lock "{name}": the database has seen the token {seen}, and a new lease has only '
@@ -266,11 +276,11 @@ async def conflict(target: Target, name: str, token: int) -> Conflict:
     )
 
 
-def codes(error: BaseException | None) -> Iterator[str | int]:
+def error_codes(error: BaseException | None) -> Iterator[str | int]:
     """Yields the codes of a driver's error, even if a library has wrapped the error."""
     while error is not None:
-        if _native.FENCE_REFUSED in str(error):
-            yield _native.FENCE_REFUSED
+        if _native.FENCE_CONSTRAINT in str(error):
+            yield _native.FENCE_CONSTRAINT
         named = (getattr(error, name, None) for name in ("sqlstate", "pgcode", "sqlite_errorname"))
         yield from (code for code in (*named, *error.args[:1]) if isinstance(code, str | int))
         error = getattr(error, "orig", None) or error.__cause__

@@ -34,12 +34,12 @@ class _HubBridge:
 
     def wait(self, call: _native.Call) -> Any:
         waiter = self._new_waiter(self._hub)
-        number = call.start(self._completions)
-        self._waiters[number] = waiter
+        call_id = call.start(self._completions)
+        self._waiters[call_id] = waiter
         try:
             return waiter.get()
         except BaseException:
-            if self._waiters.pop(number, None) is not None:
+            if self._waiters.pop(call_id, None) is not None:
                 call.cancel()
             raise
 
@@ -47,8 +47,8 @@ class _HubBridge:
         if self.process != os.getpid():
             self._watcher.stop()  # a forked child must not take its parent's results
             return
-        for number, value, error in self._completions.drain():
-            waiter = self._waiters.pop(number, None)
+        for call_id, value, error in self._completions.drain():
+            waiter = self._waiters.pop(call_id, None)
             if waiter is None:
                 continue  # the wait has ended; dropping a lease in the result releases it
             if error is None:

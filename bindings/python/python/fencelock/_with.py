@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 Method = TypeVar("Method", bound=Callable[..., None])
 
 
-class Exit(functools.partial[None]):
+class ExitGuard(functools.partial[None]):
     """The ``__exit__`` of one ``with`` statement.
 
     The statement looks up this object before it enters, and drops it at every end of the block. A
@@ -24,14 +24,14 @@ class Exit(functools.partial[None]):
             self.when_dropped()
 
 
-class _Lookup:
+class _ExitDescriptor:
     def __init__(self, method: Callable[..., None]) -> None:
         self._method = method
 
     def __get__(self, block: object, _: type) -> Callable[..., None]:
         if block is None:
             return self._method
-        found = Exit(self._method, block)
+        found = ExitGuard(self._method, block)
         _thread.latest = weakref.ref(found)
         return found
 
@@ -39,17 +39,17 @@ class _Lookup:
 _thread = threading.local()
 
 
-def dropped_by_with(method: Method) -> Method:
-    """Makes each lookup of ``__exit__`` return a new ``Exit``."""
-    return cast(Method, _Lookup(method))
+def guarded_exit(method: Method) -> Method:
+    """Makes each lookup of ``__exit__`` return a new ``ExitGuard``."""
+    return cast(Method, _ExitDescriptor(method))
 
 
-def entering(block: object) -> Exit | None:
-    """Returns the ``Exit`` of the ``with`` statement that enters this block now.
+def pending_exit(block: object) -> ExitGuard | None:
+    """Returns the ``ExitGuard`` of the ``with`` statement that enters this block now.
 
     Returns None if ``__enter__`` was called by hand. Call this first, because a wait may run other
     ``with`` statements.
     """
     latest: Callable[[], Any] = vars(_thread).pop("latest", lambda: None)
-    found: Exit | None = latest()
+    found: ExitGuard | None = latest()
     return found if found is not None and found.args[0] is block else None

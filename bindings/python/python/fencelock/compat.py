@@ -62,7 +62,7 @@ class RedisLock:
         self.thread_local = thread_local
         self.raise_on_release_error = raise_on_release_error
         self.local: Any = threading.local() if thread_local else SimpleNamespace()
-        self._client = client if isinstance(client, Client) else _client_like(client)
+        self._client = client if isinstance(client, Client) else _client_for(client)
         self._name = name if isinstance(name, str) else bytes(name).decode()
         self._lock = self._client.lock(self._name, ttl=timeout or 30.0, renew=not timeout)
 
@@ -84,7 +84,7 @@ class RedisLock:
             ttl, renew = self.timeout or 30.0, not self.timeout
             lock = self._client.lock(self._name, ttl=ttl, renew=renew, metadata=text)
         try:
-            with _errors_of_redis(self._name):
+            with _redis_py_errors(self._name):
                 wait = blocking and blocking_timeout != 0
                 lease = lock.acquire(timeout=blocking_timeout) if wait else lock.try_acquire()
         except LockTimeout:
@@ -96,20 +96,20 @@ class RedisLock:
 
     def locked(self) -> bool:
         """Returns True unless the lock is free."""
-        with _errors_of_redis(self._name):
+        with _redis_py_errors(self._name):
             return self._lock.locked()
 
     def owned(self) -> bool:
         """Returns True if this thread holds the lock through this object. Asks the server."""
         lease = self._lease()
-        with _errors_of_redis(self._name):
+        with _redis_py_errors(self._name):
             return lease is not None and self._client.inspect(self._name).owner == lease.owner
 
     def release(self) -> None:
         """Releases the lock. Raises LockNotOwnedError if it was lost, LockError if not acquired."""
         lease = self._held("release", "not owned or already unlocked")
         self.local.lease = None
-        with _errors_of_redis(self._name):
+        with _redis_py_errors(self._name):
             lease.release()
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
@@ -127,7 +127,7 @@ class RedisLock:
         if self.timeout is None:
             raise LockError("Cannot extend a lock with no timeout", lock_name=self._name)
         end = time.monotonic() + ttl
-        with _errors_of_redis(self._name):
+        with _redis_py_errors(self._name):
             lease.renew(ttl)
         self.local.end = max(self.local.end, end)
         return True
@@ -136,10 +136,10 @@ class RedisLock:
         lease: Lease | None = getattr(self.local, "lease", None)
         return lease
 
-    def _held(self, action: str, fault: str) -> Lease:
+    def _held(self, action: str, reason: str) -> Lease:
         lease = self._lease()
         if lease is None:
-            raise LockError(f"Cannot {action} a lock that is {fault}", lock_name=self._name)
+            raise LockError(f"Cannot {action} a lock that is {reason}", lock_name=self._name)
         return lease
 
     def __enter__(self) -> Self:
@@ -162,7 +162,7 @@ class RedisLock:
 
 
 @contextlib.contextmanager
-def _errors_of_redis(name: str) -> Iterator[None]:
+def _redis_py_errors(name: str) -> Iterator[None]:
     """Raises the exceptions of redis-py, so that the handlers of a service still catch them."""
     try:
         yield
@@ -175,10 +175,10 @@ def _errors_of_redis(name: str) -> Iterator[None]:
 
 
 _clients: weakref.WeakKeyDictionary[redis.ConnectionPool, Client] = weakref.WeakKeyDictionary()
-_making = threading.Lock()
+_clients_lock = threading.Lock()
 
 
-def _client_like(client: redis.Redis) -> Client:
+def _client_for(client: redis.Redis) -> Client:
     """Returns a fencelock client for the same server. Each pool has one."""
     if not isinstance(client, redis.Redis):
         raise TypeError(
@@ -186,7 +186,7 @@ def _client_like(client: redis.Redis) -> Client:
             f"{type(client).__name__}"
         )
     pool = client.connection_pool
-    with _making:
+    with _clients_lock:
         found = _clients.get(pool)
         if found is None or found.closed:
             url, options = _address(pool)

@@ -1,4 +1,4 @@
-"""Exports the numbers of a client to OpenTelemetry.
+"""Exports the stats of a client to OpenTelemetry.
 
 ::
 
@@ -18,13 +18,13 @@ from ._info import Histogram, Stats
 
 
 def instrument(client: Client, meter_provider: MeterProvider | None = None) -> None:
-    """Exports the numbers of ``client`` to OpenTelemetry, by group of locks."""
+    """Exports the stats of ``client`` to OpenTelemetry, by group of locks."""
     meter = get_meter("fencelock", _native.__version__, meter_provider)
     bounds = _native.BUCKETS
 
-    def histogram(name: str, what: str) -> "_Replay":
+    def histogram(name: str, what: str) -> "_HistogramExporter":
         made = meter.create_histogram(name, "s", what, explicit_bucket_boundaries_advisory=bounds)
-        return _Replay(made.record)
+        return _HistogramExporter(made.record)
 
     waits = histogram("fencelock.wait_time", "How long waits for locks took")
     uses = histogram("fencelock.use_time", "How long locks were held")
@@ -68,18 +68,17 @@ def instrument(client: Client, meter_provider: MeterProvider | None = None) -> N
     )
 
 
-class _Replay:
-    """Records spans that were counted elsewhere. Each new span gets the average length of its
-    bucket."""
+class _HistogramExporter:
+    """Copies a histogram of the core. Each new sample gets its bucket's average duration."""
 
     def __init__(self, record: Callable[[float, dict[str, str]], None]) -> None:
         self._record = record
-        self._known: dict[tuple[str, ...], list[tuple[int, float]]] = {}
+        self._exported: dict[tuple[str, ...], list[tuple[int, float]]] = {}
 
     def record(self, time: Histogram, labels: dict[str, str]) -> None:
         now = [(bucket.count, bucket.sum_ms) for bucket in time.buckets]
-        before = self._known.get(tuple(labels.values()), [(0, 0.0)] * len(now))
-        self._known[tuple(labels.values())] = now
+        before = self._exported.get(tuple(labels.values()), [(0, 0.0)] * len(now))
+        self._exported[tuple(labels.values())] = now
         for (count, sum_ms), (old_count, old_sum_ms) in zip(now, before, strict=True):
             for _ in range(count - old_count):
                 self._record((sum_ms - old_sum_ms) / (count - old_count) / 1000, labels)

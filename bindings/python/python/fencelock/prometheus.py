@@ -1,4 +1,4 @@
-"""Exports the numbers of a client to Prometheus.
+"""Exports the stats of a client to Prometheus.
 
 ::
 
@@ -23,11 +23,11 @@ from ._info import Histogram
 
 
 def register(client: Client, registry: CollectorRegistry = REGISTRY) -> None:
-    """Adds the numbers of ``client`` to ``registry``, by group of locks."""
-    registry.register(_Numbers(client))
+    """Adds the stats of ``client`` to ``registry``, by group of locks."""
+    registry.register(_StatsCollector(client))
 
 
-class _Numbers(Collector):
+class _StatsCollector(Collector):
     def __init__(self, client: Client) -> None:
         self._client = client
 
@@ -59,7 +59,7 @@ class _Numbers(Collector):
 
 
 def _buckets(time: Histogram) -> list[tuple[str, float]]:
-    """Returns the buckets in Prometheus's form: each one also counts all shorter spans."""
+    """Returns the buckets in Prometheus's form: each one also counts all shorter samples."""
     buckets, count = [], 0
     for bucket in time.buckets:
         count += bucket.count

@@ -15,15 +15,15 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
-from .._databases import Transaction, check_commit, python_format
+from .._databases import Transaction, check_commit, to_pyformat
 from .._lock import Lock
-from .._transaction import Blocking, OfLock
-from .._transaction import transaction as under
+from .._transaction import BlockingTransaction, LeaseFromLock
+from .._transaction import transaction as locked_transaction
 
 __all__ = ["atomic"]
 
 
-def atomic(lock: Lock, using: str = DEFAULT_DB_ALIAS) -> Blocking:
+def atomic(lock: Lock, using: str = DEFAULT_DB_ALIAS) -> BlockingTransaction:
     """Does the same as ``django.db.transaction.atomic``, and holds the lock until after the commit.
 
     Use it as a block or a decorator, and load your objects inside. It must be the outermost
@@ -33,7 +33,7 @@ def atomic(lock: Lock, using: str = DEFAULT_DB_ALIAS) -> Blocking:
     Raises the errors of ``Lock.transaction``.
     """
     lock._native.check_transaction()
-    block: Blocking = under(OfLock, lock, _Target(using))
+    block: BlockingTransaction = locked_transaction(LeaseFromLock, lock, _Target(using))
     return block
 
 
@@ -54,7 +54,7 @@ class _Target:
 
         def execute(sql: str, values: dict[str, Any]) -> Any:
             cursor = connection.cursor()
-            cursor.execute(python_format(sql), values)
+            cursor.execute(to_pyformat(sql), values)
             return cursor
 
         connection.rollback_exc = None

@@ -5,16 +5,16 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 
-use crate::site::{Running, Site, is_alive, until};
+use crate::fixture::{Fixture, Running, is_alive, until};
 
 /// consul: the child is invoked only when the lock is held, with CONSUL_LOCK_HELD in its
 /// environment. etcdctl: with ETCD_LOCK_KEY and ETCD_LOCK_REV. fencelock: with the name and the
 /// token.
 #[test]
 fn the_command_knows_its_lock() {
-    let site = Site::file();
-    let name = site.name();
-    let ended = site.ended(&[
+    let fixture = Fixture::file();
+    let name = fixture.name();
+    let finished = fixture.run(&[
         "run",
         &name,
         "--",
@@ -22,7 +22,7 @@ fn the_command_knows_its_lock() {
         "-c",
         "echo $FENCELOCK_NAME; test $FENCELOCK_TOKEN -gt 0",
     ]);
-    assert_eq!((ended.code(), ended.output.trim()), (0, &*name));
+    assert_eq!((finished.code(), finished.output.trim()), (0, &*name));
 }
 
 /// consul: "-child-exit-code: exit 2 if the child process exited with an error", else 0. etcdctl:
@@ -30,9 +30,9 @@ fn the_command_knows_its_lock() {
 /// code.
 #[test]
 fn the_exit_code_is_that_of_the_command() {
-    let site = Site::file();
+    let fixture = Fixture::file();
     for (script, code) in [("exit 3", 3), ("kill -9 $$", 137), ("exit 0", 0)] {
-        site.ended(&["run", &site.name(), "--", "sh", "-c", script]).assert_silent(code);
+        fixture.run(&["run", &fixture.name(), "--", "sh", "-c", script]).assert_silent(code);
     }
 }
 
@@ -40,14 +40,14 @@ fn the_exit_code_is_that_of_the_command() {
 /// for all other errors. etcdctl waits forever. fencelock: exit code 1 only for a timeout.
 #[test]
 fn a_timeout_has_an_exit_code_of_its_own() {
-    let site = Site::file();
-    let name = site.name();
-    let holder = site.hold(&name, &[]);
-    site.ended(&["run", "-w", "0.2", &name, "true"]).assert_silent(1);
+    let fixture = Fixture::file();
+    let name = fixture.name();
+    let holder = fixture.hold(&name, &[]);
+    fixture.run(&["run", "-w", "0.2", &name, "true"]).assert_silent(1);
     assert_eq!(holder.end().code(), 0);
-    let mut nowhere = Site::file();
+    let mut nowhere = Fixture::file();
     nowhere.url = "redis://127.0.0.1:1/".to_owned();
-    assert_eq!(nowhere.ended(&["run", "-w", "0.2", &name, "true"]).code(), 69);
+    assert_eq!(nowhere.run(&["run", "-w", "0.2", &name, "true"]).code(), 69);
 }
 
 /// consul: "if the lock is lost, communication is disrupted, or the parent process interrupted, the
@@ -56,12 +56,12 @@ fn a_timeout_has_an_exit_code_of_its_own() {
 /// option.
 #[test]
 fn a_loss_stops_the_command_slow() {
-    let site = Site::file();
-    let name = site.name();
+    let fixture = Fixture::file();
+    let name = fixture.name();
     let script = "trap '' TERM; echo $$; while :; do sleep 0.1; done";
-    let mut run = site.start(&["run", &name, "--", "sh", "-c", script]);
+    let mut run = fixture.start(&["run", &name, "--", "sh", "-c", script]);
     let command = run.line().parse().unwrap();
-    site.ended(&["break", "-y", &name]).assert_silent(0);
+    fixture.run(&["break", "-y", &name]).assert_silent(0);
     let broken = Instant::now();
     run.wait().assert_failed(75, "is lost");
     // The command had the five seconds.
@@ -71,11 +71,11 @@ fn a_loss_stops_the_command_slow() {
 /// consul: an interrupted parent sends TERM, and KILL after five seconds. etcdctl: TERM and INT do
 /// nothing while a command runs. fencelock: the command gets the signal and decides.
 #[test]
-fn an_interrupted_parent_leaves_the_end_to_the_command() {
-    let site = Site::file();
+fn the_command_decides_how_to_handle_an_interrupt() {
+    let fixture = Fixture::file();
     let script =
         "trap 'echo cleaning; sleep 0.3; exit 4' INT; echo ready; while :; do sleep 0.02; done";
-    let mut run = site.start(&["run", &site.name(), "--", "sh", "-c", script]);
+    let mut run = fixture.start(&["run", &fixture.name(), "--", "sh", "-c", script]);
     assert_eq!(run.line(), "ready");
     run.signal(Signal::INT);
     assert_eq!(run.line(), "cleaning");
@@ -85,10 +85,10 @@ fn an_interrupted_parent_leaves_the_end_to_the_command() {
 /// consul: "-pass-stdin: pass stdin to child process", not otherwise. etcdctl does not. fencelock:
 /// always, as in flock(1).
 #[test]
-fn standard_input_is_the_commands() {
-    let site = Site::file();
-    let mut run = site.start(&["run", &site.name(), "cat"]);
-    run.type_in("hello\n");
+fn the_command_inherits_stdin() {
+    let fixture = Fixture::file();
+    let mut run = fixture.start(&["run", &fixture.name(), "cat"]);
+    run.write_input("hello\n");
     assert_eq!(run.line(), "hello");
     assert_eq!(run.end().code(), 0);
 }
@@ -97,15 +97,15 @@ fn standard_input_is_the_commands() {
 /// continues without the lock. fencelock: there is no shell, and the processes that a shell starts
 /// get TERM too.
 #[test]
-fn there_is_no_shell_and_one_that_the_command_is_hides_nothing() {
-    let site = Site::file();
-    let ended = site.ended(&["run", &site.name(), "echo", "a; b $HOME"]);
-    assert_eq!(ended.output, "a; b $HOME\n");
-    let name = site.name();
+fn term_reaches_the_children_of_a_shell_command() {
+    let fixture = Fixture::file();
+    let finished = fixture.run(&["run", &fixture.name(), "echo", "a; b $HOME"]);
+    assert_eq!(finished.output, "a; b $HOME\n");
+    let name = fixture.name();
     let script = "sh -c 'echo $$; exec sleep 600'; :";
-    let mut run = site.start(&["run", &name, "--", "sh", "-c", script]);
+    let mut run = fixture.start(&["run", &name, "--", "sh", "-c", script]);
     let work = run.line().parse().unwrap();
-    site.ended(&["break", "-y", &name]).assert_silent(0);
+    fixture.run(&["break", "-y", &name]).assert_silent(0);
     run.wait().assert_failed(75, "is lost");
     until(|| !is_alive(work));
 }
@@ -114,23 +114,23 @@ fn there_is_no_shell_and_one_that_the_command_is_hides_nothing() {
 /// needed, such as `sleep infinity`.
 #[test]
 fn a_command_is_needed() {
-    let site = Site::file();
-    site.ended(&["run", &site.name()]).assert_failed(64, "<CMD>");
-    let name = site.name();
-    let run = site.start(&["run", &name, "sleep", "infinity"]);
-    until(|| site.inspect(&name)["state"] == "held");
+    let fixture = Fixture::file();
+    fixture.run(&["run", &fixture.name()]).assert_failed(64, "<CMD>");
+    let name = fixture.name();
+    let run = fixture.start(&["run", &name, "sleep", "infinity"]);
+    until(|| fixture.inspect(&name)["state"] == "held");
     run.signal(Signal::TERM);
     assert_eq!(run.wait().code(), 143);
-    site.ended(&["run", "-n", &name, "true"]).assert_silent(0);
+    fixture.run(&["run", "-n", &name, "true"]).assert_silent(0);
 }
 
 /// etcdctl: "--ttl: time out in seconds of lock session".
 #[test]
 fn a_ttl_without_a_unit_is_seconds() {
-    let site = Site::file();
-    let name = site.name();
-    let holder: Running = site.hold(&name, &["--ttl", "100"]);
-    let left = site.inspect(&name)["ttl_left_ms"].as_u64().unwrap();
+    let fixture = Fixture::file();
+    let name = fixture.name();
+    let holder: Running = fixture.hold(&name, &["--ttl", "100"]);
+    let left = fixture.inspect(&name)["ttl_left_ms"].as_u64().unwrap();
     assert!((50_000..=100_000).contains(&left), "{left}");
     assert_eq!(holder.end().code(), 0);
 }

@@ -17,13 +17,13 @@ from kazoo.client import KazooClient
 
 import fencelock
 from conftest import server_url
-from support import LIMIT, Program, wait_until
+from support import HANG_TIMEOUT, Program, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 INTEROP = ROOT / "tests" / "e2e" / "interop"
 JAVA = ROOT / "target" / "interop"
 
-OURS = """
+FENCELOCK_PROGRAM = """
 import pathlib, sys, time
 import fencelock
 url, name, rounds, file = sys.argv[1], sys.argv[2], int(sys.argv[3]), pathlib.Path(sys.argv[4])
@@ -54,7 +54,7 @@ def python(program: str) -> list[str]:
 
 
 @dataclass
-class Place:
+class LockPath:
     """The name of a lock for both sides."""
 
     root: str
@@ -74,16 +74,16 @@ class Place:
 
 
 @dataclass
-class Fleet:
+class OtherLibrary:
     """Instances of another lock, and the layout with which fencelock's locks exclude them."""
 
     layout: str
     command: list[str]
     arguments: list[str]
 
-    def peer(self, place: Place) -> Program:
+    def peer(self, lock_path: LockPath) -> Program:
         """Starts one instance and waits until it is ready."""
-        peer = Program.of(*self.command, place.hosts, place.path, *self.arguments)
+        peer = Program.of(*self.command, lock_path.hosts, lock_path.path, *self.arguments)
         assert peer.line() == "ready"
         return peer
 
@@ -95,35 +95,35 @@ class Fleet:
         *("hand-written", "hand-written-zkclient"),
     ]
 )
-def fleet(request: pytest.FixtureRequest) -> Fleet:
+def library(request: pytest.FixtureRequest) -> OtherLibrary:
     match request.param:
         case "curator":
-            return Fleet("curator", java("CuratorPeer"), [])
+            return OtherLibrary("curator", java("CuratorPeer"), [])
         case "curator-with-plain":
-            return Fleet("plain", java("CuratorPeer"), [])
+            return OtherLibrary("plain", java("CuratorPeer"), [])
         case "kazoo":
-            return Fleet("kazoo", python("kazoo_peer.py"), ["Lock"])
+            return OtherLibrary("kazoo", python("kazoo_peer.py"), ["Lock"])
         case "kazoo-with-pattern":
-            return Fleet("curator", python("kazoo_peer.py"), ["Lock", "-lock-"])
+            return OtherLibrary("curator", python("kazoo_peer.py"), ["Lock", "-lock-"])
         case "curator-writer":
-            return Fleet("curator-rw", java("CuratorPeer"), ["write"])
+            return OtherLibrary("curator-rw", java("CuratorPeer"), ["write"])
         case "kazoo-writer":
-            return Fleet("kazoo-rw", python("kazoo_peer.py"), ["WriteLock"])
+            return OtherLibrary("kazoo-rw", python("kazoo_peer.py"), ["WriteLock"])
         case "hand-written":
-            return Fleet("plain", python("hand_written_peer.py"), [])
+            return OtherLibrary("plain", python("hand_written_peer.py"), [])
         case _:
-            return Fleet("plain", java("ZkClientPeer"), [])
+            return OtherLibrary("plain", java("ZkClientPeer"), [])
 
 
 @pytest.fixture
-def place() -> Iterator[Place]:
-    """A path that exists before fencelock uses it, as in a fleet of old services."""
-    place = Place(f"/fleet-{uuid.uuid4()}", "product-123")
-    old = KazooClient(place.hosts)
+def lock_path() -> Iterator[LockPath]:
+    """A path that exists before fencelock uses it, as if older services had created it."""
+    lock_path = LockPath(f"/interop-{uuid.uuid4()}", "product-123")
+    old = KazooClient(lock_path.hosts)
     old.start()
-    old.ensure_path(place.path)
-    yield place
-    old.delete(place.root, recursive=True)
+    old.ensure_path(lock_path.path)
+    yield lock_path
+    old.delete(lock_path.root, recursive=True)
     old.stop()
     old.close()
 
@@ -133,15 +133,18 @@ def ask(peer: Program, line: str) -> str:
     return peer.line()
 
 
-def test_g1_each_excludes_the_other(fleet: Fleet, place: Place) -> None:
-    with fencelock.connect(place.url(fleet.layout)) as client, fleet.peer(place) as peer:
-        lock = client.lock(place.name, ttl=10)
+def test_g1_each_excludes_the_other(library: OtherLibrary, lock_path: LockPath) -> None:
+    with (
+        fencelock.connect(lock_path.url(library.layout)) as client,
+        library.peer(lock_path) as peer,
+    ):
+        lock = client.lock(lock_path.name, ttl=10)
 
         assert ask(peer, "acquire 0") == "true"
         assert lock.try_acquire() is None
         with pytest.raises(fencelock.LockTimeout):
             lock.acquire(timeout=0.1)
-        info = client.inspect(place.name)
+        info = client.inspect(lock_path.name)
         assert (info.state, info.token, info.ttl_left_ms) == ("foreign", None, None)
         assert ask(peer, "release") == "released"
 
@@ -152,15 +155,18 @@ def test_g1_each_excludes_the_other(fleet: Fleet, place: Place) -> None:
         assert ask(peer, "acquire 0") == "true"
 
 
-def test_g1_each_waits_for_the_other(fleet: Fleet, place: Place) -> None:
-    with fencelock.connect(place.url(fleet.layout)) as client, fleet.peer(place) as peer:
-        lock = client.lock(place.name, ttl=10, timeout=LIMIT)
+def test_g1_each_waits_for_the_other(library: OtherLibrary, lock_path: LockPath) -> None:
+    with (
+        fencelock.connect(lock_path.url(library.layout)) as client,
+        library.peer(lock_path) as peer,
+    ):
+        lock = client.lock(lock_path.name, ttl=10, timeout=HANG_TIMEOUT)
 
         def queued() -> int:
-            return len(client.inspect(place.name).queue)
+            return len(client.inspect(lock_path.name).queue)
 
         with lock:
-            peer.say(f"acquire {LIMIT * 1000:.0f}")
+            peer.say(f"acquire {HANG_TIMEOUT * 1000:.0f}")
             wait_until(lambda: queued() == 1)
         assert peer.line() == "true"
 
@@ -175,14 +181,18 @@ def test_g1_each_waits_for_the_other(fleet: Fleet, place: Place) -> None:
         taken[0].release()
 
 
-def test_g1_mixed_fleet_loses_no_increment(fleet: Fleet, place: Place, tmp_path: Path) -> None:
+def test_g1_both_libraries_together_lose_no_increment(
+    library: OtherLibrary, lock_path: LockPath, tmp_path: Path
+) -> None:
     file, rounds = tmp_path / "counter", 30
     file.write_text("0")
     with ExitStack() as stack:
-        peers = [stack.enter_context(fleet.peer(place)) for _ in range(2)]
-        url = place.url(fleet.layout)
+        peers = [stack.enter_context(library.peer(lock_path)) for _ in range(2)]
+        url = lock_path.url(library.layout)
         ours = [
-            stack.enter_context(Program(OURS, url, place.name, str(rounds), str(file)))
+            stack.enter_context(
+                Program(FENCELOCK_PROGRAM, url, lock_path.name, str(rounds), str(file))
+            )
             for _ in range(2)
         ]
         for peer in peers:
@@ -194,23 +204,28 @@ def test_g1_mixed_fleet_loses_no_increment(fleet: Fleet, place: Place, tmp_path:
     assert int(file.read_text()) == 4 * rounds
 
 
-@pytest.mark.parametrize("library", ["curator", "kazoo"])
-def test_g1_readers_of_both_share_and_writers_of_both_exclude(library: str, place: Place) -> None:
-    if library == "curator":
-        kinds = [Fleet("curator-rw", java("CuratorPeer"), [kind]) for kind in ("read", "write")]
+@pytest.mark.parametrize("library_name", ["curator", "kazoo"])
+def test_g1_readers_of_both_share_and_writers_of_both_exclude(
+    library_name: str, lock_path: LockPath
+) -> None:
+    if library_name == "curator":
+        kinds = [
+            OtherLibrary("curator-rw", java("CuratorPeer"), [kind]) for kind in ("read", "write")
+        ]
     else:
         kinds = [
-            Fleet("kazoo-rw", python("kazoo_peer.py"), [kind]) for kind in ("ReadLock", "WriteLock")
+            OtherLibrary("kazoo-rw", python("kazoo_peer.py"), [kind])
+            for kind in ("ReadLock", "WriteLock")
         ]
     with (
-        fencelock.connect(place.url(kinds[0].layout)) as client,
-        kinds[0].peer(place) as reader,
-        kinds[1].peer(place) as writer,
+        fencelock.connect(lock_path.url(kinds[0].layout)) as client,
+        kinds[0].peer(lock_path) as reader,
+        kinds[1].peer(lock_path) as writer,
     ):
-        ours = client.lock(place.name, shared=True, timeout=LIMIT)
+        ours = client.lock(lock_path.name, shared=True, timeout=HANG_TIMEOUT)
         assert ask(reader, "acquire 0") == "true"
         with ours as lease:
-            assert client.lock(place.name).try_acquire() is None
+            assert client.lock(lock_path.name).try_acquire() is None
             assert ask(reader, "release") == "released"
             assert ask(writer, "acquire 100") == "false"
             assert ask(reader, "acquire 0") == "true"
@@ -222,22 +237,22 @@ def test_g1_readers_of_both_share_and_writers_of_both_exclude(library: str, plac
 
 
 @pytest.mark.parametrize("layout", ["curator", "plain"])
-def test_kazoo_by_itself_ignores_other_layouts(place: Place, layout: str) -> None:
+def test_kazoo_by_itself_ignores_other_layouts(lock_path: LockPath, layout: str) -> None:
     """The README warns of this. The test fails once the warning is out of date."""
-    kazoo = Fleet(layout, python("kazoo_peer.py"), ["Lock"])
-    with fencelock.connect(place.url(layout)) as client, kazoo.peer(place) as peer:
-        lock = client.lock(place.name, ttl=10)
+    kazoo = OtherLibrary(layout, python("kazoo_peer.py"), ["Lock"])
+    with fencelock.connect(lock_path.url(layout)) as client, kazoo.peer(lock_path) as peer:
+        lock = client.lock(lock_path.name, ttl=10)
         with lock:
             assert ask(peer, "acquire 0") == "true"
         assert lock.try_acquire() is None
 
 
-def test_curator_and_layout_kazoo_do_not_exclude_each_other(place: Place) -> None:
+def test_curator_and_layout_kazoo_do_not_exclude_each_other(lock_path: LockPath) -> None:
     """Curator and kazoo don't exclude each other either. The README warns of both."""
-    fleet = Fleet("kazoo", java("CuratorPeer"), [])
+    library = OtherLibrary("kazoo", java("CuratorPeer"), [])
     with (
-        fencelock.connect(place.url("kazoo")) as client,
-        fleet.peer(place) as peer,
-        client.lock(place.name, ttl=10),
+        fencelock.connect(lock_path.url("kazoo")) as client,
+        library.peer(lock_path) as peer,
+        client.lock(lock_path.name, ttl=10),
     ):
         assert ask(peer, "acquire 0") == "true"

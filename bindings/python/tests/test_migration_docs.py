@@ -222,7 +222,7 @@ class Old:
 @pytest.fixture
 def mongodb() -> Iterator[dict[str, str]]:
     """A collection with the index that the page asks for."""
-    url = server_url("mongodb").partition("&fl.")[0]  # PyMongo doesn't know our options
+    url = server_url("mongodb").partition("&fl.")[0]  # PyMongo doesn't know fencelock's options
     database = f"migrate-{uuid.uuid4()}"
     with MongoClient[dict[str, object]](url) as server:
         server[database]["locks"].create_index("key", unique=True)

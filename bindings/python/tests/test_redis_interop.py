@@ -6,20 +6,20 @@ import pytest
 import redis
 
 import fencelock
-from support import LIMIT, Program, wait_until
+from support import HANG_TIMEOUT, Program, wait_until
 
 INCREMENT = """
 import pathlib, sys, time
 url, name, rounds, file = sys.argv[1], sys.argv[2], int(sys.argv[3]), pathlib.Path(sys.argv[4])
 
 def increment():
-    # Unguarded: what two do at once is lost.
+    # Only the lock protects this, so two holders at once would lose an increment.
     value = int(file.read_text())
     time.sleep(0.0001)
     file.write_text(str(value + 1))
 """
 
-OURS = (
+FENCELOCK_PROGRAM = (
     INCREMENT
     + """
 import fencelock
@@ -32,7 +32,7 @@ with fencelock.connect(url, prefix="") as client:
 """
 )
 
-THEIRS = (
+REDIS_PY_PROGRAM = (
     INCREMENT
     + """
 import redis
@@ -45,10 +45,15 @@ with redis.Redis.from_url(url) as server:
 )
 
 
-def test_g1_mixed_fleet_loses_no_increment(redis_url: str, name: str, tmp_path: Path) -> None:
+def test_g1_both_libraries_together_lose_no_increment(
+    redis_url: str, name: str, tmp_path: Path
+) -> None:
     file = tmp_path / "counter"
     file.write_text("0")
-    programs = [Program(code, redis_url, name, "250", str(file)) for code in [OURS, THEIRS] * 4]
+    programs = [
+        Program(code, redis_url, name, "250", str(file))
+        for code in [FENCELOCK_PROGRAM, REDIS_PY_PROGRAM] * 4
+    ]
     try:
         for program in programs:
             output, errors = program.process.communicate(timeout=90)
@@ -87,7 +92,7 @@ def test_each_sees_the_other(redis_url: str, name: str) -> None:
         assert forever.acquire(blocking=False)
         assert client.inspect(name).ttl_left_ms is None
         assert client.force_release(name)
-        wait_until(lambda: ours.try_acquire() is not None, LIMIT)
+        wait_until(lambda: ours.try_acquire() is not None, HANG_TIMEOUT)
 
 
 def test_a_key_of_another_type_is_a_conflict(redis_url: str, name: str) -> None:

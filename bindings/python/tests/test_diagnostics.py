@@ -1,4 +1,4 @@
-"""Tests the errors, numbers and traces of a lock."""
+"""Tests the errors, stats and traces of a lock."""
 
 import threading
 import time
@@ -18,7 +18,7 @@ import fencelock.prometheus
 from support import RedisServer, wait_until
 
 
-def test_a_timeout_names_the_holder_and_the_place_in_the_queue() -> None:
+def test_a_timeout_names_the_holder_and_the_queue_position() -> None:
     with fencelock.connect("memory:") as client:
         lock = client.lock("product/123", metadata="nightly report")
         with lock as lease:
@@ -33,7 +33,7 @@ def test_a_timeout_names_the_holder_and_the_place_in_the_queue() -> None:
         waiting.join()
 
 
-def test_the_numbers_reach_prometheus_and_opentelemetry() -> None:
+def test_the_stats_reach_prometheus_and_opentelemetry() -> None:
     with fencelock.connect("memory:") as client:
         registry = CollectorRegistry()
         fencelock.prometheus.register(client, registry)
@@ -59,7 +59,7 @@ def test_the_numbers_reach_prometheus_and_opentelemetry() -> None:
             assert read["fencelock_pending_requests", "orders"] == 0
             assert read["fencelock_lost_total", "orders", "revoked"] == 0
             assert read["fencelock_renewal_failures_total", "orders"] == 0
-            # A span that is collected twice still counts once.
+            # A sample that is collected twice still counts once.
             data = reader.get_metrics_data()
             assert data is not None
             metrics = {
@@ -108,7 +108,7 @@ def test_a_lock_carries_its_trace_and_the_waiters_span_links_to_the_holders() ->
         assert link.context.trace_id == spans[0].get_span_context().trace_id
 
 
-def test_a_server_that_deletes_locks_is_warned_of(
+def test_a_server_that_evicts_keys_causes_a_warning(
     own_redis: RedisServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = redis.Redis.from_url(own_redis.url)
@@ -118,7 +118,7 @@ def test_a_server_that_deletes_locks_is_warned_of(
         wait_until(lambda: "the server can delete locks that are held" in caplog.text)
 
 
-def test_what_a_deployment_gives_is_told() -> None:
+def test_guarantees_describe_the_deployment() -> None:
     with fencelock.connect("memory:") as client:
         (reach,) = client.guarantees()
         assert (reach.subject, reach.safety, reach.remedy) == ("reach", "safe", None)

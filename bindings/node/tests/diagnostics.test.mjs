@@ -1,4 +1,4 @@
-// Tests the errors, numbers and traces of a lock.
+// Tests the errors, stats and traces of a lock.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -21,7 +21,7 @@ class Reader extends MetricReader {
   async onShutdown() {}
 }
 
-test('a timeout names the holder and the place in the queue', async (t) => {
+test('a timeout names the holder and the queue position', async (t) => {
   const client = await open(t)
   const lock = client.lock('product/123', { metadata: 'nightly report' })
   const lease = await lock.acquire()
@@ -40,7 +40,7 @@ test('a timeout names the holder and the place in the queue', async (t) => {
   await (await next).release()
 })
 
-test('the numbers reach OpenTelemetry', async (t) => {
+test('the stats reach OpenTelemetry', async (t) => {
   const client = await open(t)
   const reader = new Reader()
   instrument(client, { meterProvider: new MeterProvider({ readers: [reader] }) })
@@ -50,7 +50,7 @@ test('the numbers reach OpenTelemetry', async (t) => {
     assert.deepEqual([stats.group, stats.held, stats.waitTime.timeout.count], ['orders', 1, 1])
     await new Promise((resolve) => setTimeout(resolve, 20))
   })
-  // A span that is collected twice still counts once.
+  // A sample that is collected twice still counts once.
   for (let round = 0; round < 2; round += 1) {
     const { resourceMetrics } = await reader.collect()
     const read = new Map(
@@ -108,7 +108,7 @@ slow(
   },
 )
 
-slow('units of work that wait for each other are told so', async (t) => {
+slow('tasks that wait for each other get a deadlock report', async (t) => {
   const client = await open(t)
   const embrace = (first, second) =>
     client.lock(first).using(async () => {

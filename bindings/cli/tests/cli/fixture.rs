@@ -13,52 +13,55 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The longest time that a slow machine may take for an expected event.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a test for each backend.
 macro_rules! on_each_backend {
-    ($($(#[$meta:meta])* fn $test:ident($site:ident) $body:block)*) => {$(
+    ($($(#[$meta:meta])* fn $test:ident($fixture:ident) $body:block)*) => {$(
         $(#[$meta])*
         mod $test {
             #[allow(unused_imports)]
             use super::*;
 
-            fn check($site: &crate::site::Site) $body
+            fn check($fixture: &crate::fixture::Fixture) $body
 
             #[test]
             fn file() {
-                check(&crate::site::Site::file());
+                check(&crate::fixture::Fixture::file());
             }
 
             #[test]
             fn redis() {
-                check(&crate::site::Site::server("REDIS"));
+                check(&crate::fixture::Fixture::server("REDIS"));
             }
 
             #[test]
             fn mongodb_slow() {
-                check(&crate::site::Site::server("MONGODB"));
+                check(&crate::fixture::Fixture::server("MONGODB"));
             }
 
             #[test]
             fn zookeeper_slow() {
-                check(&crate::site::Site::server("ZOOKEEPER"));
+                check(&crate::fixture::Fixture::server("ZOOKEEPER"));
             }
         }
     )*};
 }
 pub(crate) use on_each_backend;
 
-pub(crate) struct Site {
+pub(crate) struct Fixture {
     pub(crate) url: String,
     /// Has the locks, if files keep them, and the files that commands write.
     pub(crate) folder: TempDir,
 }
 
-impl Site {
+impl Fixture {
     pub(crate) fn file() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        Site { url: patient(&format!("file://{}/locks", folder.path().display())), folder }
+        Fixture {
+            url: with_long_timeouts(&format!("file://{}/locks", folder.path().display())),
+            folder,
+        }
     }
 
     pub(crate) fn server(backend: &str) -> Self {
@@ -68,7 +71,7 @@ impl Site {
                 "{variable} is not set; `tests/services/run all COMMAND` starts servers and sets it"
             )
         });
-        Site { url: patient(&url), folder: tempfile::tempdir().unwrap() }
+        Fixture { url: with_long_timeouts(&url), folder: tempfile::tempdir().unwrap() }
     }
 
     /// Returns a lock name that no other test uses.
@@ -78,36 +81,36 @@ impl Site {
         format!("cli/{}/{count}", self.folder.path().file_name().unwrap().display())
     }
 
-    /// Returns the command `fencelock` with these arguments and the URL of this site. It runs in a
-    /// session of its own, as in cron and services, even if the tests run on a terminal.
-    pub(crate) fn fencelock(&self, words: &[&str]) -> Command {
+    /// Returns the command `fencelock` with these arguments and the URL of this fixture. It runs in
+    /// a session of its own, as in cron and services, even if the tests run on a terminal.
+    pub(crate) fn fencelock(&self, args: &[&str]) -> Command {
         // setsid replaces itself with fencelock, so the process id is fencelock's.
         let mut command = Command::new("setsid");
-        command.arg(env!("CARGO_BIN_EXE_fencelock")).args(words).env("FENCELOCK_URL", &self.url);
+        command.arg(env!("CARGO_BIN_EXE_fencelock")).args(args).env("FENCELOCK_URL", &self.url);
         command
     }
 
-    pub(crate) fn start(&self, words: &[&str]) -> Running {
-        Running::start(self.fencelock(words))
+    pub(crate) fn start(&self, args: &[&str]) -> Running {
+        Running::start(self.fencelock(args))
     }
 
     /// Runs the command to its end.
-    pub(crate) fn ended(&self, words: &[&str]) -> Ended {
-        self.start(words).end()
+    pub(crate) fn run(&self, args: &[&str]) -> Finished {
+        self.start(args).end()
     }
 
     /// Starts a command that holds the lock until its standard input ends.
     pub(crate) fn hold(&self, name: &str, options: &[&str]) -> Running {
-        let words = [&["run"], options, &[name, "--", "sh", "-c", "echo held; cat"]].concat();
-        let mut holder = self.start(&words);
+        let args = [&["run"], options, &[name, "--", "sh", "-c", "echo held; cat"]].concat();
+        let mut holder = self.start(&args);
         assert_eq!(holder.line(), "held");
         holder
     }
 
     pub(crate) fn inspect(&self, name: &str) -> Value {
-        let ended = self.ended(&["inspect", "--json", name]);
-        assert_eq!(ended.code(), 0, "{ended:?}");
-        serde_json::from_str(&ended.output).unwrap()
+        let finished = self.run(&["inspect", "--json", name]);
+        assert_eq!(finished.code(), 0, "{finished:?}");
+        serde_json::from_str(&finished.output).unwrap()
     }
 
     /// Waits until the lock has this number of waiters.
@@ -115,23 +118,23 @@ impl Site {
         until(|| self.inspect(name)["queue"].as_array().unwrap().len() == count);
     }
 
-    /// Returns the path of a file that belongs to this site.
+    /// Returns the path of a file that belongs to this fixture.
     pub(crate) fn path(&self, name: &str) -> String {
         self.folder.path().join(name).display().to_string()
     }
 }
 
 /// Returns the URL with timeouts that only a hang exceeds.
-fn patient(url: &str) -> String {
-    let (separator, limit) = (if url.contains('?') { '&' } else { '?' }, LIMIT.as_millis());
+fn with_long_timeouts(url: &str) -> String {
+    let (separator, limit) = (if url.contains('?') { '&' } else { '?' }, HANG_TIMEOUT.as_millis());
     format!("{url}{separator}fl.connect_timeout_ms={limit}&fl.request_timeout_ms={limit}")
 }
 
 /// Waits until the condition is true.
 #[track_caller]
-pub(crate) fn until(mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + LIMIT;
-    while !is_so() {
+pub(crate) fn until(mut condition: impl FnMut() -> bool) {
+    let end = Instant::now() + HANG_TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < end, "it never happened");
         thread::sleep(Duration::from_millis(10));
     }
@@ -166,7 +169,7 @@ impl Running {
 
     /// Starts a process that writes its standard error to `errors`.
     pub(crate) fn start_with_errors(mut command: Command, errors: Stdio) -> Self {
-        hear_every_signal(&mut command);
+        reset_signal_handlers(&mut command);
         let streams = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
         let mut child = streams.spawn().unwrap();
         let (sender, lines) = channel();
@@ -195,7 +198,7 @@ impl Running {
     /// Returns the next line of the process's standard output.
     #[track_caller]
     pub(crate) fn line(&mut self) -> String {
-        self.lines.recv_timeout(LIMIT).expect("a line")
+        self.lines.recv_timeout(HANG_TIMEOUT).expect("a line")
     }
 
     pub(crate) fn signal(&self, which: Signal) {
@@ -203,21 +206,21 @@ impl Running {
     }
 
     /// Writes to the process's standard input, which stays open.
-    pub(crate) fn type_in(&mut self, text: &str) {
+    pub(crate) fn write_input(&mut self, text: &str) {
         self.child.stdin.as_mut().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
     /// Closes the process's standard input, and waits for its end.
     #[track_caller]
-    pub(crate) fn end(mut self) -> Ended {
+    pub(crate) fn end(mut self) -> Finished {
         drop(self.child.stdin.take());
         self.wait()
     }
 
     /// Waits for the end of the process.
     #[track_caller]
-    pub(crate) fn wait(mut self) -> Ended {
-        let end = Instant::now() + LIMIT;
+    pub(crate) fn wait(mut self) -> Finished {
+        let end = Instant::now() + HANG_TIMEOUT;
         let status = loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 break status;
@@ -228,20 +231,20 @@ impl Running {
         let mut output = String::new();
         loop {
             // A background process of the command may keep the pipe open.
-            match self.lines.recv_timeout(LIMIT) {
+            match self.lines.recv_timeout(HANG_TIMEOUT) {
                 Ok(line) => output += &format!("{line}\n"),
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => panic!("its output has no end"),
             }
         }
         let errors = self.errors.take().unwrap().join().unwrap();
-        Ended { status, output, errors }
+        Finished { status, output, errors }
     }
 }
 
 /// Stops ignoring INT and QUIT. A script's background jobs ignore both, and the tests may be such a
 /// job.
-fn hear_every_signal(command: &mut Command) {
+fn reset_signal_handlers(command: &mut Command) {
     // SAFETY: runs between fork and exec. It makes system calls that neither allocate nor lock.
     unsafe {
         command.pre_exec(|| {
@@ -262,13 +265,13 @@ impl Drop for Running {
 
 /// The exit status of a process, and its output since the last read.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Finished {
     pub(crate) status: ExitStatus,
     pub(crate) output: String,
     pub(crate) errors: String,
 }
 
-impl Ended {
+impl Finished {
     /// Returns the exit code as a shell has it in `$?`.
     pub(crate) fn code(&self) -> i32 {
         self.status.code().unwrap_or_else(|| 128 + self.status.signal().unwrap())

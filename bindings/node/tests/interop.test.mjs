@@ -9,7 +9,7 @@ import { Redis } from 'ioredis'
 import { Mutex } from 'redis-semaphore'
 import Redlock from 'redlock'
 import { connect, LockTimeoutError } from '../index.mjs'
-import { directory, LIMIT, Program, serverUrl, uniqueName, waitUntil } from './support.mjs'
+import { directory, HANG_TIMEOUT, Program, serverUrl, uniqueName, waitUntil } from './support.mjs'
 
 const TTL = 600
 
@@ -17,11 +17,11 @@ const TTL = 600
  * The other lock libraries. Each entry has the prefix before a name, one attempt, and the code of a
  * service that waits. An attempt returns a function that releases the lock, or null.
  */
-const PEERS = {
+const OTHER_LIBRARIES = {
   'redis-semaphore': {
     prefix: 'mutex:',
     attempt: async (redis, name) => {
-      const once = { lockTimeout: LIMIT, acquireAttemptsLimit: 1 }
+      const once = { lockTimeout: HANG_TIMEOUT, acquireAttemptsLimit: 1 }
       const mutex = new Mutex(redis, name, once)
       return (await mutex.tryAcquire()) ? () => mutex.release() : null
     },
@@ -36,7 +36,7 @@ await rounds(() => mutex.acquire(), () => mutex.release())
     attempt: async (redis, name) => {
       const redlock = new Redlock([redis], { retryCount: 0 })
       try {
-        const lock = await redlock.lock(`services:${name}`, LIMIT)
+        const lock = await redlock.lock(`services:${name}`, HANG_TIMEOUT)
         return () => lock.unlock()
       } catch (error) {
         if (error instanceof Redlock.LockError) return null
@@ -51,8 +51,8 @@ await rounds(() => redlock.lock(key, 20_000), (lock) => lock.unlock())
   },
 }
 
-for (const [peer, { prefix, attempt, program }] of Object.entries(PEERS)) {
-  test(`g1 ${peer} and ours exclude each other`, { timeout: 60_000 }, async (t) => {
+for (const [peer, { prefix, attempt, program }] of Object.entries(OTHER_LIBRARIES)) {
+  test(`g1 ${peer} and fencelock exclude each other`, { timeout: 60_000 }, async (t) => {
     const url = serverUrl('redis')
     const redis = new Redis(url)
     const client = await connect(url, { prefix })
@@ -70,7 +70,7 @@ for (const [peer, { prefix, attempt, program }] of Object.entries(PEERS)) {
     assert.equal(lock.tryAcquireSync(), null)
     await assert.rejects(lock.acquire({ timeout: 50 }), LockTimeoutError)
     assert.equal((await client.inspect(lock.name)).state, 'foreign')
-    const waiting = lock.acquire({ timeout: LIMIT })
+    const waiting = lock.acquire({ timeout: HANG_TIMEOUT })
     await waitUntil(async () => (await client.inspect(lock.name)).queue.length === 1)
     await release()
     const next = await waiting
@@ -78,7 +78,7 @@ for (const [peer, { prefix, attempt, program }] of Object.entries(PEERS)) {
     await next.release()
   })
 
-  test(`g1 a fleet of ${peer} and ours loses no update`, { timeout: 120_000 }, async (t) => {
+  test(`g1 ${peer} and fencelock together lose no update`, { timeout: 120_000 }, async (t) => {
     const file = join(directory(t), 'counter')
     await writeFile(file, '0')
     const ours = `
@@ -88,7 +88,8 @@ await rounds(() => lock.acquire(), (lease) => lease.release())
 `
     const key = prefix + uniqueName()
     const programs = [ours, program, ours, program].map(
-      (code) => new Program(t, FLEET + code, PACKAGE, serverUrl('redis'), key, file, `${ROUNDS}`),
+      (code) =>
+        new Program(t, COUNTER_PROGRAM + code, PACKAGE, serverUrl('redis'), key, file, `${ROUNDS}`),
     )
     // All programs start together, so that none finishes before the last one begins.
     for (const program of programs) assert.equal(await program.line(), 'ready')
@@ -105,7 +106,7 @@ const ROUNDS = 100
  * The code that all programs share. Only the lock protects the counter, so two holders at once
  * would lose an increment.
  */
-const FLEET = `
+const COUNTER_PROGRAM = `
 import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'

@@ -106,7 +106,7 @@ def end(server: "subprocess.Popen[bytes]") -> None:
 def request_all(server: "subprocess.Popen[bytes]", port: int, *paths: str) -> None:
     """Sends all requests, 20 at once. Each one must succeed."""
 
-    def answers() -> bool:
+    def replies() -> bool:
         assert server.poll() is None
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
             return True
@@ -114,10 +114,10 @@ def request_all(server: "subprocess.Popen[bytes]", port: int, *paths: str) -> No
 
     def get(number: int) -> int:
         url = f"http://127.0.0.1:{port}/{paths[number % len(paths)]}"
-        with urllib.request.urlopen(url, timeout=60) as answer:
-            return int(answer.status)
+        with urllib.request.urlopen(url, timeout=60) as reply:
+            return int(reply.status)
 
-    wait_until(answers, 60)
+    wait_until(replies, 60)
     with ThreadPoolExecutor(20) as pool:
         assert set(pool.map(get, range(REQUESTS))) == {200}
 
