@@ -23,8 +23,8 @@ table() {
         "rustc-web cargo-web" rust=1.96 at_least "$rust" cargo --version
     need lint "cargo-fmt cargo-clippy" "rustfmt-web rust-web-clippy" ""
     need node "node npm" "" nodejs=20 eval 'at_least 20.9 node --version && on_path npm'
-    need java "java javac javadoc jar" default-jdk-headless openjdk=17 at_least 17 javac --version
-    need java mvn maven "maven=3.9 openjdk=17"
+    need "java zookeeper" "java javac javadoc jar" default-jdk-headless openjdk=17 at_least 17 javac --version
+    need "java zookeeper" mvn maven "maven=3.9 openjdk=17"
     need c pkg-config "pkg-config libjansson-dev" "pkg-config jansson" pkg-config --exists jansson
     need c ctest cmake cmake at_least 3.21 ctest --version
     need c readelf binutils ""
@@ -40,7 +40,6 @@ table() {
         eval 'on_path postgres || ls /usr/lib/postgresql/*/bin/postgres'
     need mariadb mariadbd "mariadb-server-core mariadb-client-core" "" \
         eval 'PATH=$PATH:/usr/sbin on_path mariadbd mariadb'
-    need toxiproxy go golang-go go-nocgo
 }
 
 on_path() { # PROGRAM...
@@ -94,7 +93,7 @@ conda_create() { # FOLDER PACKAGE...
     else
         { [[ -x $tools/rattler/bin/pip ]] || python3 -m venv "$tools/rattler"; } &&
             "$tools/rattler/bin/pip" install --quiet --disable-pip-version-check py-rattler==0.28.0 &&
-            "$tools/rattler/bin/python" tests/services/conda.py "$@"
+            "$tools/rattler/bin/python" tests/scripts/conda.py "$@"
     fi && touch "$1/.complete"
 }
 
@@ -123,6 +122,16 @@ complaint() { # PROGRAMS DEBIAN CONDA
     echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
 }
 
+# The jars get their final folder in one step, so an interrupted download never looks complete.
+fetch_zookeeper() {
+    [[ " $groups " == *" zookeeper "* && ! -d $tools/zookeeper ]] || return 0
+    echo "fetching ZooKeeper with Maven"
+    rm -rf "$tools/zookeeper.partial"
+    mvn -B -q -f tests/scripts/zookeeper.xml -DoutputDirectory="$tools/zookeeper.partial" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
+    mv "$tools/zookeeper.partial" "$tools/zookeeper"
+}
+
 exec </dev/null >&2
 mkdir -p "$tools/bin"
 if [[ $1 == conda ]]; then
@@ -131,14 +140,16 @@ if [[ $1 == conda ]]; then
 fi
 
 groups=$*
-[[ $(action=complaint table) ]] || exit 0
-debian=$(action=debian_packages table)
-if [[ $debian ]] && ((EUID == 0)) && on_path apt-get 2>/dev/null; then
-    apt_install "$debian" || true
+if [[ $(action=complaint table) ]]; then
+    debian=$(action=debian_packages table)
+    if [[ $debian ]] && ((EUID == 0)) && on_path apt-get 2>/dev/null; then
+        apt_install "$debian" || true
+    fi
+    action=from_conda_forge table
+    missing=$(action=complaint table)
+    if [[ $missing ]]; then
+        echo "$missing"
+        exit 1
+    fi
 fi
-action=from_conda_forge table
-missing=$(action=complaint table)
-if [[ $missing ]]; then
-    echo "$missing"
-    exit 1
-fi
+fetch_zookeeper

@@ -121,7 +121,11 @@ impl ServerProcess {
 
     /// Fails if the process has exited.
     pub fn check_alive(&mut self) -> Result<(), EarlyExit> {
-        if self.has_exited() { Err(EarlyExit(self.describe("has exited"))) } else { Ok(()) }
+        if !self.has_exited() {
+            return Ok(());
+        }
+        self.is_running.store(false, Ordering::SeqCst);
+        Err(EarlyExit(self.describe("has exited")))
     }
 
     fn has_exited(&mut self) -> bool {
@@ -143,6 +147,9 @@ impl ServerProcess {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
+        if self.is_running() && self.has_exited() {
+            eprintln!("testkit: {}", self.describe("exited during the test"));
+        }
         self.kill();
         let _ = self.reaper.kill();
         let _ = self.reaper.wait();

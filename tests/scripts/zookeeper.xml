@@ -1,10 +1,10 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The jars of the ZooKeeper server for the tests. tools.py has Maven copy them below target/tools. -->
+<!-- The jars of the ZooKeeper server for the tests. tools.sh has Maven copy them below target/tools. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0"
          xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>dev.fencelock.services</groupId>
+  <groupId>dev.fencelock.tests</groupId>
   <artifactId>zookeeper-server</artifactId>
   <version>1</version>
   <packaging>pom</packaging>

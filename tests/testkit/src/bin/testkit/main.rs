@@ -1,0 +1,81 @@
+//! The command `testkit`, which starts real servers for tests in any language.
+
+#![allow(clippy::unwrap_used, reason = "a panic prints its message and ends the servers")]
+
+mod services;
+mod sql;
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitCode};
+
+use fencelock_testkit::redis::RedisServer;
+use rustix::process::{Pid, Signal, kill_process};
+use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+const USAGE: &str = "\
+usage: testkit run SERVICE[,SERVICE...] COMMAND [ARGUMENT...]
+       testkit serve redis
+
+run    Runs a command with its own servers, and ends them however the command ends.
+       The services are redis, mongodb, zookeeper, postgresql, mariadb, and all.
+       The command finds each one in FENCELOCK_TEST_<SERVICE>_URL, and this program in
+       FENCELOCK_TEST_KIT. If a service's variable is already set, the service isn't started.
+
+serve  Starts a server for one test, and prints its URL. Each input line is `freeze` or `thaw`,
+       and the reply is `ok`. The server ends when the input closes.";
+
+fn main() -> ExitCode {
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("testkit: {}", panic.payload_as_str().unwrap_or("failed"));
+    }));
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let outcome = std::panic::catch_unwind(|| match arguments.as_slice() {
+        [verb, services, program, arguments @ ..] if verb == "run" => {
+            run(&services.to_string_lossy(), program, arguments)
+        }
+        [verb, service] if verb == "serve" && service == "redis" => serve_redis(),
+        _ => {
+            eprintln!("{USAGE}");
+            ExitCode::from(2)
+        }
+    });
+    outcome.unwrap_or(ExitCode::FAILURE)
+}
+
+fn run(names: &str, program: &OsString, arguments: &[OsString]) -> ExitCode {
+    let services = services::start(names);
+    // SIGINT is caught and ignored. The terminal sends Ctrl-C to the command too, and the servers
+    // must outlive the command's cleanup.
+    let mut signals = Signals::new([SIGCHLD, SIGINT, SIGTERM]).unwrap();
+    let mut child = Command::new(program)
+        .args(arguments)
+        .env("FENCELOCK_TEST_KIT", std::env::current_exe().unwrap())
+        .envs(services.iter().flat_map(|service| service.variables.clone()))
+        .spawn()
+        .unwrap_or_else(|e| panic!("can't run {}: {e}", program.display()));
+    loop {
+        if let Some(status) = child.try_wait().unwrap() {
+            let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap());
+            return ExitCode::from(code as u8);
+        }
+        if signals.wait().any(|signal| signal == SIGTERM) {
+            kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+        }
+    }
+}
+
+fn serve_redis() -> ExitCode {
+    let server = RedisServer::start();
+    println!("{}", server.url());
+    for line in std::io::stdin().lines() {
+        match line.unwrap().as_str() {
+            "freeze" => server.freeze(),
+            "thaw" => server.thaw(),
+            other => panic!("unknown request {other:?}; expected freeze or thaw"),
+        }
+        println!("ok");
+    }
+    ExitCode::SUCCESS
+}
