@@ -1,7 +1,7 @@
 # The only task runner of the repository: `make help` lists the targets.
 #
 # Every target installs its requirements below `.venv` and `target`. A target that needs real
-# servers gets its own through tests/services/run, which ends them however the target ends.
+# servers gets its own through `testkit run`, which ends them however the target ends.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -59,12 +59,13 @@ TIER := all
 export FENCELOCK_TEST_TIER = $(TIER)
 comma := ,
 tier = $(if $(filter quick,$(TIER)),$(1),$(2))
-WITH_SERVERS := tests/services/run $(call tier,redis$(comma)postgresql,all)
+TESTKIT := $(DEV_OUT)/testkit
+WITH_SERVERS := $(TESTKIT) run $(call tier,redis$(comma)postgresql,all)
 RUST_SLOW := $(call tier,$(addprefix --skip ,_slow g9_ signals:: terminal::))
 
 # The crates that `make test-core` tests. Each binding has its own step, with the tools of its
 # language.
-RUST_TESTED := $(call tier,-p fencelock -p fencelock-shared -p fencelock-metrics,--workspace \
+RUST_TESTED := $(call tier,-p fencelock -p fencelock-shared -p fencelock-metrics -p fencelock-testkit,--workspace \
 	$(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen chaos))
 
 # No target with a plain name makes a file of that name.
@@ -115,17 +116,23 @@ dev-%:
 
 downloads: .venv/.ready
 	$(if $(filter node,$(WITHOUT)),,$(MAKE) $(NODE_MODULES))
-	$(if $(filter java,$(WITHOUT)),,$(MAKE) interop && tests/services/run zookeeper true)
+	$(if $(filter java,$(WITHOUT)),,$(MAKE) interop tools-zookeeper)
 	$(call tier,,$(MAKE) uniffi-generator)
 
-rust-tests: tools-rust
+# With fencelock-shared selected, the drivers get the same features as in all other builds.
+testkit: tools-rust ## build target/debug/testkit, which runs a command with its own servers
+	cargo build $(LOCKED) -p fencelock-shared -p fencelock-testkit --bin testkit
+$(addprefix test-,core deployments python node java c cli uniffi languages sales packages examples docs) \
+	chaos bench mutants: $(if $(BUILT),,testkit)
+
+rust-tests: testkit
 	cargo test $(LOCKED) $(RUST_TESTED) --no-run
 	cargo test $(LOCKED) -p fencelock-cli --no-run
 	$(call tier,,cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-run)
 
 # The tests mostly wait, so more of them run at once than there are cores.
 NO_ZOOKEEPER := $(if $(filter java,$(WITHOUT)),--skip zookeeper)
-CORE_SERVERS := tests/services/run redis,mongodb$(if $(NO_ZOOKEEPER),,$(comma)zookeeper)
+CORE_SERVERS := $(TESTKIT) run redis,mongodb$(if $(NO_ZOOKEEPER),,$(comma)zookeeper)
 test-core: export RUST_TEST_THREADS := 6
 test-core: $(if $(BUILT),,rust-tests) ## the Rust tests and doc tests, with real servers
 	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --no-fail-fast -- $(CARGO_K) $(NO_ZOOKEEPER) $(RUST_SLOW)
@@ -136,7 +143,7 @@ test-deployments: $(if $(BUILT),,rust-tests) ## core's tests of failovers and cl
 
 test-python: $(call dev,python) $(call tier,,interop) ## the Python tests, with real servers
 	@mkdir -p $(LOGS)
-	cd bindings/python && ../../$(WITH_SERVERS) $(PYTEST) \
+	cd bindings/python && $(WITH_SERVERS) $(PYTEST) \
 		--numprocesses=$(AT_ONCE) --dist=worksteal --junitxml=$(LOGS)/test-python.xml
 
 # Prints a report for people, and writes the same report to a file for tests/scripts/summary.py.
@@ -166,7 +173,7 @@ test-c: tools-rust tools-c $(call tier,,tools-packages $(call dev,c)) ## the C t
 	$(WITH_SERVERS) $(C_TESTS) plain -j 6 --output-junit $(LOGS)/test-c.xml $(C_K)
 ifeq ($(K)$(TIER),all)
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh cargo rustc $(C_HOOKS)
-	tests/services/run redis $(C_TESTS) asan -j 4 --output-junit $(LOGS)/test-c-asan.xml
+	$(TESTKIT) run redis $(C_TESTS) asan -j 4 --output-junit $(LOGS)/test-c-asan.xml
 endif
 
 test-cli: tools-rust ## the tests of the command, with real servers
@@ -174,7 +181,7 @@ test-cli: tools-rust ## the tests of the command, with real servers
 	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast -- $(CARGO_K) $(RUST_SLOW)
 
 test-uniffi: $(call dev,uniffi) ## the Kotlin tests, with a real Redis
-	tests/services/run redis $(MVN_TEST) $(KOTLIN) \
+	$(TESTKIT) run redis $(MVN_TEST) $(KOTLIN) \
 		resources:testResources kotlin:test-compile@test-compile surefire:test $(MVN_K)
 
 test-languages: $(call dev,python node java c) interop ## one process of each language contends for one lock, over each server
@@ -196,7 +203,7 @@ test-packages: tools-c tools-packages $(call dev,python node java c cli uniffi) 
 	@mkdir -p $(LOGS)
 	cargo build $(LOCKED) -p fencelock-c
 	bindings/dist.sh $(DEV_OUT) target/packages-debug
-	FENCELOCK_TEST_DIST=target/packages-debug tests/services/run redis $(PYTEST) \
+	FENCELOCK_TEST_DIST=target/packages-debug $(TESTKIT) run redis $(PYTEST) \
 		tests/e2e/packages --junitxml=$(LOGS)/test-packages.xml
 
 test-examples: tools-c tools-packages $(call dev,python node java c) interop ## each example, on each backend
@@ -298,7 +305,7 @@ lint-macos: tools-rust tools-lint
 lint-python: .venv/.ready
 	$(VENV)/ruff check .
 	$(VENV)/ruff format --check .
-	$(VENV)/mypy --strict tests/scripts/summary.py tests/conformance/cases.py tests/services/servers.py \
+	$(VENV)/mypy --strict tests/scripts/summary.py tests/conformance/cases.py \
 		tests/scripts/publish.py tests/scripts/build_site.py
 	$(VENV)/mypy --strict tests/chaos/mutate.py
 	tests/chaos/mutate.py --check applies
@@ -341,14 +348,14 @@ site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with sea
 
 bench: tools-bench ## measure against targets and peers, as ratios in one run; see target/bench/report.md
 	tests/bench/run.sh
-	tests/services/run redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py
+	$(TESTKIT) run redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py
 
 # Valgrind checks the whole library, with its dependencies.
 chaos: tools-chaos tools-c $(call dev,c python node java) interop ## faults at random moments against real servers; the C tests under valgrind
 	tests/chaos/run.sh
 	$(WITH_SERVERS) $(VENV)/python tests/e2e/transactions/chaos.py
 	cargo rustc $(C_HOOKS)
-	tests/services/run redis $(C_TESTS) valgrind -j 2
+	$(TESTKIT) run redis $(C_TESTS) valgrind -j 2
 
 mutants: tools-rust ## break one rule of core at a time; a test must catch each. K selects by name
 	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')
@@ -371,6 +378,5 @@ dist-tools: .venv/.ready
 	command -v cargo-bundle-licenses >/dev/null || \
 		cargo install --quiet --locked --root target/tools cargo-bundle-licenses@5.0.0
 
-clean: ## end the test servers and remove everything that was built
-	tests/services/down
+clean: ## remove everything that was built
 	rm -rf target .venv bindings/node/node_modules bindings/node/*.node

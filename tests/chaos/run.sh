@@ -5,6 +5,6 @@
 # usage: tests/chaos/run.sh [SCENARIO [OPTION...]]     (all of them without arguments; --help lists them)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-tests/services/run all,toxiproxy \
+target/debug/testkit run all \
 	cargo run --quiet ${CI:+--locked} -p fencelock-chaos -- "${@:-all}"
 if (($# == 0)); then tests/scripts/publish.py faults <target/chaos/table.md; fi

@@ -1,4 +1,4 @@
-"""Installs packages of conda-forge on a machine without conda. tests/scripts/tools.sh calls this program.
+"""Installs packages of conda-forge for tools.sh, on a machine without conda.
 
 usage: conda.py FOLDER PACKAGE...
 """

@@ -45,7 +45,7 @@ unsigned random_below(unsigned limit) {
 static const char *server_url(const char *variable) {
     const char *url = getenv(variable);
     if (url == NULL)
-        FAIL("%s is not set: run the tests with tests/services/run", variable);
+        FAIL("%s is not set: run the tests with `testkit run`", variable);
     return url;
 }
 

@@ -219,20 +219,20 @@ slow('g7 leaving never throws UnavailableError; an explicit release does', async
   const client = await connect(url, { requestTimeout: 700 })
   const lock = client.lock(uniqueName(), { ttl: 20_000 })
   const warned = once(process, 'warning')
-  const body = () => {
-    freeze()
+  const body = async () => {
+    await freeze()
     return 7
   }
   assert.equal(await lock.using(body), 7)
-  thaw()
+  await thaw()
   const [{ name, message }] = await warned
   assert.equal(name, 'FencelockWarning')
   assert.match(message, /goes on in the background/)
 
   const lease = await lock.acquire({ timeout: HANG_TIMEOUT })
-  freeze()
+  await freeze()
   await assert.rejects(lease.release(), UnavailableError)
-  thaw()
+  await thaw()
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await lease.release() // asks the backend again
   await client.close()

@@ -6,7 +6,6 @@ import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -33,7 +32,7 @@ export function serverUrl(backend) {
   const url = process.env[variable]
   // The test fails instead of being skipped, because a run without servers must not look
   // successful.
-  assert.ok(url, `${variable} is not set: run the tests with tests/services/run`)
+  assert.ok(url, `${variable} is not set: run the tests with `testkit run``)
   return url
 }
 
@@ -165,10 +164,7 @@ export class Program {
   }
 }
 
-/**
- * Stops a process and waits until it has stopped. On a busy machine, a server could reply in
- * between.
- */
+/** Sends SIGSTOP to a process, and waits until it has stopped. */
 export function stop(process) {
   process.kill('SIGSTOP')
   const tasks = `/proc/${process.pid}/task`
@@ -176,45 +172,35 @@ export function stop(process) {
   while (!readdirSync(tasks).every((task) => state(task) === 'T'));
 }
 
-/** Starts a Redis server for one test, which may stop and flush it. */
+/** Starts a Redis server for one test, which may freeze and flush it. */
 export async function ownRedis(t) {
-  const binary = process.env.FENCELOCK_TEST_REDIS_SERVER ?? 'redis-server'
-  const port = await freePort()
-  const settings = ['--bind', '127.0.0.1', '--save', '', '--appendonly', 'no']
-  const server = spawn(binary, ['--port', `${port}`, ...settings], {
-    cwd: directory(t),
-    stdio: 'ignore',
-    detached: true,
-  })
-  const url = `redis://127.0.0.1:${port}/`
-  const redis = new Redis(url, { retryStrategy: () => 20, maxRetriesPerRequest: null })
-  redis.on('error', () => {}) // the server may not listen yet
+  const stdio = ['pipe', 'pipe', 'inherit']
+  const testkit = spawn(process.env.FENCELOCK_TEST_KIT, ['serve', 'redis'], { stdio })
+  const replies = createInterface({ input: testkit.stdout })[Symbol.asyncIterator]()
+  const { value: url } = await replies.next()
+  assert.ok(url, 'testkit could not start Redis')
+  const redis = new Redis(url, { maxRetriesPerRequest: null })
   t.after(() => {
     redis.disconnect()
-    server.kill('SIGKILL')
+    testkit.stdin.end()
   })
   await redis.ping()
+  async function request(word) {
+    testkit.stdin.write(`${word}\n`)
+    assert.equal((await replies.next()).value, 'ok')
+  }
   /** Stops the server from replying until `thaw`. */
-  const freeze = () => stop(server)
-  const thaw = () => server.kill('SIGCONT')
+  const freeze = () => request('freeze')
+  const thaw = () => request('thaw')
   async function frozen(body) {
-    freeze()
+    await freeze()
     try {
       return await body()
     } finally {
-      thaw()
+      await thaw()
     }
   }
   return { url, redis, freeze, thaw, frozen }
-}
-
-async function freePort() {
-  const probe = createServer().listen(0, '127.0.0.1')
-  await once(probe, 'listening')
-  const { port } = probe.address()
-  probe.close()
-  await once(probe, 'close')
-  return port
 }
 
 /** The root folder of the repository. */

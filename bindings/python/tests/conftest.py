@@ -53,7 +53,7 @@ def server_url(backend: str) -> str:
             pytest.skip("FENCELOCK_TEST_WITHOUT_SERVERS=1")
         # The test fails instead of being skipped, because a run without servers must not look
         # successful.
-        pytest.fail(f"{variable} is not set: run the tests with tests/services/run")
+        pytest.fail(f"{variable} is not set: run the tests with `testkit run`")
     return url
 
 
@@ -97,9 +97,9 @@ def redis_url() -> str:
 
 
 @pytest.fixture
-def own_redis(tmp_path: Path) -> Iterator[RedisServer]:
+def own_redis() -> Iterator[RedisServer]:
     """A Redis server that the test may stop."""
-    with redis_server(tmp_path) as server:
+    with redis_server() as server:
         yield server
 
 

@@ -2,14 +2,12 @@
 
 import contextlib
 import os
-import shutil
 import signal
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import IO
 
 HANG_TIMEOUT = 60.0
@@ -88,9 +86,8 @@ class Program:
                 _pipe(pipe).close()
 
 
-def freeze(process: "subprocess.Popen[str] | subprocess.Popen[bytes]") -> None:
-    """Stops a process and waits until it has stopped. On a busy machine, a server could reply in
-    between."""
+def freeze(process: "subprocess.Popen[str]") -> None:
+    """Sends SIGSTOP to a process, and waits until it has stopped."""
     process.send_signal(signal.SIGSTOP)
     # WEXITED ends this wait if the process dies. WNOWAIT leaves the process for a later wait.
     os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
@@ -109,47 +106,39 @@ def free_port() -> int:
 
 
 class RedisServer:
-    """A Redis server of one test, which may stop and flush it."""
+    """A Redis server for one test, which may freeze and flush it."""
 
-    def __init__(self, port: int, process: "subprocess.Popen[bytes]") -> None:
-        self.port = port
-        self.process = process
-        self.url = f"redis://127.0.0.1:{port}/"
+    def __init__(self, testkit: "subprocess.Popen[str]") -> None:
+        assert testkit.stdin and testkit.stdout
+        self._requests, self._replies = testkit.stdin, testkit.stdout
+        self.url = self._replies.readline().strip()
+        self.port = int(self.url.rstrip("/").rpartition(":")[2])
+
+    def _request(self, word: str) -> None:
+        print(word, file=self._requests, flush=True)
+        assert self._replies.readline() == "ok\n"
+
+    def freeze(self) -> None:
+        """Stops the server from replying until `thaw`."""
+        self._request("freeze")
+
+    def thaw(self) -> None:
+        self._request("thaw")
 
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
         """Stops the server from replying while the block runs."""
-        freeze(self.process)
+        self.freeze()
         try:
             yield
         finally:
-            self.process.send_signal(signal.SIGCONT)
+            self.thaw()
 
 
 @contextlib.contextmanager
-def redis_server(directory: Path) -> Iterator[RedisServer]:
+def redis_server() -> Iterator[RedisServer]:
     """Starts a Redis server and ends it after the block."""
-    binary = os.environ.get("FENCELOCK_TEST_REDIS_SERVER") or shutil.which("redis-server")
-    assert binary, "no redis-server: run the tests with tests/services/run"
-    port = free_port()
-    process = subprocess.Popen(
-        [binary, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"],
-        cwd=directory,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
-        start_new_session=True,
-    )
-    try:
-
-        def replies() -> bool:
-            assert process.poll() is None, "redis-server ended at once"
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
-                return True
-            return False
-
-        wait_until(replies)
-        yield RedisServer(port, process)
-    finally:
-        process.send_signal(signal.SIGCONT)
-        process.kill()
-        process.wait()
+    command = [os.environ["FENCELOCK_TEST_KIT"], "serve", "redis"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as testkit:
+        yield RedisServer(testkit)

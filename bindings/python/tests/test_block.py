@@ -1,7 +1,6 @@
 """Entering and leaving `with` blocks."""
 
 import logging
-import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,7 +8,7 @@ import pytest
 
 import fencelock
 from fencelock import Client, Lease
-from support import HANG_TIMEOUT, RedisServer, freeze
+from support import HANG_TIMEOUT, RedisServer
 
 
 class BodyError(Exception):
@@ -126,9 +125,9 @@ def test_leaving_does_not_raise_unavailable(
     client = fencelock.connect(own_redis.url, request_timeout=0.7)
     with caplog.at_level(logging.WARNING, "fencelock"):
         with client.lock(name, ttl=30):
-            freeze(own_redis.process)
+            own_redis.freeze()
         assert any("background" in record.message for record in caplog.records)
-    own_redis.process.send_signal(signal.SIGCONT)
+    own_redis.thaw()
     # The release continued, so the lock is free long before its ttl.
     client.lock(name).acquire(timeout=HANG_TIMEOUT).release()
     client.close()

@@ -108,7 +108,7 @@ fn clients_in_the_child_are_refused_at_once(url: &str) {
 /// Returns the URL of a shared server of `make test-core`.
 fn server(variable: &str, service: &str) -> String {
     std::env::var(variable).unwrap_or_else(|_| {
-        panic!("{variable} is not set; `make test-core` sets it, as does `tests/services/run {service} COMMAND`")
+        panic!("{variable} is not set; `make test-core` sets it, as does `testkit run {service} COMMAND`")
     })
 }
 

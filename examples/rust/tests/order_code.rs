@@ -46,7 +46,7 @@ impl Run {
 fn server(backend: &str) -> String {
     let variable = format!("FENCELOCK_TEST_{backend}_URL");
     std::env::var(&variable).unwrap_or_else(|_| {
-        panic!("{variable} is not set; `make test-examples` starts a server and sets it, as does `tests/services/run all COMMAND`")
+        panic!("{variable} is not set; `make test-examples` starts a server and sets it, as does `testkit run all COMMAND`")
     })
 }
 

@@ -29,7 +29,7 @@ NAMES = re.compile(r"\b(product[/:-]123|orders/42|nightly|report|shop)\b")
 def server(kind: str) -> str:
     variable = f"FENCELOCK_TEST_{kind.upper()}_URL"
     if variable not in os.environ:
-        raise AssertionError(f"{variable} is not set: run the tests with tests/services/run")
+        raise AssertionError(f"{variable} is not set: run the tests with `testkit run`")
     return os.environ[variable]
 
 

@@ -1,6 +1,6 @@
 """Sells out products while buyers are paused and killed, and while Redis loses its data.
 
-usage: tests/services/run redis,postgresql,mariadb python tests/e2e/transactions/chaos.py [MINUTES]
+usage: testkit run redis,postgresql,mariadb python tests/e2e/transactions/chaos.py [MINUTES]
 
 Fails unless every round sells out, and each safe way sells every unit exactly once. A run that
 passes rewrites the published tables. The buyers' error messages are in target/chaos/buyers.log.

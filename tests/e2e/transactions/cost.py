@@ -1,6 +1,6 @@
 """Measures the fence next to the database's own locks, and rewrites the published table.
 
-usage: tests/services/run redis,postgresql python tests/e2e/transactions/cost.py
+usage: testkit run redis,postgresql python tests/e2e/transactions/cost.py
 
 Several instances of a service sell one product. In each instance, the buyers share a connection
 pool with a bystander that needs no lock. The ways take turns, and each figure is a median of turns.

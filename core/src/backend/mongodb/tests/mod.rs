@@ -246,9 +246,7 @@ impl Drop for Fixture {
 
 fn url(variable: &str) -> String {
     std::env::var(variable).unwrap_or_else(|_| {
-        panic!(
-            "{variable} is not set; `tests/services/up mongodb` starts the servers and prints it"
-        )
+        panic!("{variable} is not set; run the tests with `testkit run mongodb`")
     })
 }
 

@@ -23,7 +23,7 @@ const SERVICES: [(&str, StartFn); 5] = [
 
 /// The running servers of one service. Dropping it ends them.
 pub(crate) struct Service {
-    /// The environment variables through which tests find the servers.
+    /// The environment variables through which tests find the servers and their programs.
     pub(crate) variables: Vec<(&'static str, String)>,
     pub(crate) _servers: Box<dyn Send>,
 }
@@ -76,6 +76,7 @@ fn redis() -> Service {
     let variables = vec![
         ("FENCELOCK_TEST_REDIS_URL", server.url()),
         ("FENCELOCK_TEST_REDIS_UNIX_URL", server.unix_url()),
+        (programs::REDIS_SERVER, programs::redis_server()),
     ];
     Service { variables, _servers: Box::new(server) }
 }
@@ -94,6 +95,7 @@ fn mongodb() -> Service {
     let variables = vec![
         ("FENCELOCK_TEST_MONGODB_URL", url),
         ("FENCELOCK_TEST_MONGODB_STANDALONE_URL", standalone.url()),
+        (programs::MONGOD, programs::mongod()),
     ];
     Service { variables, _servers: Box::new((set, standalone)) }
 }
@@ -107,7 +109,6 @@ fn zookeeper() -> Service {
     let ensemble = ZooKeeperEnsemble::start_stable(members());
     let variables = vec![
         ("FENCELOCK_TEST_ZOOKEEPER_URL", ensemble.url()),
-        // Some tests run ZooKeeper's own Java client.
         (programs::JAVA, programs::java()),
         (programs::ZOOKEEPER_CLASSPATH, programs::zookeeper_classpath()),
     ];

@@ -250,7 +250,7 @@ class ClientTest {
     @Test
     @Tag("slow")
     void g10ABlackHoleDoesNotHoldUpTryLock() throws Exception {
-        try (RedisServer server = new RedisServer(directory);
+        try (RedisServer server = new RedisServer();
                 Fencelock client = Fencelock.connect(server.url)) {
             NamedLock lock = client.lock("a");
             lock.lock();
@@ -278,7 +278,7 @@ class ClientTest {
     @Tag("slow")
     void g2AFrozenServerMeansLostByTheDeadline() throws Exception {
         LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(500));
-        try (RedisServer server = new RedisServer(directory);
+        try (RedisServer server = new RedisServer();
                 Fencelock client = Fencelock.connect(server.url)) {
             RustLock lease = client.lock("a", shortly).acquire();
             server.freeze();

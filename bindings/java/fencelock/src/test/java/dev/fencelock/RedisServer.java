@@ -1,64 +1,49 @@
 package dev.fencelock;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.BufferedInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Path;
 
 /** A Redis server for a single test, which can stop it. It also sends single commands. */
 final class RedisServer implements AutoCloseable {
     final String url;
-    private final Process process;
+    private final Process testkit;
 
-    RedisServer(Path directory) throws Exception {
-        String given = System.getenv("FENCELOCK_TEST_REDIS_SERVER");
-        String binary = given == null || given.isEmpty() ? "redis-server" : given;
-        int port = freePort();
-        process =
-                new ProcessBuilder(
-                                binary, "--port", Integer.toString(port), "--bind", "127.0.0.1",
-                                "--save", "", "--appendonly", "no")
-                        .directory(directory.toFile())
-                        .redirectOutput(ProcessBuilder.Redirect.DISCARD)
+    RedisServer() throws IOException {
+        testkit =
+                new ProcessBuilder(System.getenv("FENCELOCK_TEST_KIT"), "serve", "redis")
+                        .redirectError(ProcessBuilder.Redirect.INHERIT)
                         .start();
-        url = "redis://127.0.0.1:" + port + "/";
-        Support.until(
-                () -> {
-                    assertTrue(process.isAlive(), "redis-server ended at once");
-                    try (Socket socket = new Socket(InetAddress.getLoopbackAddress(), port)) {
-                        return socket.isConnected();
-                    } catch (IOException notYet) {
-                        return false;
-                    }
-                });
+        url = testkit.inputReader().readLine();
+        assertNotNull(url, "testkit could not start Redis");
     }
 
-    static int freePort() throws IOException {
-        try (ServerSocket probe = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            return probe.getLocalPort();
-        }
+    /** Stops the server from replying until {@link #thaw}. */
+    void freeze() throws IOException {
+        request("freeze");
     }
 
-    /** Freezes the server, which then answers no more requests. */
-    void freeze() throws Exception {
-        Support.signal(process, "STOP");
+    void thaw() throws IOException {
+        request("thaw");
     }
 
-    void thaw() throws Exception {
-        Support.signal(process, "CONT");
+    private void request(String word) throws IOException {
+        testkit.outputWriter().append(word + "\n").flush();
+        assertEquals("ok", testkit.inputReader().readLine());
     }
 
     @Override
     public void close() throws Exception {
-        process.destroyForcibly().waitFor();
+        testkit.getOutputStream().close();
+        testkit.waitFor();
     }
 
     /** Sends one command, and returns the raw answer. */

@@ -61,7 +61,7 @@ final class Support {
     static String server(String backend) {
         String variable = "FENCELOCK_TEST_" + backend.toUpperCase() + "_URL";
         String url = System.getenv(variable);
-        assertTrue(url != null && !url.isEmpty(), variable + " is not set: tests/services/run all …");
+        assertTrue(url != null && !url.isEmpty(), variable + " is not set: testkit run all …");
         return url;
     }
 

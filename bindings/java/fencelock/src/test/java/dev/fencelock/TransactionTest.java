@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
-import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
@@ -19,7 +18,6 @@ import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -475,9 +473,9 @@ class TransactionTest {
 
     @Test
     @Tag("slow")
-    void aLockServerThatHangsAfterTheCommitHoldsNobodyUp(@TempDir Path directory) throws Exception {
+    void aLockServerThatHangsAfterTheCommitHoldsNobodyUp() throws Exception {
         DataSource source = open("postgresql");
-        try (RedisServer server = new RedisServer(directory);
+        try (RedisServer server = new RedisServer();
                 Fencelock redis = Fencelock.connect(server.url + "?fl.request_timeout_ms=20000")) {
             long start = System.nanoTime();
             redis.lock("product/1")

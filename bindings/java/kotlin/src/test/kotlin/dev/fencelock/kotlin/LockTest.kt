@@ -377,7 +377,7 @@ class LockTest {
      */
     @Test
     fun withLockNeverFailsForASilentServer() = test {
-        RedisServer(directory).started().use { server ->
+        RedisServer().use { server ->
             val client = Fencelock.connect(server.url, requestTimeout = 700.milliseconds)
             val released = client.lock("released").acquire()
             val closed = client.lock("closed").acquire()

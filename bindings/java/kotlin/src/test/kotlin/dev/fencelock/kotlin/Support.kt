@@ -3,8 +3,6 @@ package dev.fencelock.kotlin
 import java.io.BufferedInputStream
 import java.io.ByteArrayOutputStream
 import java.io.File
-import java.net.InetAddress
-import java.net.ServerSocket
 import java.net.Socket
 import java.net.URI
 import java.nio.file.Path
@@ -33,7 +31,7 @@ internal val BACKENDS = listOf("memory", "file", "redis")
 internal fun server(backend: String): String {
     val variable = "FENCELOCK_TEST_${backend.uppercase()}_URL"
     val url = System.getenv(variable)
-    assertTrue(!url.isNullOrEmpty()) { "$variable is not set: tests/services/run all …" }
+    assertTrue(!url.isNullOrEmpty()) { "$variable is not set: testkit run all …" }
     return url
 }
 
@@ -113,41 +111,20 @@ internal fun redis(url: String, vararg words: String): String {
 }
 
 /** A Redis server for a single test, which can stop it. */
-internal class RedisServer(directory: Path) : AutoCloseable {
-    private val port = ServerSocket(0, 1, InetAddress.getLoopbackAddress()).use { it.localPort }
-    val url = "redis://127.0.0.1:$port/"
-    private val process: Process
+internal class RedisServer : AutoCloseable {
+    private val testkit = ProcessBuilder(System.getenv("FENCELOCK_TEST_KIT"), "serve", "redis")
+        .redirectError(ProcessBuilder.Redirect.INHERIT).start()
+    val url: String = testkit.inputReader().readLine()
 
-    init {
-        val given = System.getenv("FENCELOCK_TEST_REDIS_SERVER")
-        val binary = if (given.isNullOrEmpty()) "redis-server" else given
-        process = ProcessBuilder(
-            binary, "--port", "$port", "--bind", "127.0.0.1", "--save", "", "--appendonly", "no",
-        ).directory(directory.toFile()).redirectOutput(ProcessBuilder.Redirect.DISCARD).start()
-    }
-
-    suspend fun started() = apply {
-        until {
-            assertTrue(process.isAlive, "redis-server ended at once")
-            runCatching { Socket(InetAddress.getLoopbackAddress(), port).close() }.isSuccess
-        }
-    }
-
-    /**
-     * Freezes the server, and waits until it has stopped. On a busy machine, it could otherwise
-     * still answer.
-     */
+    /** Stops the server from replying. */
     fun freeze() {
-        assertEquals(0, ProcessBuilder("kill", "-STOP", "${process.pid()}").start().waitFor())
-        while (!hasStopped()) Thread.onSpinWait()
-    }
-
-    private fun hasStopped() = File("/proc/${process.pid()}/task").listFiles()!!.all { task ->
-        File(task, "stat").readText().substringAfterLast(") ").startsWith("T")
+        testkit.outputWriter().append("freeze\n").flush()
+        assertEquals("ok", testkit.inputReader().readLine())
     }
 
     override fun close() {
-        process.destroyForcibly().waitFor()
+        testkit.outputStream.close()
+        testkit.waitFor()
     }
 }
 
