@@ -1,4 +1,4 @@
-//! The errors of Redis and of its driver, explained to the users of locks.
+//! Errors of Redis and its driver, and their translation into fencelock's errors.
 
 use std::fmt;
 use std::io;
@@ -7,49 +7,49 @@ use std::time::Duration;
 
 use redis::{ConnectionAddr, ErrorKind as RedisKind, RedisError};
 
-use super::topology::deployment::{Deployment, Kind};
+use super::topology::deployment::{Deployment, DeploymentKind};
 use crate::error::{Error, ErrorKind};
 
-/// The reason for a missing reply, or an error reply.
+/// The reason why a request failed: no reply came, or the server sent an error.
 #[derive(Clone, Debug)]
-pub(crate) enum Fault {
+pub(crate) enum RequestError {
     /// An error of the server or the driver.
     Redis(RedisError),
     /// The server closed a connection without TLS before it sent anything.
-    HungUp(RedisError),
+    ClosedByServer(RedisError),
     /// One side does not accept the other's certificate.
     Certificate(Arc<str>),
     /// The TLS handshake failed for another reason.
-    NoTls(Arc<str>),
-    /// The sentinels don't lead to the primary.
-    Sentinel { refused: bool, text: Arc<str> },
+    TlsHandshake(Arc<str>),
+    /// The sentinels can't tell where the primary is.
+    Sentinel { is_auth_failure: bool, text: Arc<str> },
     /// The sentinels name different primaries, as they do for a moment in each failover.
-    Disputed,
+    SentinelsDisagree,
     /// No node of the cluster has the lock's slot.
-    NoNode,
-    /// A server didn't answer within the time limit of one attempt to connect.
-    Late(Duration),
+    NoNodeForSlot,
+    /// A server didn't reply within the time limit of one attempt to connect.
+    TimedOut(Duration),
     /// The server did the write, but too few replicas acknowledged it.
-    Unacknowledged { replicas: u32, within_ms: u64 },
+    Unacknowledged { replicas: u32, timeout_ms: u64 },
     /// The client is closed.
     Closed,
-    /// The runtime of the attempt to connect has ended.
-    Interrupted,
+    /// The runtime that was connecting has shut down.
+    RuntimeShutDown,
 }
 
-impl From<RedisError> for Fault {
+impl From<RedisError> for RequestError {
     fn from(error: RedisError) -> Self {
-        Fault::Redis(error)
+        RequestError::Redis(error)
     }
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> Self {
-        Fault::Redis(error.into())
+        RequestError::Redis(error.into())
     }
 }
 
-/// The node that a cluster node names instead of itself.
+/// A cluster node's reply that sends the request to another node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Redirection {
     /// The slot has moved permanently.
@@ -58,59 +58,61 @@ pub(crate) enum Redirection {
     Ask(String, u16),
 }
 
-impl Fault {
+impl RequestError {
     /// Returns a one-line description without any part of the URL.
     pub(crate) fn text(&self) -> String {
         match self {
-            Fault::Redis(error) | Fault::HungUp(error) => text(error),
-            Fault::Certificate(text) | Fault::NoTls(text) | Fault::Sentinel { text, .. } => {
-                text.to_string()
-            }
-            Fault::Disputed => {
+            RequestError::Redis(error) | RequestError::ClosedByServer(error) => describe(error),
+            RequestError::Certificate(text)
+            | RequestError::TlsHandshake(text)
+            | RequestError::Sentinel { text, .. } => text.to_string(),
+            RequestError::SentinelsDisagree => {
                 "the sentinels name different primaries, and none has a majority".to_owned()
             }
-            Fault::NoNode => "no node of the cluster serves this name now".to_owned(),
-            Fault::Late(limit) => format!("no answer within {} ms", limit.as_millis()),
-            Fault::Unacknowledged { replicas, within_ms } => format!(
-                "{replicas} {} did not acknowledge within {within_ms} ms",
+            RequestError::NoNodeForSlot => "no node of the cluster serves this name now".to_owned(),
+            RequestError::TimedOut(limit) => format!("no reply within {} ms", limit.as_millis()),
+            RequestError::Unacknowledged { replicas, timeout_ms } => format!(
+                "{replicas} {} did not acknowledge within {timeout_ms} ms",
                 if *replicas == 1 { "replica" } else { "replicas" }
             ),
-            Fault::Closed => "the client is closed".to_owned(),
-            Fault::Interrupted => "connecting ended with the runtime that it began in".to_owned(),
+            RequestError::Closed => "the client is closed".to_owned(),
+            RequestError::RuntimeShutDown => {
+                "the runtime shut down while the client was connecting".to_owned()
+            }
         }
     }
 
-    /// Returns the same fault. If a sentinel rejected the credentials, the new text names the
-    /// sentinel options.
-    pub(crate) fn of_sentinel(self) -> Self {
-        let refused = matches!(&self, Fault::Redis(error)
+    /// Adds a hint at the sentinel options if a sentinel rejected the credentials. Other errors
+    /// stay unchanged.
+    pub(crate) fn with_sentinel_hint(self) -> Self {
+        let is_auth_failure = matches!(&self, RequestError::Redis(error)
             if matches!(code(error), "AUTH" | "NOAUTH" | "WRONGPASS" | "NOPERM"));
-        if refused {
+        if is_auth_failure {
             let text = format!(
-                "a sentinel refused us ({}); credentials for the sentinels are fl.sentinel_user and fl.sentinel_password",
+                "a sentinel rejected the client ({}); credentials for the sentinels are fl.sentinel_user and fl.sentinel_password",
                 self.text()
             );
-            return Fault::Sentinel { refused, text: text.into() };
+            return RequestError::Sentinel { is_auth_failure, text: text.into() };
         }
         self
     }
 
     /// Returns true if the server is a replica, with or without its primary.
-    pub(crate) fn is_of_a_replica(&self) -> bool {
-        matches!(self, Fault::Redis(error) if matches!(code(error), "READONLY" | "MASTERDOWN"))
+    pub(crate) fn is_from_replica(&self) -> bool {
+        matches!(self, RequestError::Redis(error) if matches!(code(error), "READONLY" | "MASTERDOWN"))
     }
 
-    /// Returns true if there was no usable answer, so that the server may be dead.
-    pub(crate) fn is_silence(&self) -> bool {
+    /// Returns true if the server sent no usable reply, and so may be dead.
+    pub(crate) fn suggests_dead_server(&self) -> bool {
         match self {
-            Fault::Redis(error) => {
+            RequestError::Redis(error) => {
                 matches!(code(error), "IO" | "PARSE" | "CLUSTERDOWN" | "READONLY")
             }
-            Fault::HungUp(_)
-            | Fault::NoTls(_)
-            | Fault::Certificate(_)
-            | Fault::NoNode
-            | Fault::Late(_) => true,
+            RequestError::ClosedByServer(_)
+            | RequestError::TlsHandshake(_)
+            | RequestError::Certificate(_)
+            | RequestError::NoNodeForSlot
+            | RequestError::TimedOut(_) => true,
             _ => false,
         }
     }
@@ -118,14 +120,15 @@ impl Fault {
     /// Returns true if the server is down or starting, and nothing points to a wrong setting.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
-            Fault::Redis(error) => code(error) == "IO",
-            other => matches!(other, Fault::NoNode | Fault::Late(_)),
+            RequestError::Redis(error) => code(error) == "IO",
+            other => matches!(other, RequestError::NoNodeForSlot | RequestError::TimedOut(_)),
         }
     }
 
-    /// Returns the node to ask instead. An empty host means the host of the answering node.
+    /// Returns the redirection in this error, if any. An empty host means the host of the
+    /// redirecting node.
     pub(crate) fn redirection(&self) -> Option<Redirection> {
-        let Fault::Redis(error) = self else {
+        let RequestError::Redis(error) = self else {
             return None;
         };
         let moved = match error.code() {
@@ -139,108 +142,111 @@ impl Fault {
         Some(if moved { Redirection::Moved(host, port) } else { Redirection::Ask(host, port) })
     }
 
-    /// Returns true if another attempt may succeed at once. The server did nothing, because it
-    /// doesn't know the script or is a replica. The next attempt connects to the new primary.
-    pub(crate) fn calls_for_another_attempt(&self) -> bool {
-        matches!(self, Fault::Redis(error) if matches!(code(error), "NOSCRIPT" | "READONLY"))
+    /// Returns true if an immediate retry is safe and may succeed. The server did nothing, because
+    /// it doesn't know the script or is a replica. After a replica's error, the retry connects to
+    /// the new primary.
+    pub(crate) fn is_retryable(&self) -> bool {
+        matches!(self, RequestError::Redis(error) if matches!(code(error), "NOSCRIPT" | "READONLY"))
     }
 
-    /// Returns true if the key has another type.
+    /// Returns true if the key has the wrong Redis type (`WRONGTYPE`).
     pub(crate) fn is_wrong_type(&self) -> bool {
-        matches!(self, Fault::Redis(error) if code(error) == "WRONGTYPE")
+        matches!(self, RequestError::Redis(error) if code(error) == "WRONGTYPE")
     }
 
-    /// Returns true if the server rejected only this command or key, not all of them.
-    pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self, Fault::Redis(error) if code(error) == "NOPERM")
+    /// Returns true if the user lacks the permission for this command or key (`NOPERM`).
+    pub(crate) fn is_permission_denied(&self) -> bool {
+        matches!(self, RequestError::Redis(error) if code(error) == "NOPERM")
     }
 }
 
 /// The name of a server or deployment, for error messages. It shows the address, but never a
 /// password.
 #[derive(Clone)]
-pub(crate) struct Server {
+pub(crate) struct ServerName {
     name: Arc<str>,
-    kind: Kind,
+    kind: DeploymentKind,
 }
 
-impl Server {
-    /// Describes one server of a quorum.
-    pub(crate) fn of_quorum(address: &ConnectionAddr) -> Self {
-        Server { name: format!("Redis at {address}").into(), kind: Kind::Single }
+impl ServerName {
+    /// Returns the name of one server of a quorum.
+    pub(crate) fn of_quorum_node(address: &ConnectionAddr) -> Self {
+        ServerName { name: format!("Redis at {address}").into(), kind: DeploymentKind::Single }
     }
 
     pub(crate) fn new(deployment: &Deployment) -> Self {
-        let at: Vec<_> = deployment.addresses.iter().map(ToString::to_string).collect();
-        let at = at.join(", ");
+        let addresses: Vec<_> = deployment.addresses.iter().map(ToString::to_string).collect();
+        let addresses = addresses.join(", ");
         let name = match &deployment.kind {
-            Kind::Single => format!("Redis at {at}"),
-            Kind::Cluster => format!("Redis Cluster at {at}"),
-            Kind::Sentinel(service) => format!("Redis {service:?} of the sentinels at {at}"),
-            Kind::Quorum => format!("the quorum of Redis servers at {at}"),
+            DeploymentKind::Single => format!("Redis at {addresses}"),
+            DeploymentKind::Cluster => format!("Redis Cluster at {addresses}"),
+            DeploymentKind::Sentinel(service) => {
+                format!("Redis {service:?} of the sentinels at {addresses}")
+            }
+            DeploymentKind::Quorum => format!("the quorum of Redis servers at {addresses}"),
         };
-        Server { name: name.into(), kind: deployment.kind.clone() }
+        ServerName { name: name.into(), kind: deployment.kind.clone() }
     }
 
-    /// Returns the error for a request that got no reply or an error reply.
-    pub(crate) fn explain(&self, fault: &Fault) -> Error {
-        let text = || fault.text();
-        match fault {
-            Fault::Redis(error) => self.explain_redis(error).with_source(error.clone()),
-            Fault::HungUp(error) => self
+    /// Translates a request's error into an error that tells the user what happened and what to do.
+    pub(crate) fn explain(&self, error: &RequestError) -> Error {
+        let text = || error.text();
+        match error {
+            RequestError::Redis(error) => self.explain_redis(error).with_source(error.clone()),
+            RequestError::ClosedByServer(error) => self
                 .unavailable(&format!(
                     "closed the connection at once ({}); if it expects TLS, the URL begins with rediss",
                     text()
                 ))
                 .with_source(error.clone()),
-            Fault::Certificate(text) => {
+            RequestError::Certificate(text) => {
                 Error::new(ErrorKind::AuthFailed, format!("the TLS handshake with {self} failed: {text}"))
             }
-            Fault::NoTls(text) => self.unavailable(&format!(
+            RequestError::TlsHandshake(text) => self.unavailable(&format!(
                 "failed the TLS handshake: {text}; for a server without TLS, the URL begins with redis"
             )),
-            Fault::Sentinel { refused: true, text } => {
+            RequestError::Sentinel { is_auth_failure: true, text } => {
                 Error::new(ErrorKind::AuthFailed, format!("{self}: {text}"))
             }
-            Fault::Sentinel { text, .. } => self.unavailable(&format!("cannot be found: {text}")),
-            Fault::Disputed => self.unavailable(&format!("cannot be found: {}", text())),
-            Fault::NoNode => self.unavailable("has no node that serves this name now"),
-            Fault::Late(_) => self.unavailable(&format!("cannot be reached: {}", text())),
-            Fault::Unacknowledged { .. } => Error::unavailable(format!("{}: {self}", text())),
-            Fault::Closed => Error::closed(),
-            Fault::Interrupted => self.unavailable(&text()),
+            RequestError::Sentinel { text, .. } => self.unavailable(&format!("cannot be found: {text}")),
+            RequestError::SentinelsDisagree => self.unavailable(&format!("cannot be found: {}", text())),
+            RequestError::NoNodeForSlot => self.unavailable("has no node that serves this name now"),
+            RequestError::TimedOut(_) => self.unavailable(&format!("cannot be reached: {}", text())),
+            RequestError::Unacknowledged { .. } => Error::unavailable(format!("{}: {self}", text())),
+            RequestError::Closed => Error::closed(),
+            RequestError::RuntimeShutDown => self.unavailable(&text()),
         }
     }
 
     fn explain_redis(&self, error: &RedisError) -> Error {
-        let text = text(error);
-        let refused =
+        let text = describe(error);
+        let auth_failed =
             |what: &str| Error::new(ErrorKind::AuthFailed, format!("{self} {what} ({text})"));
         match code(error) {
             "WRONGTYPE" => Error::new(
                 ErrorKind::Conflict,
-                "a key of another type stands where the lock should be; it was left untouched",
+                "the lock's key has another Redis type; it was left untouched",
             ),
-            "NOAUTH" => refused("asks for a password; give it in the URL"),
-            "WRONGPASS" => refused("refused the user name or password"),
-            "DENIED" => refused("is in protected mode and refuses other hosts"),
-            "NOPERM" => refused("refuses this user a right that locks need"),
-            "READONLY" if self.kind == Kind::Single => {
+            "NOAUTH" => auth_failed("asks for a password; give it in the URL"),
+            "WRONGPASS" => auth_failed("rejected the user name or password"),
+            "DENIED" => auth_failed("is in protected mode and rejects other hosts"),
+            "NOPERM" => auth_failed("denies this user a permission that locks need"),
+            "READONLY" if self.kind == DeploymentKind::Single => {
                 self.unavailable("is a read-only replica; locks need the primary").permanent()
             }
             "READONLY" => self.demoted(),
             "OOM" => self
-                .unavailable("is out of memory and refuses writes (maxmemory, noeviction)")
+                .unavailable("is out of memory and rejects writes (maxmemory, noeviction)")
                 .permanent(),
             "MISCONF" => self
-                .unavailable("refuses writes because it cannot save its data to disk")
+                .unavailable("rejects writes because it cannot save its data to disk")
                 .permanent(),
-            "NOREPLICAS" => self.unavailable("refuses writes because too few replicas follow it"),
+            "NOREPLICAS" => self.unavailable("rejects writes because too few replicas follow it"),
             "LOADING" => self.unavailable("is still loading its data"),
             "BUSY" => self.unavailable("is busy with a script"),
             "MASTERDOWN" => self.unavailable("has lost its primary"),
             "CLUSTERDOWN" | "TRYAGAIN" => self.unavailable("belongs to a cluster that is not up"),
-            "MOVED" | "ASK" if self.kind == Kind::Cluster => {
+            "MOVED" | "ASK" if self.kind == DeploymentKind::Cluster => {
                 self.unavailable("is moving this name to another node")
             }
             "MOVED" | "ASK" | "CROSSSLOT" => Error::new(
@@ -259,23 +265,23 @@ impl Server {
             ),
             "AUTH" => Error::new(
                 ErrorKind::AuthFailed,
-                format!("{self} refused the user name or password"),
+                format!("{self} rejected the user name or password"),
             ),
             "IO" => self.unavailable(&format!("cannot be reached: {text}")),
             "PARSE" => self.unavailable(
                 "does not speak the Redis protocol; if it expects TLS, the URL begins with rediss",
             ),
             _ if error.to_string().contains("switch database") => {
-                Error::invalid(format!("{self} refused the database number of the URL ({text})"))
+                Error::invalid(format!("{self} rejected the database number of the URL ({text})"))
             }
             _ if text.contains("max number of clients") => {
                 self.unavailable("has no room for another connection (maxclients)")
             }
-            _ => self.unavailable(&format!("answered with an error: {text}")).permanent(),
+            _ => self.unavailable(&format!("replied with an error: {text}")).permanent(),
         }
     }
 
-    /// Returns the error for the time until the new primary can be reached.
+    /// Returns the error for a primary that has become a replica.
     pub(crate) fn demoted(&self) -> Error {
         self.unavailable("has become a replica; fencelock is looking for the new primary")
     }
@@ -284,13 +290,13 @@ impl Server {
         Error::unavailable(format!("{self} {what}"))
     }
 
-    /// Returns the error for an answer that no version of the scripts gives.
-    pub(crate) fn unexpected(&self, what: &str) -> Error {
-        Error::new(ErrorKind::Internal, format!("{self} gave an unexpected answer to {what}"))
+    /// Returns the error for a reply that no version of the scripts gives.
+    pub(crate) fn unexpected_reply(&self, what: &str) -> Error {
+        Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply to {what}"))
     }
 }
 
-impl fmt::Display for Server {
+impl fmt::Display for ServerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
@@ -298,14 +304,14 @@ impl fmt::Display for Server {
 
 /// Returns true if the text reports a missing permission. Redis 6 gives no error code for it inside
 /// a script.
-pub(crate) fn is_missing_right(text: &str) -> bool {
+pub(crate) fn mentions_missing_permission(text: &str) -> bool {
     ["NOPERM", "ACL failure", "has no permissions", "user executing the script can't"]
         .iter()
-        .any(|known| text.contains(known))
+        .any(|pattern| text.contains(pattern))
 }
 
-/// Returns the code of an error. Redis before version 7 wraps an error inside a script in
-/// `ERR Error running script …`.
+/// Returns the code of an error. Redis before version 7 wraps an error inside a script in `ERR
+/// Error running script …`.
 fn code(error: &RedisError) -> &str {
     match error.kind() {
         RedisKind::Io => return "IO",
@@ -318,7 +324,7 @@ fn code(error: &RedisError) -> &str {
         return code;
     }
     let text = error.detail().unwrap_or("");
-    if is_missing_right(text) {
+    if mentions_missing_permission(text) {
         return "NOPERM";
     }
     if text.contains("nknown command") || text.contains("nknown Redis command") {
@@ -329,12 +335,12 @@ fn code(error: &RedisError) -> &str {
     }
     ["WRONGTYPE", "READONLY", "OOM", "MISCONF", "NOREPLICAS", "LOADING", "MASTERDOWN"]
         .into_iter()
-        .find(|known| text.contains(known))
+        .find(|pattern| text.contains(pattern))
         .unwrap_or(code)
 }
 
 /// Returns a one-line description of the error.
-fn text(error: &RedisError) -> String {
+fn describe(error: &RedisError) -> String {
     match (error.code(), error.detail()) {
         (Some(code), Some(detail)) => format!("{code} {detail}"),
         (Some(code), None) => code.to_owned(),

@@ -4,24 +4,24 @@ use std::collections::HashMap;
 
 use redis::{Cmd, Value, cmd, from_redis_value};
 
-use super::transport::manager::Link;
-use super::{Route, Shared};
+use super::transport::manager::ConnectionManager;
+use super::{RedisInner, Route};
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
 /// The difference in microseconds below which two clocks count as equal.
-const NEARLY: u64 = 500_000;
+const CLOCK_TOLERANCE_MICROS: u64 = 500_000;
 
-/// The fields of an answer to `INFO`.
-struct Facts(HashMap<String, String>);
+/// The fields of a reply to `INFO`.
+struct ServerInfo(HashMap<String, String>);
 
-impl Facts {
+impl ServerInfo {
     /// Parses the lines of `INFO`.
-    fn of_info(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let fields = text.lines().filter_map(|line| line.trim_end().split_once(':'));
-        Facts(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        ServerInfo(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     fn text(&self, field: &str) -> &str {
@@ -33,34 +33,32 @@ impl Facts {
     }
 }
 
-impl Shared {
+impl RedisInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let mut all = Vec::new();
-        for link in self.links().await? {
-            let facts = self.facts(&link).await?;
-            // Managed servers reject this command.
+        for manager in self.managers().await? {
+            let info = self.server_info(&manager).await?;
+            // Managed servers reject CONFIG, so this ignores errors.
             let mut config: Cmd = cmd("CONFIG");
             config.arg("GET").arg("appendfsync");
-            let fsync = link.send(&config).await.ok();
+            let fsync = manager.send(&config).await.ok();
             let fsync = fsync.and_then(|reply| from_redis_value::<Vec<String>>(reply).ok());
-            all.push(restart(&facts, fsync.and_then(|pair| pair.get(1).cloned())));
-            all.push(memory(&facts));
-            all.push(self.failover(&facts));
+            all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned())));
+            all.push(memory_guarantee(&info));
+            all.push(self.failover_guarantee(&info));
             let time =
-                link.send(&cmd("TIME")).await.map_err(|fault| self.server.explain(&fault))?;
-            all.extend(
-                from_redis_value::<(u64, u64)>(time)
-                    .ok()
-                    .map(|(seconds, micros)| clock(seconds * 1_000_000 + micros, unix_micros())),
-            );
+                manager.send(&cmd("TIME")).await.map_err(|error| self.server.explain(&error))?;
+            all.extend(from_redis_value::<(u64, u64)>(time).ok().map(|(seconds, micros)| {
+                clock_guarantee(seconds * 1_000_000 + micros, unix_micros())
+            }));
         }
         Ok(Guarantee::worst(all))
     }
 
-    /// Returns the eviction setting if it deletes held locks.
+    /// Returns the memory guarantee if a server's eviction policy can delete held locks.
     pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
-        for link in self.links().await? {
-            let memory = memory(&self.facts(&link).await?);
+        for manager in self.managers().await? {
+            let memory = memory_guarantee(&self.server_info(&manager).await?);
             if memory.safety == Safety::Risk {
                 return Ok(Some(memory));
             }
@@ -68,30 +66,30 @@ impl Shared {
         Ok(None)
     }
 
-    /// Returns a link to each server that stores locks.
-    pub(super) async fn links(&self) -> Result<Vec<Link>> {
+    /// Returns a connection to each server that stores locks.
+    pub(super) async fn managers(&self) -> Result<Vec<ConnectionManager>> {
         match &self.route {
-            Route::One(link) => Ok(vec![link.clone()]),
+            Route::Single(manager) => Ok(vec![manager.clone()]),
             Route::Cluster(cluster) => {
-                let masters = cluster.masters().await;
-                let masters = masters.map_err(|fault| self.server.explain(&fault))?;
-                Ok(masters.into_iter().map(|(link, _)| link).collect())
+                let primaries = cluster.primaries().await;
+                let primaries = primaries.map_err(|error| self.server.explain(&error))?;
+                Ok(primaries.into_iter().map(|(manager, _)| manager).collect())
             }
         }
     }
 
-    async fn facts(&self, link: &Link) -> Result<Facts> {
-        match link.send(&cmd("INFO")).await.map_err(|fault| self.server.explain(&fault))? {
-            Value::BulkString(text) => Ok(Facts::of_info(&String::from_utf8_lossy(&text))),
-            Value::VerbatimString { text, .. } => Ok(Facts::of_info(&text)),
-            _ => Err(self.server.unexpected("INFO")),
+    async fn server_info(&self, manager: &ConnectionManager) -> Result<ServerInfo> {
+        match manager.send(&cmd("INFO")).await.map_err(|error| self.server.explain(&error))? {
+            Value::BulkString(text) => Ok(ServerInfo::parse(&String::from_utf8_lossy(&text))),
+            Value::VerbatimString { text, .. } => Ok(ServerInfo::parse(&text)),
+            _ => Err(self.server.unexpected_reply("INFO")),
         }
     }
 
-    fn failover(&self, facts: &Facts) -> Guarantee {
-        let (replicas, asked) = (facts.number("connected_slaves"), u64::from(self.replicas));
+    fn failover_guarantee(&self, info: &ServerInfo) -> Guarantee {
+        let (replicas, required) = (info.number("connected_slaves"), u64::from(self.replicas));
         let new = |safety, text: String| Guarantee::new("failover", safety, text);
-        match asked {
+        match required {
             0 if replicas == 0 => new(
                 Safety::Safe,
                 "There is no replica to fail over to. While the server is down, no lock can be acquired.".into(),
@@ -101,22 +99,22 @@ impl Shared {
                 "A failover can forget the newest locks, because a lock doesn't wait for the replicas.".into(),
             )
             .remedy("add fl.replicas=1 to the URL"),
-            _ if replicas < asked => new(
+            _ if replicas < required => new(
                 Safety::Safe,
-                format!("A lock waits for {asked} replicas, but the server has {replicas}. So no lock can be acquired."),
+                format!("A lock waits for {required} replicas, but the server has {replicas}. So no lock can be acquired."),
             )
             .remedy(format!("set fl.replicas to {replicas}, or add replicas")),
             _ => new(
                 Safety::Safe,
-                format!("A lock counts when it is on {asked} of {replicas} replicas, so a failover to one of those keeps it."),
+                format!("A lock counts when it is on {required} of {replicas} replicas, so a failover to one of those keeps it."),
             ),
         }
     }
 }
 
-fn restart(facts: &Facts, fsync: Option<String>) -> Guarantee {
+fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     let new = |safety, text| Guarantee::new("restart", safety, text);
-    if facts.number("aof_enabled") == 0 {
+    if info.number("aof_enabled") == 0 {
         let text = "A restart forgets all locks since the last snapshot, so two may hold the same one for a while.";
         return new(Safety::Risk, text).remedy("redis-cli CONFIG SET appendonly yes");
     }
@@ -130,14 +128,14 @@ fn restart(facts: &Facts, fsync: Option<String>) -> Guarantee {
     }
 }
 
-fn memory(facts: &Facts) -> Guarantee {
-    let (limit, policy) = (facts.number("maxmemory"), facts.text("maxmemory_policy"));
+fn memory_guarantee(info: &ServerInfo) -> Guarantee {
+    let (limit, policy) = (info.number("maxmemory"), info.text("maxmemory_policy"));
     let new = |safety, text: String| Guarantee::new("memory", safety, text);
     match policy {
         "" => new(Safety::Unknown, "The server doesn't say what it does when its memory is full.".into()),
         "noeviction" => new(
             Safety::Safe,
-            "When its memory is full, the server refuses new locks and keeps those that are held.".into(),
+            "When its memory is full, the server rejects new locks and keeps those that are held.".into(),
         ),
         _ if limit == 0 => new(Safety::Safe, "The server has no memory limit, so it deletes no locks.".into()),
         _ => new(
@@ -148,17 +146,17 @@ fn memory(facts: &Facts) -> Guarantee {
     }
 }
 
-fn clock(server: u64, here: u64) -> Guarantee {
-    let apart = server.abs_diff(here);
+fn clock_guarantee(server: u64, local: u64) -> Guarantee {
+    let skew = server.abs_diff(local);
     let new = |safety, text: String| Guarantee::new("clock", safety, text);
-    if apart < NEARLY {
+    if skew < CLOCK_TOLERANCE_MICROS {
         return new(Safety::Safe, "The server's clock agrees with this machine's.".into());
     }
-    let how = if server > here { "ahead of" } else { "behind" };
-    let apart = HumanDuration(std::time::Duration::from_micros(apart));
+    let direction = if server > local { "ahead of" } else { "behind" };
+    let skew = HumanDuration(std::time::Duration::from_micros(skew));
     new(
         Safety::Safe,
-        format!("The server's clock is {apart} {how} this machine's. Locks don't mind, unless it jumps forward."),
+        format!("The server's clock is {skew} {direction} this machine's. Locks don't mind, unless it jumps forward."),
     )
     .remedy("chronyc tracking")
 }
@@ -168,8 +166,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_info_says_decides_what_is_at_risk() {
-        let facts = |text: &str| Facts::of_info(&format!("# Memory\r\n{text}\r\n"));
+    fn the_guarantees_follow_from_the_servers_info() {
+        let info = |text: &str| ServerInfo::parse(&format!("# Memory\r\n{text}\r\n"));
         for (text, expected) in [
             ("maxmemory:0\r\nmaxmemory_policy:noeviction", Safety::Safe),
             ("maxmemory:0\r\nmaxmemory_policy:volatile-lru", Safety::Safe),
@@ -178,12 +176,12 @@ mod tests {
             ("maxmemory:100\r\nmaxmemory_policy:allkeys-lfu", Safety::Risk),
             ("", Safety::Unknown),
         ] {
-            assert_eq!(memory(&facts(text)).safety, expected, "{text}");
+            assert_eq!(memory_guarantee(&info(text)).safety, expected, "{text}");
         }
-        assert_eq!(restart(&facts("aof_enabled:0"), None).safety, Safety::Risk);
-        assert_eq!(restart(&facts("aof_enabled:1"), None).safety, Safety::Safe);
-        assert_eq!(restart(&facts("aof_enabled:1"), Some("always".into())).remedy, None);
-        assert_eq!(clock(1_000_000, 1_400_000).remedy, None);
-        assert!(clock(1_000_000, 3_000_000).text.contains("2 s behind"));
+        assert_eq!(restart_guarantee(&info("aof_enabled:0"), None).safety, Safety::Risk);
+        assert_eq!(restart_guarantee(&info("aof_enabled:1"), None).safety, Safety::Safe);
+        assert_eq!(restart_guarantee(&info("aof_enabled:1"), Some("always".into())).remedy, None);
+        assert_eq!(clock_guarantee(1_000_000, 1_400_000).remedy, None);
+        assert!(clock_guarantee(1_000_000, 3_000_000).text.contains("2 s behind"));
     }
 }

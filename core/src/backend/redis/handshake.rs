@@ -1,82 +1,90 @@
-//! The handshake. If locks can't work on a server, you find out when you connect.
+//! The handshake: checks the server's version and the user's permissions when the client connects.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use redis::{Value, from_redis_value};
 
-use super::error::{Fault, is_missing_right};
+use super::error::{RequestError, mentions_missing_permission};
 use super::keys::slot;
-use super::topology::cluster::ANSWER;
-use super::transport::manager::Link;
-use super::{Route, Shared, scripts};
+use super::topology::cluster::NODE_REPLY_TIMEOUT;
+use super::transport::manager::ConnectionManager;
+use super::{RedisInner, Route, scripts};
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::{Instant, with_timeout};
 
 /// The oldest supported major version. Older servers lack the commands that remove a waiter from
 /// its queue. Their replication also doesn't allow scripts to ask for the time.
-const OLDEST_MAJOR: u32 = 5;
+const MIN_MAJOR_VERSION: u32 = 5;
 
-impl Shared {
+impl RedisInner {
     /// Connects, and checks the server's version and this user's permissions. This takes one
     /// request, and in a cluster one request per node that has slots. The caller limits the time.
     pub(super) async fn handshake(&self) -> Result<()> {
         let cluster = match &self.route {
-            Route::One(link) => return self.greet(link, &self.prefix.nowhere()).await,
+            Route::Single(manager) => {
+                return self.check_server(manager, &self.prefix.probe_key()).await;
+            }
             Route::Cluster(cluster) => cluster,
         };
-        let masters = until_answered(|| cluster.masters())
+        let primaries = retry_until_reply(|| cluster.primaries())
             .await
-            .map_err(|fault| self.server.explain(&fault))?;
-        let Some(slots) = masters.iter().map(|(_, s)| self.prefix.nowhere_in(*s)).collect() else {
-            // All keys are in one slot, so only its node matters.
-            let nowhere = self.prefix.nowhere();
-            let link = cluster.link_of(slot(nowhere.as_bytes())).await;
-            return self.greet(&link.map_err(|fault| self.server.explain(&fault))?, &nowhere).await;
+            .map_err(|error| self.server.explain(&error))?;
+        let Some(probe_keys) =
+            primaries.iter().map(|(_, s)| self.prefix.probe_key_in(*s)).collect()
+        else {
+            // The prefix puts all keys in one slot, so only the node of that slot needs a check.
+            let probe_key = self.prefix.probe_key();
+            let manager = cluster.manager_for_slot(slot(probe_key.as_bytes())).await;
+            return self
+                .check_server(&manager.map_err(|error| self.server.explain(&error))?, &probe_key)
+                .await;
         };
-        let slots: Vec<String> = slots;
-        let greetings = masters.iter().zip(&slots).map(|((link, _), key)| self.greet(link, key));
-        let mut greetings: FuturesUnordered<_> = greetings.collect();
+        let probe_keys: Vec<String> = probe_keys;
+        let checks = primaries
+            .iter()
+            .zip(&probe_keys)
+            .map(|((manager, _), key)| self.check_server(manager, key));
+        let mut checks: FuturesUnordered<_> = checks.collect();
         // A node that is down or silent may be replaced soon, so one reachable node is enough. All
         // other errors are permanent.
-        let (mut up, mut trouble, mut end) = (false, None, Instant::NEVER);
-        while let Some(Some(greeted)) =
-            with_timeout(Instant::now().until(end), greetings.next()).await
+        let (mut is_any_up, mut last_error, mut deadline) = (false, None, Instant::NEVER);
+        while let Some(Some(result)) =
+            with_timeout(Instant::now().until(deadline), checks.next()).await
         {
-            match greeted {
-                Ok(()) => (up, end) = (true, Instant::now().plus(ANSWER)),
-                Err(error) if error.kind() == ErrorKind::Unavailable => trouble = Some(error),
+            match result {
+                Ok(()) => (is_any_up, deadline) = (true, Instant::now().plus(NODE_REPLY_TIMEOUT)),
+                Err(error) if error.kind() == ErrorKind::Unavailable => last_error = Some(error),
                 Err(error) => return Err(error),
             }
         }
-        trouble.filter(|_| !up).map_or(Ok(()), Err)
+        last_error.filter(|_| !is_any_up).map_or(Ok(()), Err)
     }
 
-    async fn greet(&self, link: &Link, nowhere: &str) -> Result<()> {
-        let mut rights = scripts::RIGHTS.call(1);
-        rights.arg(nowhere).arg(self.prefix.channel(self.client));
+    async fn check_server(&self, manager: &ConnectionManager, probe_key: &str) -> Result<()> {
+        let mut permissions = scripts::CHECK_PERMISSIONS.call(1);
+        permissions.arg(probe_key).arg(self.prefix.channel(self.client));
         let mut commands = redis::pipe();
         commands.cmd("INFO").arg("server");
-        commands.add_command(scripts::RIGHTS.with_source(&rights));
+        commands.add_command(scripts::CHECK_PERMISSIONS.with_source(&permissions));
         if self.replicas > 0 {
             commands.cmd("WAIT").arg(0).arg(1);
         }
-        let replies = until_answered(|| link.send_all(&commands))
+        let replies = retry_until_reply(|| manager.send_all(&commands))
             .await
-            .map_err(|fault| self.server.explain(&fault))?;
+            .map_err(|error| self.server.explain(&error))?;
         let mut replies = replies.into_iter();
-        let (Some(info), Some(rights)) = (replies.next(), replies.next()) else {
-            return Err(self.server.unexpected("the handshake"));
+        let (Some(info), Some(permissions)) = (replies.next(), replies.next()) else {
+            return Err(self.server.unexpected_reply("the handshake"));
         };
         match info {
             Ok(info) => self.check_version(info)?,
-            // The version only improves an error message. A user doesn't need the permission to ask
-            // for it.
-            Err(fault) if fault.is_refusal() => {}
-            Err(fault) => return Err(self.server.explain(&fault)),
+            // The version only improves an error message, so the permission for INFO is optional.
+            Err(error) if error.is_permission_denied() => {}
+            Err(error) => return Err(self.server.explain(&error)),
         }
-        self.check_rights(rights)?;
+        self.check_permissions(permissions)?;
         match replies.next() {
-            Some(Err(fault)) => Err(self.server.explain(&fault)),
+            Some(Err(error)) => Err(self.server.explain(&error)),
             _ => Ok(()),
         }
     }
@@ -92,28 +100,31 @@ impl Shared {
         }
         let version = field("redis_version:").unwrap_or_default().trim();
         match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
-            Some(major) if major < OLDEST_MAJOR => {
+            Some(major) if major < MIN_MAJOR_VERSION => {
                 unsupported(format!("is version {version}; locks need 5.0 or later"))
             }
             _ => Ok(()),
         }
     }
 
-    fn check_rights(&self, reply: Result<Value, Fault>) -> Result<()> {
-        let refused = reply.map_err(|fault| self.server.explain(&fault))?;
-        let refused: Vec<String> =
-            from_redis_value(refused).map_err(|_| self.server.unexpected("the handshake"))?;
-        // Other errors, such as that of a full or read-only server, may be gone before the first
-        // lock. If not, the first acquire reports them.
-        let missing: Vec<&str> =
-            refused.iter().map(String::as_str).filter(|text| is_missing_right(text)).collect();
+    fn check_permissions(&self, reply: Result<Value, RequestError>) -> Result<()> {
+        let rejected = reply.map_err(|error| self.server.explain(&error))?;
+        let rejected: Vec<String> = from_redis_value(rejected)
+            .map_err(|_| self.server.unexpected_reply("the handshake"))?;
+        // Other errors, such as a full or read-only server, may be gone before the first acquire.
+        // If not, that acquire reports them.
+        let missing: Vec<&str> = rejected
+            .iter()
+            .map(String::as_str)
+            .filter(|text| mentions_missing_permission(text))
+            .collect();
         if missing.is_empty() {
             return Ok(());
         }
         Err(Error::new(
             ErrorKind::AuthFailed,
             format!(
-                "{} refuses this user rights that locks need on keys and channels that begin with the prefix: {}",
+                "{} denies this user permissions that locks need on keys and channels that begin with the prefix: {}",
                 self.server,
                 missing.join("; ")
             ),
@@ -121,18 +132,18 @@ impl Shared {
     }
 }
 
-/// Repeats a request while the servers are late, or the sentinels disagree.
+/// Retries a request while it times out, or while the sentinels disagree.
 ///
-/// With Sentinel and Cluster, one attempt is much shorter than the connect timeout. This lets a
-/// client leave a silent server quickly.
-async fn until_answered<T, F>(request: impl Fn() -> F) -> Result<T, Fault>
+/// With Sentinel and Cluster, one try is much shorter than the connect timeout. So the client
+/// quickly moves on from a server that doesn't reply.
+async fn retry_until_reply<T, F>(request: impl Fn() -> F) -> Result<T, RequestError>
 where
-    F: Future<Output = Result<T, Fault>>,
+    F: Future<Output = Result<T, RequestError>>,
 {
     loop {
         match request().await {
-            Err(Fault::Late(_) | Fault::Disputed) => {}
-            answer => return answer,
+            Err(RequestError::TimedOut(_) | RequestError::SentinelsDisagree) => {}
+            reply => return reply,
         }
     }
 }

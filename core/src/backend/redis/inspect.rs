@@ -5,85 +5,86 @@ use std::time::Duration;
 
 use redis::{Cmd, Value, from_redis_value};
 
-use super::owner_value;
-use super::replies::{bytes, newer_layout, remaining_time, unsigned};
-use super::transport::manager::Link;
-use super::{BATCH, Shared, scripts};
+use super::owner_value::LockValue;
+use super::replies::{bytes, newer_layout_error, remaining_time, unsigned};
+use super::transport::manager::ConnectionManager;
+use super::{MAX_BATCH_SIZE, RedisInner, scripts};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
 use crate::protocol::messages::shown_limit;
 use crate::token::Token;
 
-/// The maximum number of bytes shown of a foreign value. fencelock's own values are shorter.
-const SHOWN_BYTES: usize = 1024;
-/// The maximum number of waiters shown, and of leases.
-const SHOWN: usize = 1000;
-/// With this many keys, a list costs the server a few hundredths of a second.
-const FEW_KEYS: u64 = 100_000;
-/// The number of keys that the server looks at in one step of a list.
-const SCAN_STEP: usize = 500;
+/// The maximum number of bytes that an inspection reads of a foreign value. fencelock's own values
+/// are shorter.
+const MAX_VALUE_BYTES: usize = 1024;
+/// The maximum number of waiters, and of leases, that an inspection reads.
+const MAX_ENTRIES: usize = 1000;
+/// Up to this many keys, listing the locks costs the server a few hundredths of a second.
+const MAX_KEYS_FOR_CHEAP_LIST: u64 = 100_000;
+/// The number of keys that the server examines in one SCAN call.
+const SCAN_COUNT: usize = 500;
 
-impl Shared {
+impl RedisInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
-        let (call, slot) = self.inspection(name);
+        let (call, slot) = self.inspect_call(name);
         let reply = self.run(&scripts::INSPECT, &call, slot).await?;
-        let known = Known::of(&reply).ok_or_else(|| self.server.unexpected("an inspection"))?;
-        if known.is_newer() {
-            return Err(newer_layout());
+        let parsed = InspectReply::parse(&reply)
+            .ok_or_else(|| self.server.unexpected_reply("an inspection"))?;
+        if parsed.is_newer() {
+            return Err(newer_layout_error());
         }
-        Ok(known.info(name))
+        Ok(parsed.info(name))
     }
 
     /// Returns the complete values of all holders of this name.
-    pub(super) async fn holders(&self, name: &Name) -> Result<Vec<Vec<u8>>> {
+    pub(super) async fn holder_values(&self, name: &Name) -> Result<Vec<Vec<u8>>> {
         let keys = self.prefix.keys(name);
         let mut get = redis::cmd("GET");
         get.arg(&keys.lock);
         let value = match self.run(&scripts::INSPECT, &get, keys.slot).await? {
             Value::BulkString(value) => value,
             Value::Nil => return Ok(Vec::new()),
-            _ => return Err(self.server.unexpected("GET")),
+            _ => return Err(self.server.unexpected_reply("GET")),
         };
-        match owner_value::Value::of(&value) {
-            owner_value::Value::Newer => Err(newer_layout()),
-            owner_value::Value::Group => {
+        match LockValue::parse(&value) {
+            LockValue::Newer => Err(newer_layout_error()),
+            LockValue::Group => {
                 let mut range = redis::cmd("ZRANGE");
                 range.arg(keys.leases()).arg(0).arg(-1);
                 let members = self.run(&scripts::INSPECT, &range, keys.slot).await?;
-                let members: Vec<Vec<u8>> =
-                    from_redis_value(members).map_err(|_| self.server.unexpected("ZRANGE"))?;
+                let members: Vec<Vec<u8>> = from_redis_value(members)
+                    .map_err(|_| self.server.unexpected_reply("ZRANGE"))?;
                 Ok(members.into_iter().filter(|member| member.starts_with(b"fl1:")).collect())
             }
             _ => Ok(vec![value]),
         }
     }
 
-    /// Returns the locks that are held or have waiters. With an empty prefix, any string key
-    /// could be a foreign lock. Then a foreign lock is listed only if it has waiters.
+    /// Returns the locks that are held or have waiters. With an empty prefix, any string key could
+    /// be a foreign lock. Then a foreign lock is listed only if it has waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let names: Vec<Name> = self.names().await?.into_iter().collect();
         let mut infos = Vec::new();
-        for batch in names.chunks(BATCH) {
-            let mut inspections = self.batch(batch.len());
+        for batch in names.chunks(MAX_BATCH_SIZE) {
+            let mut calls = self.batch(batch.len());
             for name in batch {
-                let (call, slot) = self.inspection(name);
-                self.add(&mut inspections, call, slot);
+                let (call, slot) = self.inspect_call(name);
+                self.add(&mut calls, call, slot);
             }
-            let replies = self.run_all(&scripts::INSPECT, &inspections, None).await;
+            let replies = self.run_all(&scripts::INSPECT, &calls, None).await;
             for (name, reply) in batch.iter().zip(replies) {
                 let reply = match reply {
                     Ok(reply) => reply,
-                    // The key is a list, a hash or another type. Only its name looks like that of a
-                    // lock.
-                    Err(fault) if fault.is_wrong_type() => continue,
-                    Err(fault) => return Err(self.server.explain(&fault)),
+                    // The key isn't a string, so it isn't a lock.
+                    Err(error) if error.is_wrong_type() => continue,
+                    Err(error) => return Err(self.server.explain(&error)),
                 };
-                let known =
-                    Known::of(&reply).ok_or_else(|| self.server.unexpected("an inspection"))?;
-                let info = known.info(name);
-                let may_be_no_lock = info.state == LockState::Foreign && self.prefix.is_empty();
-                if if may_be_no_lock { !info.queue.is_empty() } else { info.is_in_use() } {
+                let parsed = InspectReply::parse(&reply)
+                    .ok_or_else(|| self.server.unexpected_reply("an inspection"))?;
+                let info = parsed.info(name);
+                let may_be_other_data = info.state == LockState::Foreign && self.prefix.is_empty();
+                if if may_be_other_data { !info.queue.is_empty() } else { info.is_in_use() } {
                     infos.push(info);
                 }
             }
@@ -91,12 +92,12 @@ impl Shared {
         Ok(infos)
     }
 
-    /// Returns true if each server has so few keys that a list is cheap.
-    pub(super) async fn is_small(&self) -> Result<bool> {
-        for link in self.links().await? {
-            let size = link.send(&redis::cmd("DBSIZE")).await;
-            let size = size.map_err(|fault| self.server.explain(&fault))?;
-            if unsigned(&size).is_none_or(|size| size > FEW_KEYS) {
+    /// Returns true if each server has so few keys that listing the locks is cheap.
+    pub(super) async fn has_few_keys(&self) -> Result<bool> {
+        for manager in self.managers().await? {
+            let size = manager.send(&redis::cmd("DBSIZE")).await;
+            let size = size.map_err(|error| self.server.explain(&error))?;
+            if unsigned(&size).is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LIST) {
                 return Ok(false);
             }
         }
@@ -106,21 +107,26 @@ impl Shared {
     /// Returns the names of all lock keys and queues, on all nodes of a cluster.
     async fn names(&self) -> Result<BTreeSet<Name>> {
         let mut names = BTreeSet::new();
-        for link in self.links().await? {
-            self.scan(&link, &mut names).await?;
+        for manager in self.managers().await? {
+            self.scan(&manager, &mut names).await?;
         }
         Ok(names)
     }
 
-    /// Adds the names on one server. SCAN may show a key twice, and may miss a new key.
-    async fn scan(&self, link: &Link, names: &mut BTreeSet<Name>) -> Result<()> {
+    /// Adds the lock names of one server to `names`. SCAN may return a key twice, and may miss a
+    /// new key.
+    async fn scan(&self, manager: &ConnectionManager, names: &mut BTreeSet<Name>) -> Result<()> {
         let mut cursor = "0".to_owned();
         loop {
             let mut scan = redis::cmd("SCAN");
-            scan.arg(&cursor).arg("MATCH").arg(self.prefix.glob()).arg("COUNT").arg(SCAN_STEP);
-            let reply = link.send(&scan).await.map_err(|fault| self.server.explain(&fault))?;
+            scan.arg(&cursor)
+                .arg("MATCH")
+                .arg(self.prefix.scan_pattern())
+                .arg("COUNT")
+                .arg(SCAN_COUNT);
+            let reply = manager.send(&scan).await.map_err(|error| self.server.explain(&error))?;
             let (next, keys): (String, Vec<Vec<u8>>) =
-                from_redis_value(reply).map_err(|_| self.server.unexpected("SCAN"))?;
+                from_redis_value(reply).map_err(|_| self.server.unexpected_reply("SCAN"))?;
             names.extend(keys.iter().filter_map(|key| self.prefix.name_of(key)));
             if next == "0" {
                 return Ok(());
@@ -129,31 +135,31 @@ impl Shared {
         }
     }
 
-    fn inspection(&self, name: &Name) -> (Cmd, u16) {
+    fn inspect_call(&self, name: &Name) -> (Cmd, u16) {
         let keys = self.prefix.keys(name);
         let mut call = scripts::INSPECT.call(4);
         call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(keys.leases());
-        call.arg(SHOWN_BYTES).arg(SHOWN);
+        call.arg(MAX_VALUE_BYTES).arg(MAX_ENTRIES);
         (call, keys.slot)
     }
 }
 
-/// The answer of `lua/inspect.lua`.
-struct Known<'a> {
+/// The reply of `lua/inspect.lua`.
+struct InspectReply<'a> {
     value: Option<&'a [u8]>,
     remaining: Option<Duration>,
     token: Option<Token>,
-    /// Owner values, each followed by its order.
+    /// The queue entries: owner values, each followed by its enqueue time in microseconds.
     queue: &'a [Value],
     /// Server time in microseconds.
     now: u64,
-    /// The leases that share the lock: owner values, each followed by its end in ms. After them
+    /// The leases that share the lock: owner values, each followed by its expiry in ms. After them
     /// come owner ids, each followed by its token.
     leases: &'a [Value],
 }
 
-impl<'a> Known<'a> {
-    fn of(reply: &'a Value) -> Option<Self> {
+impl<'a> InspectReply<'a> {
+    fn parse(reply: &'a Value) -> Option<Self> {
         let Value::Array(fields) = reply else {
             return None;
         };
@@ -162,7 +168,7 @@ impl<'a> Known<'a> {
         else {
             return None;
         };
-        Some(Known {
+        Some(InspectReply {
             value: bytes(value),
             remaining: remaining_time(remaining)?,
             token: bytes(record).and_then(token_of),
@@ -173,7 +179,7 @@ impl<'a> Known<'a> {
     }
 
     fn is_newer(&self) -> bool {
-        self.value.is_some_and(|value| owner_value::Value::of(value) == owner_value::Value::Newer)
+        self.value.is_some_and(|value| LockValue::parse(value) == LockValue::Newer)
     }
 
     fn info(&self, name: &Name) -> LockInfo {
@@ -182,21 +188,19 @@ impl<'a> Known<'a> {
 
     fn holders(&self) -> Vec<HolderInfo> {
         match self.value {
-            Some(value) if owner_value::Value::of(value) == owner_value::Value::Group => {
-                self.group()
-            }
+            Some(value) if LockValue::parse(value) == LockValue::Group => self.shared_holders(),
             Some(value) => vec![self.holder(value, self.token, self.remaining)],
             None => Vec::new(),
         }
     }
 
     /// Returns the leases that share the lock, oldest first.
-    fn group(&self) -> Vec<HolderInfo> {
-        let entries: Vec<_> = self.leases.chunks(2).filter_map(scored).collect();
+    fn shared_holders(&self) -> Vec<HolderInfo> {
+        let entries: Vec<_> = self.leases.chunks(2).filter_map(member_and_score).collect();
         let tokens: HashMap<_, _> = entries.iter().copied().collect();
-        let holder = |(value, till): &(&[u8], u64)| {
+        let holder = |(value, expiry): &(&[u8], u64)| {
             let id = value.strip_prefix(b"fl1:")?.get(..32)?;
-            let left = till.checked_sub(self.now / 1000).filter(|left| *left > 0)?;
+            let left = expiry.checked_sub(self.now / 1000).filter(|left| *left > 0)?;
             let token = tokens.get(id).copied().and_then(Token::new);
             Some(self.holder(value, token, Some(Duration::from_millis(left))))
         };
@@ -206,8 +210,8 @@ impl<'a> Known<'a> {
     }
 
     fn holder(&self, value: &[u8], token: Option<Token>, left: Option<Duration>) -> HolderInfo {
-        match owner_value::Value::of(value) {
-            owner_value::Value::Ours { owner, ttl, limit, text } => HolderInfo {
+        match LockValue::parse(value) {
+            LockValue::Lease { owner, ttl, limit, text } => HolderInfo {
                 state: if ttl == 0 { LockState::Cooldown } else { LockState::Held },
                 owner: owner.to_string(),
                 token,
@@ -230,9 +234,9 @@ impl<'a> Known<'a> {
 
     fn waiters(&self) -> Vec<WaiterInfo> {
         let waiter = |entry: &[Value]| {
-            let (value, order) = scored(entry)?;
-            // The owner ids after the line of waiters are skipped.
-            let owner_value::Value::Ours { owner, text, .. } = owner_value::Value::of(value) else {
+            let (value, order) = member_and_score(entry)?;
+            // This skips heartbeats and tombstones, which have no owner value.
+            let LockValue::Lease { owner, text, .. } = LockValue::parse(value) else {
                 return None;
             };
             Some(WaiterInfo {
@@ -251,7 +255,7 @@ impl<'a> Known<'a> {
 }
 
 /// Returns a member of a sorted set and its score.
-fn scored(entry: &[Value]) -> Option<(&[u8], u64)> {
+fn member_and_score(entry: &[Value]) -> Option<(&[u8], u64)> {
     let [member, score] = entry else { return None };
     let score: f64 = std::str::from_utf8(bytes(score)?).ok()?.parse().ok()?;
     Some((bytes(member)?, score as u64))

@@ -12,11 +12,11 @@ use crate::runtime::fork::ForkSafeLazy;
 
 pub(super) const SLOTS: u16 = 16_384;
 /// The start of all helper keys. The `1` is the version of the layout.
-const HELPER: &str = "~fl1:";
+const HELPER_PREFIX: &str = "~fl1:";
 /// The start of the helper keys of all versions.
-const RESERVED: &str = "~fl";
+const RESERVED_PREFIX: &str = "~fl";
 
-/// The checked text before every name.
+/// The validated text that all keys and channels begin with.
 #[derive(Clone, Debug)]
 pub(super) struct Prefix(String);
 
@@ -47,53 +47,54 @@ impl Prefix {
     pub(super) fn keys(&self, name: &Name) -> Keys<'_> {
         let lock = self.lock(name);
         let slot = slot(lock.as_bytes());
-        Keys { prefix: &self.0, name_at: self.0.len(), tag: tag(slot), slot, lock }
+        Keys { prefix: &self.0, name_offset: self.0.len(), tag: tag(slot), slot, lock }
     }
 
     /// Returns the start of every client's channel name.
-    pub(super) fn channels(&self) -> String {
-        [&self.0, HELPER, "w:"].concat()
+    pub(super) fn channel_prefix(&self) -> String {
+        [&self.0, HELPER_PREFIX, "w:"].concat()
     }
 
     pub(super) fn channel(&self, client: ClientId) -> String {
-        format!("{}{client}", self.channels())
+        format!("{}{client}", self.channel_prefix())
     }
 
-    /// Returns the key that shows if a server of a quorum has its data.
-    pub(super) fn mark(&self) -> String {
-        [&self.0, HELPER, "m"].concat()
+    /// Returns the key that tells if a server of a quorum may vote.
+    pub(super) fn quorum_status(&self) -> String {
+        [&self.0, HELPER_PREFIX, "m"].concat()
     }
 
     /// Returns a key that never exists. The handshake tests permissions with it.
-    pub(super) fn nowhere(&self) -> String {
-        [&self.0, HELPER, "n"].concat()
+    pub(super) fn probe_key(&self) -> String {
+        [&self.0, HELPER_PREFIX, "n"].concat()
     }
 
-    /// Returns such a key in this slot, or `None` if the prefix keeps all keys in one slot.
-    pub(super) fn nowhere_in(&self, slot: u16) -> Option<String> {
-        (!self.0.contains('{')).then(|| [&self.0, HELPER, "n:{", &tag(slot), "}"].concat())
+    /// Returns a probe key in this slot, or `None` if the prefix keeps all keys in one slot.
+    pub(super) fn probe_key_in(&self, slot: u16) -> Option<String> {
+        (!self.0.contains('{')).then(|| [&self.0, HELPER_PREFIX, "n:{", &tag(slot), "}"].concat())
     }
 
     /// Returns the SCAN pattern for exactly the keys that begin with this prefix.
-    pub(super) fn glob(&self) -> String {
-        let mut glob = String::with_capacity(self.0.len() + 1);
+    pub(super) fn scan_pattern(&self) -> String {
+        let mut pattern = String::with_capacity(self.0.len() + 1);
         for c in self.0.chars() {
             if matches!(c, '*' | '?' | '[' | ']' | '\\') {
-                glob.push('\\');
+                pattern.push('\\');
             }
-            glob.push(c);
+            pattern.push(c);
         }
-        glob.push('*');
-        glob
+        pattern.push('*');
+        pattern
     }
 
     /// Returns the name that belongs to a lock key or a queue key, or `None` for any other key.
     pub(super) fn name_of(&self, key: &[u8]) -> Option<Name> {
         let rest = std::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
-        if !rest.starts_with(RESERVED) {
+        if !rest.starts_with(RESERVED_PREFIX) {
             return Name::new(rest).ok();
         }
-        let (_tag, name) = rest.strip_prefix(HELPER)?.strip_prefix("q:{")?.split_once("}:")?;
+        let (_tag, name) =
+            rest.strip_prefix(HELPER_PREFIX)?.strip_prefix("q:{")?.split_once("}:")?;
         Name::new(name).ok()
     }
 }
@@ -102,7 +103,7 @@ impl Prefix {
 pub(super) struct Keys<'a> {
     prefix: &'a str,
     /// The position of the name in `lock`.
-    name_at: usize,
+    name_offset: usize,
     tag: String,
     /// The cluster slot of all these keys.
     pub(super) slot: u16,
@@ -112,20 +113,21 @@ pub(super) struct Keys<'a> {
 
 impl Keys<'_> {
     pub(super) fn queue(&self) -> String {
-        self.helper("q:{")
+        self.helper_key("q:{")
     }
 
     /// Returns the key of the leases that share the lock.
     pub(super) fn leases(&self) -> String {
-        self.helper("l:{")
+        self.helper_key("l:{")
     }
 
+    /// Returns the key of the token record.
     pub(super) fn record(&self) -> String {
-        self.helper("t:{")
+        self.helper_key("t:{")
     }
 
-    fn helper(&self, kind: &str) -> String {
-        [self.prefix, HELPER, kind, &self.tag, "}:", &self.lock[self.name_at..]].concat()
+    fn helper_key(&self, kind: &str) -> String {
+        [self.prefix, HELPER_PREFIX, kind, &self.tag, "}:", &self.lock[self.name_offset..]].concat()
     }
 }
 
@@ -149,7 +151,7 @@ fn tag(slot: u16) -> String {
     base36(TAGS[usize::from(slot)])
 }
 
-/// The smallest number for each slot with a base-36 text that hashes to the slot.
+/// For each slot, the smallest number whose base-36 text hashes to that slot.
 ///
 /// This table is part of the layout, so every version must derive the same tags. The text uses the
 /// digits `0`–`9` and `a`–`z`. The most significant digit comes first, without leading zeros. Each
@@ -160,9 +162,9 @@ static TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
     let mut missing = tags.len();
     let mut number = 0;
     while missing > 0 {
-        let place = &mut tags[usize::from(slot(base36(number).as_bytes()))];
-        if *place == NONE {
-            *place = number;
+        let entry = &mut tags[usize::from(slot(base36(number).as_bytes()))];
+        if *entry == NONE {
+            *entry = number;
             missing -= 1;
         }
         number += 1;

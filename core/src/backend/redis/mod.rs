@@ -1,14 +1,13 @@
-//! Locks in Redis 5.0 or later, or Valkey: one server, a cluster, or a primary that sentinels name.
+//! Locks in Redis 5.0 or later, or Valkey: one server, a cluster, or a primary under Sentinel.
 //!
-//! The lock is a plain string key. So it works together with every client that uses
-//! `SET key value NX PX` and compares before it deletes. Waiters wait in a queue next to the
-//! lock. The script that releases the lock also gives it to the next waiter. One message tells
-//! that waiter's client. `lua/common.lua` describes the stored data, and `keys.rs` the key
-//! names.
+//! The lock is a plain string key. So it works together with every client that uses `SET NX PX` and
+//! compares before it deletes. Waiters queue in a sorted set next to the lock. The release script
+//! hands the lock over to the next waiter, and notifies that waiter's client. `lua/common.lua`
+//! describes the stored data, and `keys.rs` the key names.
 //!
-//! Each call is one request. fencelock repeats it only after an error that came before the script
-//! wrote anything. Then the server has forgotten the script, has become a replica, or is a cluster
-//! node without the name. `PROTOCOL.md` explains the steps.
+//! Each call is one request. fencelock retries it only if the server rejected it before the script
+//! wrote anything. That happens if the server lacks the script, has become a replica, or redirects
+//! to another cluster node. `PROTOCOL.md` explains the steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,17 +16,17 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use redis::{Cmd, Pipeline, Value};
 
-use self::error::{Fault, Server};
+use self::error::{RequestError, ServerName};
 use self::keys::Prefix;
 use self::scripts::Script;
 use self::topology::cluster::Cluster;
-use self::topology::deployment::{Deployment, Kind};
+use self::topology::deployment::{Deployment, DeploymentKind};
 use self::topology::endpoint::Endpoint;
 use self::topology::sentinel::Sentinels;
-use self::transport::dialer::Dialer;
-use self::transport::manager::Link;
-use self::transport::script_runner::{Acknowledgement, Answer, Exchange};
-use self::transport::subscription::{Subscription, Trust, Wakeups};
+use self::transport::connector::Connector;
+use self::transport::manager::ConnectionManager;
+use self::transport::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
+use self::transport::subscription::{PushMode, Subscription, WaiterNotifier};
 use self::transport::tls::Tls;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
@@ -57,28 +56,28 @@ mod tests;
 mod topology;
 mod transport;
 
-/// The maximum number of calls in one pipeline. It saves round trips, but other requests don't wait
-/// long between two pipelines.
-const BATCH: usize = 500;
-/// The number of pipelines that one renewal sends at once. It hides a round trip of 50 ms, but an
-/// acquire doesn't wait for the renewal of all leases.
-const BATCHES_UNDER_WAY: usize = 16;
-/// The time limit for a connection to a server that the sentinels name.
-const LONGEST_DIAL: Duration = Duration::from_secs(1);
+/// The maximum number of calls in one pipeline. Larger pipelines save round trips, but delay other
+/// requests.
+const MAX_BATCH_SIZE: usize = 500;
+/// The maximum number of pipelines that one renewal sends at once. This is enough to hide a round
+/// trip of 50 ms. With a limit, an acquire doesn't wait for the renewal of all leases.
+const MAX_BATCHES_IN_FLIGHT: usize = 16;
+/// The timeout for connecting to the primary that the sentinels name.
+const PRIMARY_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) use self::quorum::Quorum;
 
 /// The backend for Redis in every deployment except a quorum.
 pub(super) struct Redis {
-    shared: Arc<Shared>,
+    inner: Arc<RedisInner>,
 }
 
-/// The state that requests need. A request may outlive its [`Redis`].
-struct Shared {
-    server: Server,
+/// The connections and settings of a [`Redis`]. Requests share them, and may outlive the backend.
+struct RedisInner {
+    server: ServerName,
     prefix: Prefix,
     /// The start of every client's channel name.
-    channels: String,
+    channel_prefix: String,
     client: ClientId,
     route: Route,
     subscription: Subscription,
@@ -90,13 +89,13 @@ struct Shared {
     highest_token: AtomicU64,
 }
 
-/// The connections for requests.
+/// The destination of requests: one server, or the nodes of a cluster.
 enum Route {
-    One(Link),
+    Single(ConnectionManager),
     Cluster(Arc<Cluster>),
 }
 
-/// Calls of one script that run together, and the cluster slot of each call.
+/// Calls of one script that run in one pipeline, and the cluster slot of each call.
 struct Batch {
     calls: Pipeline,
     slots: Vec<u16>,
@@ -111,7 +110,7 @@ impl Redis {
     ) -> Result<Self> {
         let redis = Self::new(target, settings, events)?;
         let limit = settings.connect_timeout;
-        match tokio::time::timeout(limit, redis.shared.handshake()).await {
+        match tokio::time::timeout(limit, redis.inner.handshake()).await {
             Ok(done) => done.map(|()| redis),
             Err(_) => Err(Error::no_reply(limit)),
         }
@@ -126,48 +125,51 @@ impl Redis {
         let prefix = Prefix::new(&settings.prefix)?;
         let deployment = Deployment::parse(target)?;
         let limit = settings.connect_timeout;
-        let tls = Tls::of(&deployment, &settings.tls)?;
-        if !matches!(deployment.kind, Kind::Sentinel(_)) && !settings.sentinel.is_empty() {
+        let tls = Tls::for_deployment(&deployment, &settings.tls)?;
+        if !matches!(deployment.kind, DeploymentKind::Sentinel(_)) && !settings.sentinel.is_empty()
+        {
             return Err(Error::invalid(
                 "sentinel_* options are given, but the URL names no sentinels",
             ));
         }
-        let server = Server::new(&deployment);
-        let dialer = Dialer::new(deployment.settings, tls.clone(), limit);
+        let server = ServerName::new(&deployment);
+        let connector = Connector::new(deployment.settings, tls.clone(), limit);
         let addresses = deployment.addresses;
-        let (route, listening_at) = match deployment.kind {
-            Kind::Single => {
-                let at = Endpoint::Fixed(addresses[0].clone());
-                (Route::One(Link::new(at.clone(), dialer.clone())), at)
+        let (route, subscription_endpoint) = match deployment.kind {
+            DeploymentKind::Single => {
+                let endpoint = Endpoint::Fixed(addresses[0].clone());
+                (
+                    Route::Single(ConnectionManager::new(endpoint.clone(), connector.clone())),
+                    endpoint,
+                )
             }
-            Kind::Sentinel(service) => {
+            DeploymentKind::Sentinel(service) => {
                 let credentials = topology::deployment::sentinel_settings(&settings.sentinel)?;
                 let sentinels =
-                    Sentinels::new(&service, addresses, &Dialer::new(credentials, tls, limit));
-                let at = Endpoint::Primary(Arc::new(sentinels));
-                // A primary that is frozen or cut off must not delay the next question to the
-                // sentinels.
-                let dialer = dialer.within(LONGEST_DIAL);
-                (Route::One(Link::new(at.clone(), dialer)), at)
+                    Sentinels::new(&service, addresses, &Connector::new(credentials, tls, limit));
+                let endpoint = Endpoint::Primary(Arc::new(sentinels));
+                // A frozen or unreachable primary must not delay the next query to the sentinels.
+                let connector = connector.with_max_timeout(PRIMARY_CONNECT_TIMEOUT);
+                (Route::Single(ConnectionManager::new(endpoint.clone(), connector)), endpoint)
             }
-            Kind::Cluster => {
-                let cluster = Arc::new(Cluster::new(&addresses, dialer.clone()));
+            DeploymentKind::Cluster => {
+                let cluster = Arc::new(Cluster::new(&addresses, connector.clone()));
                 (Route::Cluster(cluster.clone()), Endpoint::AnyNode(cluster))
             }
-            Kind::Quorum => unreachable!("a quorum is a backend of its own"),
+            DeploymentKind::Quorum => unreachable!("a quorum is a backend of its own"),
         };
         let client = ClientId::random();
-        let trust = if settings.replicas > 0 { Trust::Hints } else { Trust::Grants };
+        let push_mode = if settings.replicas > 0 { PushMode::Hint } else { PushMode::Grant };
         let channel = prefix.channel(client);
-        let wakeups = Arc::new(Wakeups::new(events, trust));
+        let notifier = Arc::new(WaiterNotifier::new(events, push_mode));
         let subscription =
-            Subscription::new(listening_at, dialer, server.clone(), channel, wakeups);
-        let channels = prefix.channels();
+            Subscription::new(subscription_endpoint, connector, server.clone(), channel, notifier);
+        let channel_prefix = prefix.channel_prefix();
         let (replicas, request_timeout) = (settings.replicas, settings.request_timeout);
-        let shared = Shared {
+        let inner = RedisInner {
             server,
             prefix,
-            channels,
+            channel_prefix,
             client,
             route,
             subscription,
@@ -175,15 +177,15 @@ impl Redis {
             request_timeout,
             highest_token: AtomicU64::new(0),
         };
-        Ok(Redis { shared: Arc::new(shared) })
+        Ok(Redis { inner: Arc::new(inner) })
     }
 }
 
 impl Backend for Redis {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.acquire(&waiter, mode).await })
+        Box::pin(async move { inner.acquire(&waiter, mode).await })
     }
 
     fn release(
@@ -192,9 +194,9 @@ impl Backend for Redis {
         token: Option<Token>,
         tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.release(&waiter, token, tombstone, None).await })
+        Box::pin(async move { inner.release(&waiter, token, tombstone, None).await })
     }
 
     fn release_after(
@@ -202,115 +204,119 @@ impl Backend for Redis {
         waiter: &Arc<LockRequest>,
         token: Token,
         tombstone: bool,
-        left: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { shared.release(&waiter, Some(token), tombstone, Some(left)).await })
+        Box::pin(
+            async move { inner.release(&waiter, Some(token), tombstone, Some(cooldown)).await },
+        )
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let shared = self.shared.clone();
-        let batches: Vec<_> = leases.chunks(BATCH).map(<[Renewal]>::to_vec).collect();
+        let inner = self.inner.clone();
+        let batches: Vec<_> = leases.chunks(MAX_BATCH_SIZE).map(<[Renewal]>::to_vec).collect();
         Box::pin(async move {
             let renew = |batch: Vec<Renewal>| {
-                let shared = shared.clone();
-                async move { shared.renew(&batch).await }
+                let inner = inner.clone();
+                async move { inner.renew(&batch).await }
             };
-            let results = stream::iter(batches).map(renew).buffered(BATCHES_UNDER_WAY);
+            let results = stream::iter(batches).map(renew).buffered(MAX_BATCHES_IN_FLIGHT);
             Ok(results.flat_map(stream::iter).collect().await)
         })
     }
 
     fn shard(&self, name: &Name) -> usize {
-        match &self.shared.route {
-            Route::One(_) => 0,
-            Route::Cluster(cluster) => cluster.shard(self.shared.prefix.keys(name).slot),
+        match &self.inner.route {
+            Route::Single(_) => 0,
+            Route::Cluster(cluster) => cluster.shard(self.inner.prefix.keys(name).slot),
         }
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { shared.inspect(&name).await })
+        Box::pin(async move { inner.inspect(&name).await })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.list().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.list().await })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.guarantees().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.guarantees().await })
     }
 
     fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.eviction_risk().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.eviction_risk().await })
     }
 
     fn can_list_often(&self) -> ReplyFuture<bool> {
-        let shared = self.shared.clone();
-        Box::pin(async move { shared.is_small().await })
+        let inner = self.inner.clone();
+        Box::pin(async move { inner.has_few_keys().await })
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { shared.force_release(&name).await })
+        Box::pin(async move { inner.force_release(&name).await })
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        self.shared.subscription.end();
-        self.shared.end();
+        self.inner.subscription.close();
+        self.inner.close();
         Box::pin(std::future::ready(Ok(())))
     }
 }
 
-impl Shared {
+impl RedisInner {
     async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
-        let (mut call, slot) = self.call_at(&scripts::CONTEND, waiter);
-        call.arg(&self.channels).arg(millis(waiter.ttl)).arg(match mode {
-            AcquireMode::Enqueue => "intro",
-            AcquireMode::Poll => "again",
+        let (mut call, slot) = self.call_for(&scripts::ACQUIRE, waiter);
+        call.arg(&self.channel_prefix).arg(millis(waiter.ttl)).arg(match mode {
+            AcquireMode::Enqueue => "enqueue",
+            AcquireMode::Poll => "poll",
             AcquireMode::Try => "try",
         });
         call.arg(format!("{:016}", self.highest_token.load(Ordering::Relaxed)));
         if waiter.limit > 1 {
             call.arg(waiter.limit);
         }
-        let asked = self.acknowledgement(waiter.ttl);
-        let (reply, acknowledged) = self.answer(&scripts::CONTEND, &call, slot, asked).await?;
-        let reply = replies::contend(&reply).ok_or_else(|| self.server.unexpected("a look"))?;
+        let replica_wait = self.replica_wait(waiter.ttl);
+        let (reply, acknowledged) =
+            self.run_and_wait(&scripts::ACQUIRE, &call, slot, replica_wait).await?;
+        let reply =
+            replies::acquire(&reply).ok_or_else(|| self.server.unexpected_reply("an acquire"))?;
         let granted = matches!(
             reply,
-            replies::Contend::AcquireReply(AcquireReply::Granted(..))
-                | replies::Contend::GrantedBefore(_)
+            replies::AcquireScriptReply::Reply(AcquireReply::Granted(..))
+                | replies::AcquireScriptReply::AlreadyGranted(_)
         );
-        if granted && let Err(fault) = acknowledged {
-            return Err(self.server.explain(&fault).applied());
+        if granted && let Err(error) = acknowledged {
+            return Err(self.server.explain(&error).applied());
         }
         match reply {
-            replies::Contend::AcquireReply(look) => {
-                match &look {
-                    AcquireReply::Granted(token, _) => self.saw(token.get()),
+            replies::AcquireScriptReply::Reply(reply) => {
+                match &reply {
+                    AcquireReply::Granted(token, _) => self.observe_token(token.get()),
                     AcquireReply::Queued(queued) => {
-                        self.saw(queued.min_token.saturating_sub(1));
+                        self.observe_token(queued.min_token.saturating_sub(1));
                         self.subscription.start();
                     }
                     AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {}
                 }
-                Ok(look)
+                Ok(reply)
             }
-            replies::Contend::GrantedBefore(token) => {
-                self.saw(token.get());
+            replies::AcquireScriptReply::AlreadyGranted(token) => {
+                self.observe_token(token.get());
                 if mode == AcquireMode::Poll {
-                    self.subscription.found_a_grant();
+                    self.subscription.check_after_polled_grant();
                 }
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
-            replies::Contend::NewerLayout => Err(replies::newer_layout()),
+            replies::AcquireScriptReply::NewerLayout => Err(replies::newer_layout_error()),
         }
     }
 
@@ -319,23 +325,23 @@ impl Shared {
         waiter: &LockRequest,
         token: Option<Token>,
         tombstone: bool,
-        rest: Option<Duration>,
+        cooldown: Option<Duration>,
     ) -> Result<ReleaseReply> {
         let token = token.map_or(0, Token::get);
-        self.saw(token);
-        let (mut call, slot) = self.call_at(&scripts::RELEASE, waiter);
-        call.arg(&self.channels).arg(token).arg(u8::from(tombstone));
-        if let Some(rest) = rest {
-            call.arg(millis(rest).max(1));
+        self.observe_token(token);
+        let (mut call, slot) = self.call_for(&scripts::RELEASE, waiter);
+        call.arg(&self.channel_prefix).arg(token).arg(u8::from(tombstone));
+        if let Some(cooldown) = cooldown {
+            call.arg(millis(cooldown).max(1));
         }
         let reply = self.run(&scripts::RELEASE, &call, slot).await?;
-        replies::verdict(&reply).ok_or_else(|| self.server.unexpected("a release"))
+        replies::release(&reply).ok_or_else(|| self.server.unexpected_reply("a release"))
     }
 
     async fn renew(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
         let mut batch = self.batch(leases.len());
         for Renewal { waiter, token, ttl } in leases {
-            self.saw(token.get());
+            self.observe_token(token.get());
             let keys = self.prefix.keys(&waiter.name);
             let is_exclusive = waiter.limit == 1;
             let mut call = scripts::RENEW.call(if is_exclusive { 2 } else { 3 });
@@ -351,59 +357,59 @@ impl Shared {
         // The replicas must have the renewal too. Otherwise, a new primary would end the lease
         // early.
         let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
-        let asked = self.acknowledgement(shortest);
-        let replies = self.run_all(&scripts::RENEW, &batch, asked).await;
-        let renewed = |reply: Result<Value, Fault>| match reply {
+        let replica_wait = self.replica_wait(shortest);
+        let replies = self.run_all(&scripts::RENEW, &batch, replica_wait).await;
+        let renewed = |reply: Result<Value, RequestError>| match reply {
             Ok(value) => {
-                replies::renewed(&value).ok_or_else(|| self.server.unexpected("a renewal"))
+                replies::renew(&value).ok_or_else(|| self.server.unexpected_reply("a renewal"))
             }
-            Err(fault) => Err(self.server.explain(&fault)),
+            Err(error) => Err(self.server.explain(&error)),
         };
         replies.into_iter().map(renewed).collect()
     }
 
     async fn force_release(&self, name: &Name) -> Result<bool> {
-        // Ends the current leases. If they change in between, this tries once more.
+        // If the lock gets new holders between the read and the release, this tries once more.
         for _ in 0..2 {
-            let values = self.holders(name).await?;
+            let values = self.holder_values(name).await?;
             if values.is_empty() {
                 return Ok(false);
             }
             let keys = self.prefix.keys(name);
-            let mut ends = self.batch(values.len());
+            let mut batch = self.batch(values.len());
             for value in values {
                 let mut call = scripts::FORCE_RELEASE.call(4);
                 call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(keys.leases());
-                call.arg(value).arg(&self.channels);
-                self.add(&mut ends, call, keys.slot);
+                call.arg(value).arg(&self.channel_prefix);
+                self.add(&mut batch, call, keys.slot);
             }
-            let mut has_ended = false;
-            for end in self.run_all(&scripts::FORCE_RELEASE, &ends, None).await {
-                match end.map_err(|fault| self.server.explain(&fault))? {
-                    Value::Int(ended) => has_ended |= ended == 1,
-                    _ => return Err(self.server.unexpected("a forced release")),
+            let mut has_released = false;
+            for result in self.run_all(&scripts::FORCE_RELEASE, &batch, None).await {
+                match result.map_err(|error| self.server.explain(&error))? {
+                    Value::Int(released) => has_released |= released == 1,
+                    _ => return Err(self.server.unexpected_reply("a forced release")),
                 }
             }
-            if has_ended {
+            if has_released {
                 return Ok(true);
             }
         }
         Err(Error::unavailable(
-            "the lock changed hands meanwhile; nothing was released, look again",
+            "the lock changed hands meanwhile; nothing was released, inspect it and try again",
         ))
     }
 
     /// Closes the connections for requests.
-    fn end(&self) {
+    fn close(&self) {
         match &self.route {
-            Route::One(link) => link.end(),
-            Route::Cluster(cluster) => cluster.end(),
+            Route::Single(manager) => manager.close(),
+            Route::Cluster(cluster) => cluster.close(),
         }
     }
 
     /// Returns a call with all keys of a name and the owner value, and the slot of the keys. Most
     /// scripts begin with these arguments.
-    fn call_at(&self, script: &Script, waiter: &LockRequest) -> (Cmd, u16) {
+    fn call_for(&self, script: &Script, waiter: &LockRequest) -> (Cmd, u16) {
         let keys = self.prefix.keys(&waiter.name);
         let mut call = script.call(4);
         call.arg(&keys.lock)
@@ -414,42 +420,44 @@ impl Shared {
         (call, keys.slot)
     }
 
-    fn saw(&self, token: u64) {
+    /// Raises `highest_token` to this token.
+    fn observe_token(&self, token: u64) {
         self.highest_token.fetch_max(token, Ordering::Relaxed);
     }
 
-    /// Returns the replicas that must acknowledge a grant with this ttl. Their time limit is much
-    /// shorter than that of the request. So fencelock can still undo an unacknowledged grant in
-    /// time.
-    fn acknowledgement(&self, ttl: Duration) -> Option<Acknowledgement> {
-        (self.replicas > 0).then(|| Acknowledgement {
+    /// Returns the WAIT settings for a grant with this ttl, or `None` if no replicas are required.
+    /// WAIT times out long before the request, so fencelock can still undo an unacknowledged grant.
+    fn replica_wait(&self, ttl: Duration) -> Option<ReplicaWait> {
+        (self.replicas > 0).then(|| ReplicaWait {
             replicas: self.replicas,
-            within_ms: millis(PollSchedule::FAST.request_limit(ttl, self.request_timeout) * 2 / 5)
+            timeout_ms: millis(PollSchedule::FAST.request_limit(ttl, self.request_timeout) * 2 / 5)
                 .max(1),
         })
     }
 
     async fn run(&self, script: &Script, call: &Cmd, slot: u16) -> Result<Value> {
-        Ok(self.answer(script, call, slot, None).await?.0)
+        Ok(self.run_and_wait(script, call, slot, None).await?.0)
     }
 
-    async fn answer(
+    /// Runs one call, and waits for the replicas if `replica_wait` is set.
+    async fn run_and_wait(
         &self,
         script: &Script,
         call: &Cmd,
         slot: u16,
-        acknowledgement: Option<Acknowledgement>,
-    ) -> Result<Answer> {
-        let exchange = Exchange { script, acknowledgement };
-        let answer = match &self.route {
-            Route::One(link) => exchange.run(link, call, false).await,
+        replica_wait: Option<ReplicaWait>,
+    ) -> Result<ScriptReply> {
+        let runner = ScriptRunner { script, replica_wait };
+        let reply = match &self.route {
+            Route::Single(manager) => runner.run(manager, call, false).await,
             // Boxed, so that the futures for a single server stay small.
-            Route::Cluster(cluster) => Box::pin(cluster.run(slot, exchange, call)).await,
+            Route::Cluster(cluster) => Box::pin(cluster.run(slot, runner, call)).await,
         };
-        answer.map_err(|fault| {
-            // The address led to a primary before, so it will soon lead to the new one.
-            let demoted = fault.is_of_a_replica() && self.highest_token.load(Ordering::Relaxed) > 0;
-            if demoted { self.server.demoted() } else { self.server.explain(&fault) }
+        reply.map_err(|error| {
+            // After a token, this address is known to lead to primaries. So it will soon lead to
+            // the new primary.
+            let demoted = error.is_from_replica() && self.highest_token.load(Ordering::Relaxed) > 0;
+            if demoted { self.server.demoted() } else { self.server.explain(&error) }
         })
     }
 
@@ -469,13 +477,13 @@ impl Shared {
         &self,
         script: &Script,
         batch: &Batch,
-        acknowledgement: Option<Acknowledgement>,
-    ) -> Vec<Result<Value, Fault>> {
-        let exchange = Exchange { script, acknowledgement };
+        replica_wait: Option<ReplicaWait>,
+    ) -> Vec<Result<Value, RequestError>> {
+        let runner = ScriptRunner { script, replica_wait };
         match &self.route {
-            Route::One(link) => exchange.run_all(link, &batch.calls).await,
+            Route::Single(manager) => runner.run_all(manager, &batch.calls).await,
             Route::Cluster(cluster) => {
-                Box::pin(cluster.run_all(&batch.slots, exchange, &batch.calls)).await
+                Box::pin(cluster.run_all(&batch.slots, runner, &batch.calls)).await
             }
         }
     }

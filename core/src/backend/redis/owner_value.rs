@@ -1,27 +1,28 @@
-//! Owner values: the text in a lock key, and the member for a waiter in the queue.
+//! Owner values, which identify a waiter in the queue and a holder in the lock key.
 //!
-//! `fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[:text for people]`
+//! `fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[:metadata]`
 //!
-//! A limit other than 1 comes before the text, followed by a tab. The handover script reads the
-//! channel, the claim window and the limit from this value. So a waiter needs no other stored
-//! data. `shape` in `lua/common.lua` must agree with [`Value::of`].
+//! A limit other than 1 comes before the metadata, followed by a tab. The handover script reads the
+//! channel, the claim window and the limit from this value. So a waiter needs no other stored data.
+//! `parse_owner` in `lua/common.lua` must agree with [`LockValue::parse`].
 
 use std::fmt::Write;
 
 use crate::protocol::messages::LockRequest;
 use crate::protocol::owner::{ClientId, OwnerId};
 
-/// The maximum number of bytes before the text: `fl1:` + 32 + `:` + 16 + `:` + at most 8 digits (24
-/// h) + `:`.
-const HEAD: usize = 4 + 32 + 1 + 16 + 1 + 8 + 1;
-/// The number of bytes that a caller without a trace adds.
-const CALLER: usize = 1 + 16 + 1 + 16;
+/// The maximum number of bytes before the metadata: `fl1:`, both ids, a ttl of up to 8 digits (24
+/// h), and three colons.
+const MAX_HEADER_BYTES: usize = 4 + 32 + 1 + 16 + 1 + 8 + 1;
+/// The number of bytes that the calling task adds to the metadata, without a trace id.
+const CALLER_BYTES: usize = 1 + 16 + 1 + 16;
 /// The start of a lock key's value while several leases share the lock.
-const GROUP: &[u8] = b"fl1:limit:";
+const GROUP_PREFIX: &[u8] = b"fl1:limit:";
 
 /// Returns the owner value of a waiter.
 pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
-    let mut value = String::with_capacity(HEAD + waiter.metadata.text.len() + CALLER);
+    let mut value =
+        String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len() + CALLER_BYTES);
     // Writing to a string never fails.
     let _ = write!(value, "fl1:{}:{client}:{}:", waiter.owner, waiter.ttl.as_millis());
     if waiter.limit > 1 {
@@ -31,12 +32,12 @@ pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
     value
 }
 
-/// The value of a lock key, by its shape.
+/// The parsed value of a lock key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Value<'a> {
-    /// A lease of this layout. A ttl of 0 means that it was released, and the lock is still
-    /// resting.
-    Ours { owner: OwnerId, ttl: u64, limit: u32, text: Option<&'a str> },
+pub(super) enum LockValue<'a> {
+    /// A lease in this version's layout. A ttl of 0 means that the lease was released, and the lock
+    /// is in its cooldown.
+    Lease { owner: OwnerId, ttl: u64, limit: u32, text: Option<&'a str> },
     /// Several leases share the lock.
     Group,
     /// A lease of a layout that this version doesn't know.
@@ -45,26 +46,26 @@ pub(super) enum Value<'a> {
     Foreign,
 }
 
-impl<'a> Value<'a> {
-    pub(super) fn of(value: &'a [u8]) -> Self {
-        if value.starts_with(GROUP) {
-            return Value::Group;
+impl<'a> LockValue<'a> {
+    pub(super) fn parse(value: &'a [u8]) -> Self {
+        if value.starts_with(GROUP_PREFIX) {
+            return LockValue::Group;
         }
         let Some(layout) = value.strip_prefix(b"fl") else {
-            return Value::Foreign;
+            return LockValue::Foreign;
         };
         let digits = layout.iter().take_while(|b| b.is_ascii_digit()).count();
         if digits == 0 || layout.get(digits) != Some(&b':') {
-            return Value::Foreign;
+            return LockValue::Foreign;
         }
-        match Self::ours(value) {
-            Some(ours) => ours,
-            None if layout.starts_with(b"1:") => Value::Foreign,
-            None => Value::Newer,
+        match Self::parse_lease(value) {
+            Some(lease) => lease,
+            None if layout.starts_with(b"1:") => LockValue::Foreign,
+            None => LockValue::Newer,
         }
     }
 
-    fn ours(value: &'a [u8]) -> Option<Self> {
+    fn parse_lease(value: &'a [u8]) -> Option<Self> {
         // fencelock writes only valid UTF-8, so a value with other bytes is foreign.
         let value = std::str::from_utf8(value).ok()?.strip_prefix("fl1:")?;
         let (owner, rest) = value.split_once(':')?;
@@ -85,7 +86,7 @@ impl<'a> Value<'a> {
         if !ttl.bytes().all(|b| b.is_ascii_digit()) {
             return None;
         }
-        Some(Value::Ours { owner: owner.parse().ok()?, ttl: ttl.parse().ok()?, limit, text })
+        Some(LockValue::Lease { owner: owner.parse().ok()?, ttl: ttl.parse().ok()?, limit, text })
     }
 }
 
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn g6_an_owner_value_comes_back_from_its_text() {
+    fn g6_an_owner_value_parses_back_into_its_parts() {
         for (text, limit) in [
             ("", 1),
             ("host=a pid=1", 1),
@@ -120,17 +121,17 @@ mod tests {
         ] {
             let waiter = waiter(text, limit);
             let value = owner_value(&waiter, ClientId::random());
-            assert!(limit > 1 || value.len() <= HEAD + text.len());
+            assert!(limit > 1 || value.len() <= MAX_HEADER_BYTES + text.len());
             let (owner, ttl) = (waiter.owner, 86_400_000);
-            let expected = Value::Ours { owner, ttl, limit, text: Some(text) };
-            assert_eq!(Value::of(value.as_bytes()), expected, "{value}");
+            let expected = LockValue::Lease { owner, ttl, limit, text: Some(text) };
+            assert_eq!(LockValue::parse(value.as_bytes()), expected, "{value}");
         }
-        assert_eq!(Value::of(b"fl1:limit:3"), Value::Group);
+        assert_eq!(LockValue::parse(b"fl1:limit:3"), LockValue::Group);
     }
 
     #[test]
     fn g1_values_of_another_shape_are_foreign_and_other_layouts_are_newer() {
-        let ours = owner_value(&waiter("", 1), ClientId::random());
+        let lease = owner_value(&waiter("", 1), ClientId::random());
         let foreign = [
             "",
             "1",
@@ -142,16 +143,16 @@ mod tests {
             "fl1:x:y:z",
             "fl1:0:0:0",
             "d7cf2f08-6b7e-4c35-8a0e-2a3f5b1d9c11",
-            &ours[..ours.len() - 9],
-            &format!(" {ours}"),
-            &format!("{}x", ours.trim_end_matches(':')),
+            &lease[..lease.len() - 9],
+            &format!(" {lease}"),
+            &format!("{}x", lease.trim_end_matches(':')),
         ];
         for value in foreign {
-            assert_eq!(Value::of(value.as_bytes()), Value::Foreign, "{value}");
+            assert_eq!(LockValue::parse(value.as_bytes()), LockValue::Foreign, "{value}");
         }
-        assert_eq!(Value::of(b"fl1:\xff"), Value::Foreign);
+        assert_eq!(LockValue::parse(b"fl1:\xff"), LockValue::Foreign);
         for value in ["fl2:", "fl12:abc", "fl0:x"] {
-            assert_eq!(Value::of(value.as_bytes()), Value::Newer, "{value}");
+            assert_eq!(LockValue::parse(value.as_bytes()), LockValue::Newer, "{value}");
         }
     }
 }

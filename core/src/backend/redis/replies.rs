@@ -1,4 +1,4 @@
-//! Parsers for the answers of the scripts. `None` means an answer that no script gives.
+//! Parsers for the replies of the scripts. Each parser returns `None` for a malformed reply.
 
 use std::time::Duration;
 
@@ -9,27 +9,27 @@ use crate::protocol::messages::{AcquireReply, Queued, ReleaseReply, RenewReply};
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
-/// The result of a look.
+/// The reply of `lua/acquire.lua`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Contend {
-    AcquireReply(AcquireReply),
-    /// An earlier call granted the lock. A message about it should have come before.
-    GrantedBefore(Token),
+pub(super) enum AcquireScriptReply {
+    Reply(AcquireReply),
+    /// An earlier call granted the lock, so the subscription should have delivered a message.
+    AlreadyGranted(Token),
     NewerLayout,
 }
 
-pub(super) fn contend(reply: &Value) -> Option<Contend> {
+pub(super) fn acquire(reply: &Value) -> Option<AcquireScriptReply> {
     if let Some(token) = bytes(reply) {
         let token = Token::new(std::str::from_utf8(token).ok()?.parse().ok()?)?;
-        return Some(Contend::AcquireReply(AcquireReply::Granted(token, Validity::FullTtl)));
+        return Some(AcquireScriptReply::Reply(AcquireReply::Granted(token, Validity::FullTtl)));
     }
     let Value::Array(fields) = reply else {
         return None;
     };
-    let (what, fields) = fields.split_first()?;
-    let look = match (bytes(what)?, fields) {
+    let (kind, fields) = fields.split_first()?;
+    let parsed = match (bytes(kind)?, fields) {
         (b"granted", [token]) => {
-            return Some(Contend::GrantedBefore(Token::new(unsigned(token)?)?));
+            return Some(AcquireScriptReply::AlreadyGranted(Token::new(unsigned(token)?)?));
         }
         (b"queued", [remaining, min_token, first, foreign]) => AcquireReply::Queued(Queued {
             remaining: remaining_time(remaining)?,
@@ -39,13 +39,13 @@ pub(super) fn contend(reply: &Value) -> Option<Contend> {
         }),
         (b"busy", []) => AcquireReply::Busy,
         (b"gone", []) => AcquireReply::Gone,
-        (b"newer", []) => return Some(Contend::NewerLayout),
+        (b"newer", []) => return Some(AcquireScriptReply::NewerLayout),
         _ => return None,
     };
-    Some(Contend::AcquireReply(look))
+    Some(AcquireScriptReply::Reply(parsed))
 }
 
-pub(super) fn verdict(reply: &Value) -> Option<ReleaseReply> {
+pub(super) fn release(reply: &Value) -> Option<ReleaseReply> {
     match bytes(reply)? {
         b"released" => Some(ReleaseReply::Released),
         b"lost" => Some(ReleaseReply::Lost),
@@ -54,19 +54,20 @@ pub(super) fn verdict(reply: &Value) -> Option<ReleaseReply> {
     }
 }
 
-pub(super) fn renewed(reply: &Value) -> Option<RenewReply> {
-    flag(reply)
-        .map(|ours| if ours { RenewReply::Renewed(Validity::FullTtl) } else { RenewReply::Lost })
+pub(super) fn renew(reply: &Value) -> Option<RenewReply> {
+    flag(reply).map(|is_renewed| {
+        if is_renewed { RenewReply::Renewed(Validity::FullTtl) } else { RenewReply::Lost }
+    })
 }
 
-pub(super) fn newer_layout() -> Error {
+pub(super) fn newer_layout_error() -> Error {
     Error::new(
         ErrorKind::Unsupported,
         "a newer version of fencelock, with another layout, holds it; update this one",
     )
 }
 
-/// Parses the answer to PTTL: -1 means no expiry, and -2 means no such key.
+/// Parses the reply to PTTL: -1 means no expiry, and -2 means no such key.
 pub(super) fn remaining_time(reply: &Value) -> Option<Option<Duration>> {
     match reply {
         Value::Int(-1) => Some(None),
@@ -102,26 +103,29 @@ fn flag(reply: &Value) -> Option<bool> {
 mod tests {
     use super::*;
 
-    fn reply(what: &str, numbers: &[i64]) -> Value {
-        let mut fields = vec![Value::BulkString(what.into())];
+    fn reply(kind: &str, numbers: &[i64]) -> Value {
+        let mut fields = vec![Value::BulkString(kind.into())];
         fields.extend(numbers.iter().map(|&n| Value::Int(n)));
         Value::Array(fields)
     }
 
     #[test]
-    fn g1_answers_of_an_unknown_shape_are_no_grants() {
+    fn g1_malformed_replies_are_not_grants() {
         let token = Token::new(7).unwrap();
         let text = |text: &str| Value::BulkString(text.into());
-        let granted = contend(&text("0000000000000007"));
+        let granted = acquire(&text("0000000000000007"));
         assert_eq!(
             granted,
-            Some(Contend::AcquireReply(AcquireReply::Granted(token, Validity::FullTtl)))
+            Some(AcquireScriptReply::Reply(AcquireReply::Granted(token, Validity::FullTtl)))
         );
-        assert_eq!(contend(&reply("granted", &[7])), Some(Contend::GrantedBefore(token)));
+        assert_eq!(
+            acquire(&reply("granted", &[7])),
+            Some(AcquireScriptReply::AlreadyGranted(token))
+        );
         for malformed in ["", "0", "-1", "7 H 6", "granted"] {
-            assert_eq!(contend(&text(malformed)), None, "{malformed:?}");
+            assert_eq!(acquire(&text(malformed)), None, "{malformed:?}");
         }
-        for (what, numbers) in [
+        for (kind, numbers) in [
             ("granted", &[0][..]),
             ("granted", &[-1]),
             ("granted", &[7, 1]),
@@ -130,17 +134,17 @@ mod tests {
             ("busy", &[1]),
             ("", &[]),
         ] {
-            assert_eq!(contend(&reply(what, numbers)), None, "{what} {numbers:?}");
+            assert_eq!(acquire(&reply(kind, numbers)), None, "{kind} {numbers:?}");
         }
-        assert_eq!(contend(&Value::Nil), None);
-        assert_eq!(verdict(&Value::Okay), None);
-        assert_eq!(renewed(&Value::Int(2)), None);
+        assert_eq!(acquire(&Value::Nil), None);
+        assert_eq!(release(&Value::Okay), None);
+        assert_eq!(renew(&Value::Int(2)), None);
     }
 
     #[test]
-    fn g4_a_holder_without_a_limit_is_told_from_one_whose_time_is_over() {
-        let queued = |pttl| match contend(&reply("queued", &[pttl, 9, 1, 0])) {
-            Some(Contend::AcquireReply(AcquireReply::Queued(queued))) => queued.remaining,
+    fn g4_a_key_without_expiry_differs_from_an_expired_key() {
+        let queued = |pttl| match acquire(&reply("queued", &[pttl, 9, 1, 0])) {
+            Some(AcquireScriptReply::Reply(AcquireReply::Queued(queued))) => queued.remaining,
             other => panic!("{other:?}"),
         };
         assert_eq!(queued(-1), None);

@@ -19,7 +19,7 @@ macro_rules! script {
     };
 }
 
-pub(crate) static CONTEND: ForkSafeLazy<Script> =
+pub(crate) static ACQUIRE: ForkSafeLazy<Script> =
     script!("lua/acquire_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/acquire.lua");
 pub(crate) static RELEASE: ForkSafeLazy<Script> =
     script!("lua/release_fast.lua", "lua/common.lua", "lua/queue.lua", "lua/release.lua");
@@ -29,24 +29,25 @@ pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
 pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/inspect.lua");
 
 /// The scripts of a quorum.
-pub(crate) mod vote {
+pub(crate) mod quorum {
     use super::{ForkSafeLazy, Script};
 
-    pub(crate) static CONTEND: ForkSafeLazy<Script> =
+    pub(crate) static ACQUIRE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_acquire.lua");
     pub(crate) static RELEASE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_release.lua");
     pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/quorum_renew.lua");
     pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_force_release.lua");
-    pub(crate) static MARK: ForkSafeLazy<Script> =
+    pub(crate) static STATUS: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_status.lua");
 }
 
-pub(crate) static RIGHTS: ForkSafeLazy<Script> = script!("lua/check_permissions.lua");
+pub(crate) static CHECK_PERMISSIONS: ForkSafeLazy<Script> = script!("lua/check_permissions.lua");
 
 impl Script {
-    /// Returns a call by hash. The caller adds the keys first, and then the arguments.
+    /// Starts an EVALSHA command for this script. The caller adds the keys first, and then the
+    /// arguments.
     pub(crate) fn call(&self, keys: usize) -> Cmd {
         let mut command = Cmd::with_capacity(12, 512);
         command.arg("EVALSHA").arg(&self.sha1).arg(keys);

@@ -1,7 +1,7 @@
--- Grants a free lock that has no queue, which is the most common case. This runs before common.lua.
--- Lua would need as much time to create the functions there as for this whole call.
+-- Grants a free lock that has no queue, which is the most common case. This fast path runs before
+-- common.lua, because creating the functions there takes as long as this whole call.
 -- KEYS and ARGV: see common.lua, queue.lua and acquire.lua.
-if ARGV[4] ~= 'again' and not ARGV[6] and redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
+if ARGV[4] ~= 'poll' and not ARGV[6] and redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
   local time, record = redis.call('TIME'), redis.call('GET', KEYS[3])
   -- Tokens have 16 digits, so their texts compare like numbers.
   local token = string.format('%010d%06d', time[1], time[2])

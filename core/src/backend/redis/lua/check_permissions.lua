@@ -4,7 +4,7 @@
 -- This writes nothing: no command finds anything to change, and clients ignore the empty message.
 -- Returns one text for each command that the server rejected.
 local key = KEYS[1]
-local refused = {}
+local rejected = {}
 for _, call in ipairs({
   {'TIME'}, {'GET', key}, {'EXISTS', key}, {'PTTL', key}, {'PEXPIRE', key, 1}, {'DEL', key},
   {'SET', key, '', 'PX', 1, 'XX'}, {'SETRANGE', key, 0, ''}, {'ZADD', key, 'XX', 1, ''},
@@ -13,7 +13,7 @@ for _, call in ipairs({
 }) do
   local reply = redis.pcall(unpack(call))
   if type(reply) == 'table' and reply.err then
-    refused[#refused + 1] = call[1] .. ': ' .. reply.err
+    rejected[#rejected + 1] = call[1] .. ': ' .. reply.err
   end
 end
-return refused
+return rejected

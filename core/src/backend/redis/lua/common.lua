@@ -1,19 +1,18 @@
 -- The first part of each script that can give the lock to a waiter.
 -- KEYS: lock, queue, token record, then the keys of queue.lua or quorum_queue.lua (all in one
 --   cluster slot)
--- ARGV: 1 owner value (in force_release, the value to end), 2 start of the channel names
+-- ARGV: 1 owner value (in force_release, the value to end), 2 channel prefix
 --
 -- owner value     fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[:text]. The text can begin with
 --                 the limit of the lease and a tab. Otherwise, the limit is 1. A ttl of 0: the
---                 lease was released, and the lock is resting
+--                 lease was released, and the lock is in its cooldown
 -- lock            string, owner value of the holder
 -- queue           sorted set with two parts:
---                 - The line of waiters: owner value -> order = max(last order + 1, server
---                   microseconds). The order is the sign of life until the waiter looks again
---                 - After the line, owner ids -> BEHIND + microseconds. A waiter in the line
---                   counts as alive until then. Any other owner id has ended, and the server
---                   remembers that until then. A token in place of an owner id is the receipt of a
---                   release; see release.lua
+--                 - Queue entries: owner value -> order = max(last order + 1, server microseconds).
+--                   The order is the waiter's heartbeat until its first poll
+--                 - After the entries: owner id -> ID_SCORE_BASE + expiry in microseconds. With a
+--                   queue entry, this is the waiter's heartbeat. Without one, it is a tombstone. A
+--                   token instead of an owner id is the receipt of a release; see release.lua
 -- token record    string, "token flag lost", both tokens with 16 digits. Flag H: the last lease has
 --                 not been released. Flag R: it has been released. lost: newest token of a lease
 --                 that ended without a release
@@ -22,24 +21,24 @@
 -- error. A release begins with a write that a full server still allows.
 local LOCK, QUEUE, RECORD = KEYS[1], KEYS[2], KEYS[3]
 -- Redis gets all numbers as text, so a number in text form costs less to send.
-local QUEUE_TTL, RECORD_TTL, BEHIND = '120000', 600000, 1e16
-local CLAIM_WINDOW, LIFE_SPAN, MOST_DEAD = 5000, 6000, 100
+local QUEUE_TTL, RECORD_TTL, ID_SCORE_BASE = '120000', 600000, 1e16
+local CLAIM_WINDOW, MAX_WAITER_TTL, MAX_HANDOVER_STEPS = 5000, 6000, 100
 
 -- Returns client id, ttl and limit of an owner value, or nothing for any other value.
-local function shape(value)
-  local owner, client, ttl, rest = string.match(value, '^fl1:(%x+):(%x+):(%d+)(.?%d*\t?)')
+local function parse_owner(value)
+  local owner, client, ttl, suffix = string.match(value, '^fl1:(%x+):(%x+):(%d+)(.?%d*\t?)')
   if not owner or #owner ~= 32 or #client ~= 16 then
     return
-  elseif rest == ':' or rest == '' then
-    -- Most texts begin with a letter, so they have no limit.
+  elseif suffix == ':' or suffix == '' then
+    -- The usual case: the text begins with a letter, so the limit is 1.
     return client, tonumber(ttl), 1
-  elseif string.sub(rest, 1, 1) == ':' then
-    return client, tonumber(ttl), tonumber(string.match(rest, '^:(%d+)\t') or 1)
+  elseif string.sub(suffix, 1, 1) == ':' then
+    return client, tonumber(ttl), tonumber(string.match(suffix, '^:(%d+)\t') or 1)
   end
 end
 
--- Returns the owner value for the time after the release.
-local function resting(owner)
+-- Returns the owner value with a ttl of 0, which marks a cooldown.
+local function cooldown_value(owner)
   return (string.gsub(owner, '^(fl1:%x+:%x+):%d+', '%1:0'))
 end
 
@@ -53,41 +52,41 @@ local function now()
   return micros
 end
 
--- Returns the first waiter in the line and its order, or nothing if the line is empty.
-local function first_in_line()
+-- Returns the first waiter in the queue and its order, or nothing if there is no waiter.
+local function first_waiter()
   local first = redis.call('ZRANGE', QUEUE, '0', '0', 'WITHSCORES')
   local order = tonumber(first[2])
-  if order and order < BEHIND then
+  if order and order < ID_SCORE_BASE then
     return first[1], order
   end
 end
 
--- Removes a waiter from the queue. If its owner id has ended, the queue still remembers that.
-local function leave(owner)
+-- Removes a waiter's queue entry and heartbeat, but never a tombstone.
+local function dequeue(owner)
   if redis.call('ZREM', QUEUE, owner) == 1 then
     redis.call('ZREM', QUEUE, string.sub(owner, 5, 36))
   end
 end
 
--- Remembers that this owner id or token has ended and never comes back.
-local function entomb(id)
-  redis.call('ZREMRANGEBYSCORE', QUEUE, BEHIND, BEHIND + now())
-  redis.call('ZADD', QUEUE, BEHIND + now() + QUEUE_TTL * 1000, id)
+-- Adds a tombstone for this owner id or token, and removes the expired ones.
+local function add_tombstone(id)
+  redis.call('ZREMRANGEBYSCORE', QUEUE, ID_SCORE_BASE, ID_SCORE_BASE + now())
+  redis.call('ZADD', QUEUE, ID_SCORE_BASE + now() + QUEUE_TTL * 1000, id)
   redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 end
 
 -- The token record. token stays nil if there is no record.
-local token, flag, lost
+local token, flag, lost_token
 local function read_record()
   local text = redis.call('GET', RECORD)
   if text then
-    local t, f, l = string.match(text, '^(%d+) (%u) (%d+)$')
-    token, flag, lost = tonumber(t), f, tonumber(l)
+    local stored_token, stored_flag, stored_lost = string.match(text, '^(%d+) (%u) (%d+)$')
+    token, flag, lost_token = tonumber(stored_token), stored_flag, tonumber(stored_lost)
   end
 end
 
--- The format is %.0f, because Lua's own conversion would round tokens.
+-- Writes the token record. The format is %.0f, because Lua's own conversion would round tokens.
 local function write_record(lease_ttl)
-  local text = string.format('%016.0f %s %016.0f', token, flag, lost)
+  local text = string.format('%016.0f %s %016.0f', token, flag, lost_token)
   redis.call('SET', RECORD, text, 'PX', RECORD_TTL + lease_ttl)
 end

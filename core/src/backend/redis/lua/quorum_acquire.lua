@@ -1,91 +1,91 @@
 -- Asks one server of a quorum for its vote.
--- ARGV: 1 owner value, 2 start of the channel names, 3 ttl ms, 4 mode: intro | again, 5 smallest
---   token that counts, 6 ms for which a server without a mark of this run stays out
+-- ARGV: 1 owner value, 2 channel prefix, 3 ttl ms, 4 mode: enqueue | poll, 5 smallest token that
+--   counts, 6 ms for which a server without a status of this run stays out of service
 -- Returns {result, server microseconds, ...}:
---   'granted', token; 'cold', ms until it is in service; 'gone'; 'newer';
---   'queued', holder's remaining ms, smallest token of a later vote, 1 if first in line,
+--   'granted', token; 'out', ms until it is in service; 'gone'; 'newer';
+--   'queued', holder's remaining ms, smallest token of a later vote, 1 if first in the queue,
 --     1 if the holder is foreign, 1 if an earlier waiter is there
-local me, ttl, mode, floor = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[5])
-local id = string.sub(me, 5, 36)
+local caller, ttl, mode, min_token = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[5])
+local id = string.sub(caller, 5, 36)
 
-read_mark()
-if not run then
-  return redis.error_reply(NO_INFO)
+read_status()
+if not run_id then
+  return redis.error_reply(NO_INFO_ERROR)
 elseif not state then
-  write_mark('out', now() + ARGV[6] * 1000)
-elseif redis.call('PTTL', MARK) < MARK_TTL / 2 then
-  write_mark(state, since)
+  write_status('out', now() + ARGV[6] * 1000)
+elseif redis.call('PTTL', STATUS) < STATUS_TTL / 2 then
+  write_status(state, since)
 end
 if not is_in_service() then
-  return {'cold', now(), math.ceil((since - now()) / 1000)}
+  return {'out', now(), math.ceil((since - now()) / 1000)}
 end
 
 local holder = redis.call('GET', LOCK)
-local foreign = holder and not shape(holder)
+local foreign = holder and not parse_owner(holder)
 local layout = foreign and string.match(holder, '^fl(%d+):')
 if layout and layout ~= '1' then
   return {'newer', now()}
 end
-if holder ~= me then
-  if mode == 'again' then
-    -- A repeated look never adds the waiter, because its owner id may have ended.
-    if not redis.call('ZRANK', QUEUE, me) then
+if holder ~= caller then
+  if mode == 'poll' then
+    -- A poll never adds the waiter, because its owner id may have ended.
+    if not redis.call('ZRANK', QUEUE, caller) then
       return {'gone', now()}
     end
-  elseif redis.call('ZSCORE', QUEUE, id) and not redis.call('ZRANK', QUEUE, me) then
+  elseif redis.call('ZSCORE', QUEUE, id) and not redis.call('ZRANK', QUEUE, caller) then
     return {'gone', now()}
   end
 end
 
--- Adds the waiter to the queue, or renews its sign of life there.
-local function wait_here()
-  if mode == 'again' then
+-- Adds the waiter to the queue, or renews its heartbeat there.
+local function enqueue()
+  if mode == 'poll' then
     -- This comes first, because a full server rejects a script that begins with ZADD.
     redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
   end
-  local sign = BEHIND + now() + math.min(ttl, LIFE_SPAN) * 1000
-  redis.call('ZADD', QUEUE, ticket(me), me, sign, id)
+  local alive_until = ID_SCORE_BASE + now() + math.min(ttl, MAX_WAITER_TTL) * 1000
+  redis.call('ZADD', QUEUE, ticket(caller), caller, alive_until, id)
   redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 end
 
 read_record()
-if holder == me then
+if holder == caller then
   -- This request may be late, so it must not undo a longer renewal.
   local left = math.max(ttl, redis.call('PTTL', LOCK))
-  if token and token >= floor then
+  if token and token >= min_token then
     redis.call('PEXPIRE', LOCK, left)
     return {'granted', now(), token}
   end
-  -- The waiter has given this vote back. An earlier waiter gets it, or `me` gets a new vote.
-  local head = first_in_line()
-  if head and head < me then
+  -- The waiter has given this vote back. An earlier waiter gets it, or `caller` gets a new vote.
+  local head = first_waiter()
+  if head and head < caller then
     redis.call('DEL', LOCK)
-    wait_here()
-    holder = hand_over(me, left, floor)
+    enqueue()
+    holder = hand_over(caller, left, min_token)
   else
-    grant(me, left, floor)
+    grant(caller, left, min_token)
   end
 elseif not holder and redis.call('EXISTS', QUEUE) == 0 then
-  grant(me, ttl, floor)
-  holder = me
+  grant(caller, ttl, min_token)
+  holder = caller
 else
-  wait_here()
+  enqueue()
   if not holder then
-    holder = hand_over(me, ttl, floor)
+    holder = hand_over(caller, ttl, min_token)
   end
 end
-if holder == me then
+if holder == caller then
   return {'granted', now(), token}
 end
 
--- Tells a later holder that `me` is here. If that holder hasn't won, it gives way at once.
-local client = holder and shape(holder)
-if mode == 'intro' and client and me < holder then
-  redis.call('PUBLISH', ARGV[2] .. client, 'look ' .. holder)
+-- Makes a holder with a later ticket poll. If that holder hasn't won, it gives the vote back.
+local client = holder and parse_owner(holder)
+if mode == 'enqueue' and client and caller < holder then
+  redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. holder)
 end
-local head = first_in_line()
-local earlier = foreign or holder and holder < me or head and head < me
+local head = first_waiter()
+local earlier = foreign or holder and holder < caller or head and head < caller
 return {
   'queued', now(), redis.call('PTTL', LOCK), (token or now() - 1000000) + 1,
-  (head == me or not holder) and 1 or 0, foreign and 1 or 0, earlier and 1 or 0
+  (head == caller or not holder) and 1 or 0, foreign and 1 or 0, earlier and 1 or 0
 }

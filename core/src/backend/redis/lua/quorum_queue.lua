@@ -1,15 +1,16 @@
 -- Gives the vote of one independent server and chooses the tokens. This part comes after
--- common.lua, in place of queue.lua.
--- KEYS: see common.lua. The last key is the mark.
+-- common.lua, instead of queue.lua.
+-- KEYS: see common.lua. The last key is the status.
 --
 -- queue   ordered by ticket: the time, in microseconds, at which a waiter began to wait. Owner
 --         ids begin with it, so all servers have the same order and compute the same token
--- mark    string, "in <start> <run>" or "out <end> <run>", in server microseconds. A server
---         without a mark is new or has lost its data. With the mark of another run, its data may
---         be an older copy. Leases that it forgot may still last, so it gives no votes while it
---         is out
-local MARK, MARK_TTL = KEYS[#KEYS], 2592000000
-local NO_INFO = 'NOPERM a quorum needs the INFO command to notice restarts; allow it with +info'
+-- status  string, "in <start> <run id>" or "out <end> <run id>", in server microseconds. A server
+--         without a status is new or has lost its data. With the status of another run, its data
+--         may be an older copy. Leases that it forgot may still be valid, so it gives no votes
+--         while it is out of service
+local STATUS, STATUS_TTL = KEYS[#KEYS], 2592000000
+local NO_INFO_ERROR =
+  'NOPERM a quorum needs the INFO command to notice restarts; allow it with +info'
 
 local function ticket(owner)
   return tonumber(string.sub(owner, 5, 17), 16)
@@ -21,67 +22,67 @@ local function info(section, field)
   return start and string.match(text, '^%x+', start + #field)
 end
 
--- The run changes with each restart, and each time a replica becomes a primary. It stays nil if the
--- server doesn't reveal it. state and since stay nil without a mark of this run.
-local run, state, since
+-- run_id changes with each restart, and each time a replica becomes a primary. It stays nil if the
+-- server doesn't reveal it. state and since stay nil without a status of this run.
+local run_id, state, since
 
--- Returns true if there is a mark, even one of another run.
-local function read_mark()
-  local process, promotion = info('server', 'run_id:'), info('replication', 'master_replid2:')
-  local mark = redis.call('GET', MARK)
-  local word, at, of = string.match(mark or '', '^(%a+) (%d+) (%x+)$')
-  run = process and process .. (promotion or '') or nil
-  if run and of == run then
-    state, since = word, tonumber(at)
+-- Reads the status. Returns true if there is one, even one of another run.
+local function read_status()
+  local process_id, promotion_id = info('server', 'run_id:'), info('replication', 'master_replid2:')
+  local status = redis.call('GET', STATUS)
+  local stored_state, time, stored_run = string.match(status or '', '^(%a+) (%d+) (%x+)$')
+  run_id = process_id and process_id .. (promotion_id or '') or nil
+  if run_id and stored_run == run_id then
+    state, since = stored_state, tonumber(time)
   end
-  return mark ~= false
+  return status ~= false
 end
 
-local function write_mark(word, at)
-  state, since = word, at
-  redis.call('SET', MARK, string.format('%s %.0f %s', word, at, run), 'PX', MARK_TTL)
+local function write_status(new_state, time)
+  state, since = new_state, time
+  redis.call('SET', STATUS, string.format('%s %.0f %s', new_state, time, run_id), 'PX', STATUS_TTL)
 end
 
 local function is_in_service()
-  if not run then
-    read_mark()
+  if not run_id then
+    read_status()
   end
   return state == 'in' or state == 'out' and since <= now()
 end
 
 -- Votes for this waiter, even if another one had the vote. Read the record before this call.
-local function grant(owner, ttl, floor)
+local function grant(owner, ttl, min_token)
   -- Without a record, the last token is unknown. It was at most one second ahead of the clock.
-  local new = math.max(token and token + 1 or now() - 1000000, ticket(owner), floor or 0)
+  local next_token = math.max(token and token + 1 or now() - 1000000, ticket(owner), min_token or 0)
   if state == 'out' then
     -- The record may be an older copy that lacks the last tokens.
-    new = math.max(new, since - 1000000)
+    next_token = math.max(next_token, since - 1000000)
   end
-  if flag == 'H' or not lost then
-    lost = new - 1
+  if flag == 'H' or not lost_token then
+    lost_token = next_token - 1
   end
-  token, flag = new, 'H'
+  token, flag = next_token, 'H'
   redis.call('SET', LOCK, owner, 'PX', ttl)
   write_record(ttl)
 end
 
 -- Gives the free vote to the first live waiter, and removes the dead ones before it. This works
--- as in queue.lua, but a ticket is no sign of life, because it isn't this server's time.
-local function hand_over(me, my_ttl, floor)
-  for _ = 1, MOST_DEAD do
-    local owner = first_in_line()
+-- as in queue.lua, but a ticket isn't a heartbeat, because it isn't in this server's time.
+local function hand_over(caller, caller_ttl, min_token)
+  for _ = 1, MAX_HANDOVER_STEPS do
+    local owner = first_waiter()
     if not owner or not is_in_service() then
       return nil
     end
     local id = string.sub(owner, 5, 36)
-    local sign = redis.call('ZSCORE', QUEUE, id)
+    local alive_until = redis.call('ZSCORE', QUEUE, id)
     redis.call('ZREM', QUEUE, owner, id)
-    if owner == me then
-      grant(me, my_ttl, floor)
-      return me
+    if owner == caller then
+      grant(caller, caller_ttl, min_token)
+      return caller
     end
-    local client, ttl = shape(owner)
-    if client and sign and tonumber(sign) > BEHIND + now() then
+    local client, ttl = parse_owner(owner)
+    if client and alive_until and tonumber(alive_until) > ID_SCORE_BASE + now() then
       grant(owner, math.min(ttl, CLAIM_WINDOW))
       redis.call('PUBLISH', ARGV[2] .. client, string.format('%s %.0f %.0f', owner, token, now()))
       return owner

@@ -13,7 +13,7 @@ redis.call('PEXPIRE', KEYS[1], left)
 if record and string.sub(record, 1, 16) >= ARGV[3] then
   redis.call('PEXPIRE', KEYS[2], record_ttl)
 else
-  local lost = record and string.sub(record, 20) or string.format('%016.0f', ARGV[3] - 1)
-  redis.call('SET', KEYS[2], ARGV[3] .. ' H ' .. lost, 'PX', record_ttl)
+  local lost_token = record and string.sub(record, 20) or string.format('%016.0f', ARGV[3] - 1)
+  redis.call('SET', KEYS[2], ARGV[3] .. ' H ' .. lost_token, 'PX', record_ttl)
 end
 return {1, now}

@@ -1,18 +1,21 @@
--- Reads or sets the mark of one server. quorum_queue.lua describes the mark.
--- A server with the mark of another run is always taken out.
--- KEYS: the mark.  ARGV: 1 'look' | 'in' to put a server without a mark in service | 'guard' to
---   take such a server out | 'out' to take any server out, 2 ms for which it is out
--- Returns {ms for which it has been in service, or -1 = it has no mark, or -2 = it is out;
---   server microseconds}
-local has_mark = read_mark()
-if not run then
-  return redis.error_reply(NO_INFO)
-elseif ARGV[1] == 'out' or not state and (has_mark or ARGV[1] == 'guard') then
-  write_mark('out', now() + ARGV[2] * 1000)
+-- Reads or sets the status of one server, which quorum_queue.lua describes. A server with the
+-- status of another run is always taken out of service.
+-- KEYS: the status
+-- ARGV: 1 action, 2 ms for which the server stays out of service. The actions are:
+--   'read'   changes nothing else
+--   'in'     puts a server without a status in service
+--   'guard'  takes a server without a status out of service
+--   'out'    takes any server out of service
+-- Returns {ms in service, or -1 without a status, or -2 if out of service; server microseconds}
+local has_status = read_status()
+if not run_id then
+  return redis.error_reply(NO_INFO_ERROR)
+elseif ARGV[1] == 'out' or not state and (has_status or ARGV[1] == 'guard') then
+  write_status('out', now() + ARGV[2] * 1000)
 elseif state then
-  write_mark(state, since)
+  write_status(state, since)
 elseif ARGV[1] == 'in' then
-  write_mark('in', now())
+  write_status('in', now())
 else
   return {-1, now()}
 end

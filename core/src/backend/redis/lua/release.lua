@@ -1,80 +1,83 @@
 -- Releases a lease, withdraws a waiter, or cleans up after a loss, if release_fast.lua did not.
 -- `holder` comes from release_fast.lua.
--- ARGV: 1 owner value, 2 start of the channel names, 3 token (0 = none known), 4 '1' to remember
---   that the owner id has ended, 5 ms for which the lock rests after this lease, if it does
+-- ARGV: 1 owner value, 2 channel prefix, 3 token (0 = none known), 4 '1' to leave a tombstone,
+--   5 cooldown in ms, if any
 -- Returns 'released', 'lost' or 'unknown'. The token decides this, because a late request may have
 -- granted the lock to the same owner id again.
 -- Redis calls: no queue 4, with a handover 10.
-local me, mine, rest = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
-local id = string.sub(me, 5, 36)
+local caller, caller_token, cooldown = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
+local id = string.sub(caller, 5, 36)
 
-local ours = holder == me
-local least = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
+local is_holder = holder == caller
+local min_limit = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
 read_record()
--- For a lease that shares the lock: its token, and true if it still lasts. The token stays until
--- the next look.
-local its, lasts
-if not ours and select(3, shape(me)) > 1 then
-  its = tonumber(redis.call('ZSCORE', LEASES, id) or nil)
-  lasts = its and least and tonumber(redis.call('ZSCORE', LEASES, me) or 0) * 1000 > now()
+-- For a lease that shares the lock: its token, and true if it hasn't expired. The token of an
+-- expired lease stays until a script loads the group.
+local lease_token, is_live
+if not is_holder and select(3, parse_owner(caller)) > 1 then
+  lease_token = tonumber(redis.call('ZSCORE', LEASES, id) or nil)
+  is_live = lease_token and min_limit
+    and tonumber(redis.call('ZSCORE', LEASES, caller) or 0) * 1000 > now()
 end
-if ours and rest > 0 then
-  redis.call('PEXPIRE', LOCK, rest)
-  redis.call('SET', LOCK, resting(me), 'PX', rest)
-elseif ours then
+if is_holder and cooldown > 0 then
+  redis.call('PEXPIRE', LOCK, cooldown)
+  redis.call('SET', LOCK, cooldown_value(caller), 'PX', cooldown)
+elseif is_holder then
   redis.call('DEL', LOCK)
-elseif lasts then
-  redis.call('ZREM', LEASES, me)
-  if rest > 0 then
-    redis.call('ZADD', LEASES, math.floor(now() / 1000) + rest, resting(me))
+elseif is_live then
+  redis.call('ZREM', LEASES, caller)
+  if cooldown > 0 then
+    redis.call('ZADD', LEASES, math.floor(now() / 1000) + cooldown, cooldown_value(caller))
   else
     redis.call('ZREM', LEASES, id)
   end
 else
-  leave(me)
+  dequeue(caller)
 end
 
-local verdict
-if lasts and mine == its or ours and (not token or mine == token) then
-  verdict = 'released'
-elseif its and mine == its then
-  verdict = redis.call('ZSCORE', LEASES, resting(me)) and 'released' or 'lost'
-elseif not token or mine > token then
-  verdict = 'unknown'
-elseif mine == lost then
-  verdict = 'lost'
-elseif mine == token then
-  verdict = flag == 'R' and 'released' or 'lost'
-elseif mine > lost then
-  verdict = 'released'
+local reply
+if is_live and caller_token == lease_token
+  or is_holder and (not token or caller_token == token) then
+  reply = 'released'
+elseif lease_token and caller_token == lease_token then
+  reply = redis.call('ZSCORE', LEASES, cooldown_value(caller)) and 'released' or 'lost'
+elseif not token or caller_token > token then
+  reply = 'unknown'
+elseif caller_token == lost_token then
+  reply = 'lost'
+elseif caller_token == token then
+  reply = flag == 'R' and 'released' or 'lost'
+elseif caller_token > lost_token then
+  reply = 'released'
 else
-  verdict = redis.call('ZSCORE', QUEUE, ARGV[3]) and 'released' or 'unknown'
+  reply = redis.call('ZSCORE', QUEUE, ARGV[3]) and 'released' or 'unknown'
 end
 
 -- This comes before the next grant, which would otherwise count this lease as lost.
-if ours then
+if is_holder then
   if token then
-    token, flag = math.max(token, mine), 'R'
-  elseif mine > 0 then
-    token, flag, lost = mine, 'R', mine - 1
+    token, flag = math.max(token, caller_token), 'R'
+  elseif caller_token > 0 then
+    token, flag, lost_token = caller_token, 'R', caller_token - 1
   end
 end
-if least then
-  open_group(least)
+if min_limit then
+  load_group(min_limit)
 end
-if least or not holder or ours and rest == 0 then
+if min_limit or not holder or is_holder and cooldown == 0 then
   hand_over()
 end
 if group then
-  group.settle(lasts)
-elseif ours and token and not has_granted then
-  write_record(rest)
+  group.save(is_live)
+elseif is_holder and token and not has_granted then
+  write_record(cooldown)
 end
--- The record says nothing about leases older than a lost one, so a repeated release needs a receipt.
-if lasts and mine == its and mine < (lost or 0) then
-  entomb(ARGV[3])
+-- The record says nothing about leases older than a lost one, so a repeated release needs a
+-- receipt.
+if is_live and caller_token == lease_token and caller_token < (lost_token or 0) then
+  add_tombstone(ARGV[3])
 end
 if ARGV[4] == '1' then
-  entomb(id)
+  add_tombstone(id)
 end
-return verdict
+return reply

@@ -1,7 +1,7 @@
--- Releases a lock that has no queue. This runs before common.lua, for the same reason as
+-- Releases a lock that has no queue. This fast path runs before common.lua, for the same reason as
 -- acquire_fast.lua.
 -- KEYS and ARGV: see common.lua and release.lua.
--- If there is no owner id to remember, every request that could grant this lease has its answer.
+-- If no tombstone is needed, every request that could grant this lease has got its reply.
 -- Then the record is about this lease, and its token needs no check.
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] and ARGV[4] == '0' and not ARGV[5]

@@ -9,17 +9,17 @@ if holder == ARGV[1] then
   left = math.max(left, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
 elseif KEYS[3] and holder and string.find(holder, '^fl1:limit:') then
-  local time, till = redis.call('TIME'), redis.call('ZSCORE', KEYS[3], ARGV[1])
+  local time, expiry = redis.call('TIME'), redis.call('ZSCORE', KEYS[3], ARGV[1])
   local ms = time[1] * 1000 + math.floor(time[2] / 1000)
-  if not till or tonumber(till) <= ms then
+  if not expiry or tonumber(expiry) <= ms then
     return 0
   end
   -- The lock lasts as long as the longest lease.
-  till, flag = math.max(tonumber(till), ms + left), 'R'
-  left = math.max(till - ms, redis.call('PTTL', KEYS[1]))
+  expiry, flag = math.max(tonumber(expiry), ms + left), 'R'
+  left = math.max(expiry - ms, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
   redis.call('PEXPIRE', KEYS[3], 600000 + left)
-  redis.call('ZADD', KEYS[3], till, ARGV[1])
+  redis.call('ZADD', KEYS[3], expiry, ARGV[1])
 else
   return 0
 end

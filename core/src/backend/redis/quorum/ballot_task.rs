@@ -1,5 +1,5 @@
-//! The task behind one [`Place`]. It sends the requests of the place to the nodes, from the first
-//! look to the release.
+//! The task that sends the requests of one [`Ballot`] to the nodes, from the first attempt to the
+//! release.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,157 +9,168 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::Nodes;
-use super::ballot::{Answer, Place, Standing};
+use super::QuorumInner;
+use super::ballot::{Ballot, BallotState, NodeReply};
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest};
 use crate::protocol::timing::Validity;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
-pub(super) struct Contest {
+pub(super) struct BallotTask {
     pub(super) waiter: Arc<LockRequest>,
-    state: Mutex<State>,
-    /// Signals that there may be something to ask.
-    changed: Notify,
-    /// Signals that the standing may have changed.
-    told: Notify,
+    state: Mutex<TaskState>,
+    /// Wakes the task, because a request may be due.
+    work_available: Notify,
+    /// Wakes the callers of `wait_for_result`, because the [`BallotState`] may have changed.
+    state_changed: Notify,
 }
 
-struct State {
-    place: Place,
+struct TaskState {
+    ballot: Ballot,
     /// The last error of each node.
     errors: Vec<Option<(ErrorKind, String)>>,
-    is_driven: bool,
-    has_ended: bool,
+    is_running: bool,
+    is_stopped: bool,
 }
 
-impl Contest {
-    pub(super) fn new(waiter: Arc<LockRequest>, place: Place, nodes: usize) -> Self {
+impl BallotTask {
+    pub(super) fn new(waiter: Arc<LockRequest>, ballot: Ballot, nodes: usize) -> Self {
         let errors = vec![None; nodes];
-        let state = State { place, errors, is_driven: false, has_ended: false };
-        Contest { waiter, state: Mutex::new(state), changed: Notify::new(), told: Notify::new() }
+        let state = TaskState { ballot, errors, is_running: false, is_stopped: false };
+        BallotTask {
+            waiter,
+            state: Mutex::new(state),
+            work_available: Notify::new(),
+            state_changed: Notify::new(),
+        }
     }
 
     /// Starts the task, unless it is running or has nothing to do.
-    pub(super) fn ensure_driven(self: &Arc<Self>, nodes: &Arc<Nodes>) {
-        let mut state = self.state();
-        if !state.is_driven && !state.has_ended && !state.place.is_complete(Instant::now()) {
-            state.is_driven = true;
-            tokio::spawn(self.clone().drive(nodes.clone()));
+    pub(super) fn ensure_running(self: &Arc<Self>, quorum: &Arc<QuorumInner>) {
+        let mut state = self.lock();
+        if !state.is_running && !state.is_stopped && !state.ballot.is_complete(Instant::now()) {
+            state.is_running = true;
+            tokio::spawn(self.clone().run(quorum.clone()));
         }
     }
 
-    async fn drive(self: Arc<Self>, nodes: Arc<Nodes>) {
-        let mut answers = FuturesUnordered::new();
+    async fn run(self: Arc<Self>, quorum: Arc<QuorumInner>) {
+        let mut replies = FuturesUnordered::new();
         loop {
-            let (asks, alarm) = {
-                let mut state = self.state();
+            let (requests, wakeup) = {
+                let mut state = self.lock();
                 let now = Instant::now();
-                if state.has_ended {
+                if state.is_stopped {
                     return;
                 }
-                let asks = state.place.due(now, |node| nodes.may_ask(node, &self.waiter, now));
-                if asks.is_empty() && answers.is_empty() && state.place.is_complete(now) {
-                    state.is_driven = false;
+                let requests =
+                    state.ballot.due_requests(now, |node| quorum.may_send(node, &self.waiter, now));
+                if requests.is_empty() && replies.is_empty() && state.ballot.is_complete(now) {
+                    state.is_running = false;
                     return;
                 }
-                (asks, state.place.alarm(now))
+                (requests, state.ballot.next_wakeup(now))
             };
-            for (node, ask) in asks {
-                let (nodes, waiter) = (nodes.clone(), self.waiter.clone());
-                answers.push(async move { (node, nodes.ask(node, &waiter, ask).await) });
+            for (node, request) in requests {
+                let (quorum, waiter) = (quorum.clone(), self.waiter.clone());
+                replies.push(async move { (node, quorum.send(node, &waiter, request).await) });
             }
             tokio::select! {
-                Some((node, answer)) = answers.next() => {
-                    let (answer, error) = match answer {
-                        Ok(Answer::Out) => (Answer::Out, Some(nodes.nodes[node].out_of_service())),
-                        Ok(answer) => (answer, None),
-                        Err(error) => (Answer::Nothing, Some(error)),
+                Some((node, reply)) = replies.next() => {
+                    let (reply, error) = match reply {
+                        Ok(reply @ NodeReply::OutOfService) => {
+                            (reply, Some(quorum.nodes[node].out_of_service_error()))
+                        }
+                        Ok(reply) => (reply, None),
+                        Err(error) => (NodeReply::Failed, Some(error)),
                     };
-                    if matches!(answer, Answer::Queued(_)) {
-                        nodes.listen();
+                    if matches!(reply, NodeReply::Queued(_)) {
+                        quorum.subscribe();
                     }
-                    self.state().errors[node] = error.map(|error| (error.kind(), error.to_string()));
-                    self.change(&nodes, |place, now| place.answered(node, answer, now));
+                    self.lock().errors[node] = error.map(|error| (error.kind(), error.to_string()));
+                    self.update(&quorum, |ballot, now| ballot.on_reply(node, reply, now));
                 }
-                () = self.changed.notified() => {}
-                () = sleep(Instant::now().until(alarm)) => self.told.notify_waiters(),
+                () = self.work_available.notified() => {}
+                () = sleep(Instant::now().until(wakeup)) => self.state_changed.notify_waiters(),
             }
         }
     }
 
-    /// Changes the place, and tells the core if the lock was won or lost.
-    pub(super) fn change<T>(
+    /// Applies `change` to the ballot, and reports an event if the lock was won or lost.
+    pub(super) fn update<T>(
         self: &Arc<Self>,
-        nodes: &Arc<Nodes>,
-        change: impl FnOnce(&mut Place, Instant) -> T,
+        quorum: &Arc<QuorumInner>,
+        change: impl FnOnce(&mut Ballot, Instant) -> T,
     ) -> T {
-        let mut state = self.state();
+        let mut state = self.lock();
         let now = Instant::now();
-        let before = matches!(state.place.standing(now), Standing::Won(..));
-        let output = change(&mut state.place, now);
-        let after = matches!(state.place.standing(now), Standing::Won(..));
-        let is_lost = state.place.is_lost(now);
+        let had_won = matches!(state.ballot.state(now), BallotState::Won(..));
+        let output = change(&mut state.ballot, now);
+        let has_won = matches!(state.ballot.state(now), BallotState::Won(..));
+        let is_lost = state.ballot.is_lost(now);
         drop(state);
-        self.changed.notify_one();
-        self.told.notify_waiters();
+        self.work_available.notify_one();
+        self.state_changed.notify_waiters();
         if is_lost {
-            nodes.events.revoked(self.waiter.owner);
-        } else if after && !before {
-            nodes.events.changed(self.waiter.owner);
+            quorum.events.revoked(self.waiter.owner);
+        } else if has_won && !had_won {
+            quorum.events.changed(self.waiter.owner);
         }
         output
     }
 
-    /// Waits until the look has a result.
-    pub(super) async fn look(&self, nodes: &Nodes, limit: Duration) -> Result<AcquireReply> {
-        let mut end = std::pin::pin!(sleep(limit));
+    /// Waits for the result of an attempt.
+    pub(super) async fn wait_for_result(
+        &self,
+        quorum: &QuorumInner,
+        limit: Duration,
+    ) -> Result<AcquireReply> {
+        let mut timeout = std::pin::pin!(sleep(limit));
         loop {
-            let mut told = std::pin::pin!(self.told.notified());
-            told.as_mut().enable();
-            if let Some(look) = self.verdict(nodes) {
-                return look;
+            let mut state_changed = std::pin::pin!(self.state_changed.notified());
+            state_changed.as_mut().enable();
+            if let Some(result) = self.result(quorum) {
+                return result;
             }
             tokio::select! {
-                () = told => {}
-                () = end.as_mut() => return Err(nodes.out_of_reach(&self.state().errors)),
+                () = state_changed => {}
+                () = timeout.as_mut() => return Err(quorum.no_majority_error(&self.lock().errors)),
             }
         }
     }
 
-    fn verdict(&self, nodes: &Nodes) -> Option<Result<AcquireReply>> {
-        let state = self.state();
-        match state.place.standing(Instant::now()) {
-            Standing::Won(token, until) => Token::new(token)
+    fn result(&self, quorum: &QuorumInner) -> Option<Result<AcquireReply>> {
+        let state = self.lock();
+        match state.ballot.state(Instant::now()) {
+            BallotState::Won(token, until) => Token::new(token)
                 .map(|token| Ok(AcquireReply::Granted(token, Validity::Until(until)))),
-            Standing::Queued => Some(Ok(AcquireReply::Queued(nodes.told_by_us()))),
-            Standing::Busy => Some(Ok(AcquireReply::Busy)),
-            Standing::Alone => Some(Err(nodes.out_of_reach(&state.errors))),
-            // More nodes failed than a majority can spare, so there is nothing to wait for.
-            Standing::Open => {
-                let refusals = state.errors.iter().flatten().count();
-                (refusals > nodes.minority()).then(|| Err(nodes.out_of_reach(&state.errors)))
+            BallotState::Queued => Some(Ok(AcquireReply::Queued(quorum.queued_reply()))),
+            BallotState::Busy => Some(Ok(AcquireReply::Busy)),
+            BallotState::NoMajority => Some(Err(quorum.no_majority_error(&state.errors))),
+            // If more than a minority of the nodes has failed, waiting can't bring a majority.
+            BallotState::Undecided => {
+                let failures = state.errors.iter().flatten().count();
+                (failures > quorum.minority()).then(|| Err(quorum.no_majority_error(&state.errors)))
             }
         }
     }
 
-    /// Ends the place. Returns the nodes that may know it, each with true if a request may still
-    /// arrive there.
-    pub(super) fn end(&self) -> Vec<(usize, bool)> {
-        let mut state = self.state();
-        state.has_ended = true;
-        self.changed.notify_one();
-        state.place.traces()
+    /// Stops the task, and returns the result of [`Ballot::nodes_to_release`].
+    pub(super) fn stop(&self) -> Vec<(usize, bool)> {
+        let mut state = self.lock();
+        state.is_stopped = true;
+        self.work_available.notify_one();
+        state.ballot.nodes_to_release()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, TaskState> {
         // No code under this lock can panic, so the data is intact.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Creates an error from its kind and text, because several callers may get the same error.
-pub(super) fn again((kind, text): &(ErrorKind, String)) -> Error {
+pub(super) fn rebuild_error((kind, text): &(ErrorKind, String)) -> Error {
     Error::new(*kind, text.clone())
 }

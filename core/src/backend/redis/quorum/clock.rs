@@ -8,77 +8,84 @@ use crate::runtime::clock::Instant;
 
 /// The maximum lead of a server's clock. A server further ahead gives no votes, because it would
 /// end leases early.
-pub(super) const TOLERANCE: Duration = Duration::from_secs(1);
+pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// A time in microseconds.
 pub(super) type Micros = u64;
 
-pub(super) struct Clock {
-    nodes: Mutex<Vec<Estimate>>,
+pub(super) struct QuorumClock {
+    nodes: Mutex<Vec<OffsetEstimate>>,
 }
 
-/// The lead of one node's clock over this machine's clock, measured by the node's quickest reply.
+/// The offset of one node's clock from this machine's clock, measured by the node's quickest reply.
 #[derive(Clone, Copy, Default)]
-struct Estimate {
-    ahead: Option<i64>,
+struct OffsetEstimate {
+    offset: Option<i64>,
     round_trip: Duration,
 }
 
-impl Clock {
+impl QuorumClock {
     pub(super) fn new(nodes: usize) -> Self {
-        Clock { nodes: Mutex::new(vec![Estimate::default(); nodes]) }
+        QuorumClock { nodes: Mutex::new(vec![OffsetEstimate::default(); nodes]) }
     }
 
     /// Records the time in a reply. Returns false if the node's clock is too far ahead. A clock
     /// that is behind is accepted, because a delayed reply looks the same.
-    pub(super) fn says(&self, node: usize, time: Micros, sent: Instant, received: Instant) -> bool {
+    pub(super) fn observe(
+        &self,
+        node: usize,
+        time: Micros,
+        sent: Instant,
+        received: Instant,
+    ) -> bool {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let round_trip = sent.until(received);
         let middle = sent.plus(round_trip / 2);
         let estimate = &mut nodes[node];
-        // An old estimate slowly gives way to new ones, because clocks run at different rates.
+        // Ages the estimate, so that newer replies eventually replace it. Clocks run at different
+        // rates.
         estimate.round_trip += estimate.round_trip / 1000;
-        if estimate.ahead.is_none() || round_trip <= estimate.round_trip {
-            *estimate = Estimate { ahead: Some(difference(time, middle)), round_trip };
+        if estimate.offset.is_none() || round_trip <= estimate.round_trip {
+            *estimate = OffsetEstimate { offset: Some(offset_from(time, middle)), round_trip };
         }
-        let common = common(&nodes).unwrap_or_default();
-        difference(time, received) - common <= TOLERANCE.as_micros() as i64
+        let median = median_offset(&nodes).unwrap_or_default();
+        offset_from(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
     }
 
-    /// The time of a push must not be too far ahead of the quorum clock. Returns false if it is. A
-    /// push has no round trip, so it doesn't improve the estimate.
-    pub(super) fn trusts(&self, time: Micros, received: Instant) -> bool {
+    /// Returns false if the time in a pushed message is too far ahead of the quorum clock. A push
+    /// has no round trip, so it doesn't improve the estimate.
+    pub(super) fn is_plausible(&self, time: Micros, received: Instant) -> bool {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let common = common(&nodes).unwrap_or_default();
-        difference(time, received) - common <= TOLERANCE.as_micros() as i64
+        let median = median_offset(&nodes).unwrap_or_default();
+        offset_from(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
     }
 
-    /// Returns the quorum clock's time at this instant, or `None` before any node has answered.
+    /// Returns the quorum clock's time at this instant, or `None` before any node has replied.
     pub(super) fn at(&self, instant: Instant) -> Option<Micros> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        common(&nodes)?.checked_add_unsigned(micros(instant))?.try_into().ok()
+        median_offset(&nodes)?.checked_add_unsigned(micros(instant))?.try_into().ok()
     }
 
     /// Returns the nodes with clocks that agree with the quorum clock.
-    pub(super) fn agreeing(&self) -> Vec<usize> {
+    pub(super) fn agreeing_nodes(&self) -> Vec<usize> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(common) = common(&nodes) else { return Vec::new() };
-        let agrees = |estimate: &Estimate| {
-            let apart = estimate.ahead?.abs_diff(common);
-            Some(u128::from(apart) <= TOLERANCE.as_micros())
+        let Some(median) = median_offset(&nodes) else { return Vec::new() };
+        let agrees = |estimate: &OffsetEstimate| {
+            let skew = estimate.offset?.abs_diff(median);
+            Some(u128::from(skew) <= MAX_CLOCK_SKEW.as_micros())
         };
         (0..nodes.len()).filter(|&n| agrees(&nodes[n]) == Some(true)).collect()
     }
 }
 
-/// Returns the median of the last known values, including those of silent nodes.
-fn common(nodes: &[Estimate]) -> Option<i64> {
-    let mut known: Vec<_> = nodes.iter().filter_map(|estimate| estimate.ahead).collect();
+/// Returns the median of the last known offsets, including those of silent nodes.
+fn median_offset(nodes: &[OffsetEstimate]) -> Option<i64> {
+    let mut known: Vec<_> = nodes.iter().filter_map(|estimate| estimate.offset).collect();
     known.sort_unstable();
     known.get(known.len().checked_sub(1)? / 2).copied()
 }
 
-fn difference(time: Micros, instant: Instant) -> i64 {
+fn offset_from(time: Micros, instant: Instant) -> i64 {
     time as i64 - micros(instant) as i64
 }
 
@@ -95,30 +102,30 @@ mod tests {
     }
 
     #[test]
-    fn g5_the_quickest_reply_of_each_node_counts_and_the_middle_one_of_all_nodes() {
-        let clock = Clock::new(3);
+    fn g5_the_quorum_clock_is_the_median_of_each_nodes_quickest_reply() {
+        let clock = QuorumClock::new(3);
         assert_eq!(clock.at(at(0)), None);
-        assert!(clock.says(0, 5_000_000, at(0), at(10)));
+        assert!(clock.observe(0, 5_000_000, at(0), at(10)));
         assert_eq!(clock.at(at(5)), Some(5_000_000));
         // A slower reply is less exact, so it doesn't replace the estimate.
-        assert!(clock.says(0, 5_900_000, at(0), at(100)));
+        assert!(clock.observe(0, 5_900_000, at(0), at(100)));
         assert_eq!(clock.at(at(5)), Some(5_000_000));
-        assert!(clock.says(1, 5_300_000, at(0), at(10)));
-        assert!(clock.says(2, 5_100_000, at(0), at(10)));
+        assert!(clock.observe(1, 5_300_000, at(0), at(10)));
+        assert!(clock.observe(2, 5_100_000, at(0), at(10)));
         assert_eq!(clock.at(at(5)), Some(5_100_000));
     }
 
     #[test]
-    fn g1_a_clock_that_jumped_ahead_is_seen_and_one_that_is_behind_or_late_is_not_blamed() {
-        let clock = Clock::new(3);
+    fn g1_only_a_clock_that_jumped_ahead_is_rejected() {
+        let clock = QuorumClock::new(3);
         for node in 0..3 {
-            assert!(clock.says(node, 100_000_000, at(0), at(2)));
+            assert!(clock.observe(node, 100_000_000, at(0), at(2)));
         }
-        assert!(clock.says(0, 101_000_000, at(1_000), at(1_002)));
-        assert!(!clock.says(0, 132_000_000, at(2_000), at(2_002)));
-        assert!(!clock.trusts(132_000_000, at(2_002)));
-        assert!(clock.says(1, 72_000_000, at(2_000), at(2_002)));
-        assert!(clock.trusts(100_500_000, at(60_000)), "a push that was long on its way");
-        assert_eq!(clock.agreeing(), [2]);
+        assert!(clock.observe(0, 101_000_000, at(1_000), at(1_002)));
+        assert!(!clock.observe(0, 132_000_000, at(2_000), at(2_002)));
+        assert!(!clock.is_plausible(132_000_000, at(2_002)));
+        assert!(clock.observe(1, 72_000_000, at(2_000), at(2_002)));
+        assert!(clock.is_plausible(100_500_000, at(60_000)), "a push that was long on its way");
+        assert_eq!(clock.agreeing_nodes(), [2]);
     }
 }

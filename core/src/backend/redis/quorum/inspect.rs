@@ -1,5 +1,5 @@
-//! Combined information of all servers about locks, for people and tools. fencelock never bases a
-//! decision on it.
+//! Combines the lock info of all servers, for people and tools. fencelock never bases a decision on
+//! it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,87 +9,92 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use redis::Value;
 
-use super::Nodes;
-use super::node::{Node, Service};
-use crate::backend::redis::replies::newer_layout;
-use crate::backend::redis::scripts::{self, vote};
-use crate::backend::redis::{Shared, owner_value};
+use super::QuorumInner;
+use super::node::{Node, ServiceState};
+use crate::backend::redis::RedisInner;
+use crate::backend::redis::owner_value::LockValue;
+use crate::backend::redis::replies::newer_layout_error;
+use crate::backend::redis::scripts;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::error::Result;
 use crate::name::Name;
 use crate::runtime::clock::{Instant, with_timeout};
 
-/// The minimum wait for the other servers after a majority has answered.
-const MOMENT: Duration = Duration::from_millis(100);
+/// The minimum wait for the other servers after a majority has replied.
+const MIN_STRAGGLER_WAIT: Duration = Duration::from_millis(100);
 
-impl Nodes {
+impl QuorumInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
-        Ok(self.common(self.ask_all(|node| node.server.inspect(name)).await?))
+        Ok(self.majority_view(self.query_all(|node| node.redis.inspect(name)).await?))
     }
 
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let mut names = BTreeMap::<String, Vec<LockInfo>>::new();
-        for info in self.ask_all(|node| node.server.list()).await?.into_iter().flatten() {
+        for info in self.query_all(|node| node.redis.list()).await?.into_iter().flatten() {
             names.entry(info.name.clone()).or_default().push(info);
         }
-        let infos = names.into_values().map(|infos| self.common(infos));
+        let infos = names.into_values().map(|infos| self.majority_view(infos));
         Ok(infos.filter(LockInfo::is_in_use).collect())
     }
 
-    /// Ends the lease that a majority of the servers shows.
+    /// Ends the lease that has the votes of a majority.
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
-        let Shared { prefix, channels, .. } = &self.nodes[0].server;
+        let RedisInner { prefix, channel_prefix, .. } = &self.nodes[0].redis;
         let keys = prefix.keys(name);
         let mut get = redis::cmd("GET");
         get.arg(&keys.lock);
-        let values = self.ask_all(|node| node.server.run(&scripts::INSPECT, &get, 0)).await?;
+        let values = self.query_all(|node| node.redis.run(&scripts::INSPECT, &get, 0)).await?;
         let votes = |value: &Value| values.iter().filter(|other| *other == value).count();
         let Some(Value::BulkString(holder)) = values.iter().find(|v| votes(v) >= self.majority())
         else {
             return Ok(false);
         };
-        if owner_value::Value::of(holder) == owner_value::Value::Newer {
-            return Err(newer_layout());
+        if LockValue::parse(holder) == LockValue::Newer {
+            return Err(newer_layout_error());
         }
-        let mut call = vote::FORCE_RELEASE.call(4);
-        call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(prefix.mark());
-        call.arg(holder).arg(channels);
-        let ends = self.ask_all(|node| node.server.run(&vote::FORCE_RELEASE, &call, 0)).await?;
-        Ok(ends.iter().filter(|end| **end == Value::Int(1)).count() > self.minority())
+        let mut call = scripts::quorum::FORCE_RELEASE.call(4);
+        call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(prefix.quorum_status());
+        call.arg(holder).arg(channel_prefix);
+        let replies = self
+            .query_all(|node| node.redis.run(&scripts::quorum::FORCE_RELEASE, &call, 0))
+            .await?;
+        Ok(replies.iter().filter(|reply| **reply == Value::Int(1)).count() > self.minority())
     }
 
     /// Returns the guarantees of the quorum. A restart is safe, because the server gives no votes
     /// at first. So only the memory and the clocks of single servers matter.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let (outage, of_nodes) =
-            tokio::join!(self.outage(), self.ask_all(|node| node.server.guarantees()));
-        let (mut all, of_nodes) = (vec![outage], of_nodes?);
+        let (outage, per_node) =
+            tokio::join!(self.outage_guarantee(), self.query_all(|node| node.redis.guarantees()));
+        let (mut all, per_node) = (vec![outage], per_node?);
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
-        all.extend(of_nodes.into_iter().flatten().filter(matters));
+        all.extend(per_node.into_iter().flatten().filter(matters));
         Ok(Guarantee::worst(all))
     }
 
-    /// Names the servers that give no votes. It also starts the guard of a restarted server, as the
-    /// next acquire would.
-    async fn outage(&self) -> Guarantee {
-        let troubles = self.nodes.iter().map(|node| async move {
-            let error =
-                match with_timeout(self.request_timeout / 2, node.mark("guard", self.longest_ttl))
-                    .await
-                {
-                    Some(Ok((Service::Since(_), _))) => return None,
-                    Some(Ok(_)) => node.out_of_service(),
-                    Some(Err(error)) => error,
-                    None => node.server.server.unavailable("does not answer"),
-                };
+    /// Returns a guarantee that names the servers that give no votes. This also takes a restarted
+    /// server out of service, as the next acquire would.
+    async fn outage_guarantee(&self) -> Guarantee {
+        let problems = self.nodes.iter().map(|node| async move {
+            let error = match with_timeout(
+                self.request_timeout / 2,
+                node.status("guard", self.longest_ttl),
+            )
+            .await
+            {
+                Some(Ok((ServiceState::InServiceFor(_), _))) => return None,
+                Some(Ok(_)) => node.out_of_service_error(),
+                Some(Err(error)) => error,
+                None => node.redis.server.unavailable("does not reply"),
+            };
             Some(format!(" {error}."))
         });
-        let troubles: String = join_all(troubles).await.into_iter().flatten().collect();
+        let problems: String = join_all(problems).await.into_iter().flatten().collect();
         let (majority, servers) = (self.majority(), self.nodes.len());
-        let (safety, state) = match troubles.as_str() {
+        let (safety, state) = match problems.as_str() {
             "" => (Safety::Safe, " A restarted server stays out until its locks have ended."),
-            troubles => (Safety::Unknown, troubles),
+            problems => (Safety::Unknown, problems),
         };
         let text = format!(
             "The quorum is experimental. Locks need {majority} of {servers} servers.{state}"
@@ -98,37 +103,42 @@ impl Nodes {
     }
 
     pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
-        let of_nodes = self.ask_all(|node| node.server.eviction_risk()).await?;
-        Ok(of_nodes.into_iter().flatten().next())
+        let per_node = self.query_all(|node| node.redis.eviction_risk()).await?;
+        Ok(per_node.into_iter().flatten().next())
     }
 
-    /// Returns the answers of a majority, and those that arrive shortly after.
-    async fn ask_all<'a, T, F: Future<Output = Result<T>> + 'a>(
+    /// Returns the replies of a majority, and those that arrive shortly after.
+    async fn query_all<'a, T, F: Future<Output = Result<T>> + 'a>(
         &'a self,
-        ask: impl Fn(&'a Node) -> F,
+        query: impl Fn(&'a Node) -> F,
     ) -> Result<Vec<T>> {
-        let (start, mut end) = (Instant::now(), Instant::NEVER);
-        let mut requests: FuturesUnordered<_> = self.nodes.iter().map(ask).collect();
-        let (mut answers, mut errors) = (Vec::new(), Vec::new());
-        while let Some(Some(answer)) =
-            with_timeout(Instant::now().until(end), requests.next()).await
+        let (start, mut deadline) = (Instant::now(), Instant::NEVER);
+        let mut requests: FuturesUnordered<_> = self.nodes.iter().map(query).collect();
+        let (mut replies, mut errors) = (Vec::new(), Vec::new());
+        while let Some(Some(reply)) =
+            with_timeout(Instant::now().until(deadline), requests.next()).await
         {
-            match answer {
-                Ok(answer) => answers.push(answer),
+            match reply {
+                Ok(reply) => replies.push(reply),
                 Err(error) => errors.push(Some((error.kind(), error.to_string()))),
             }
-            if answers.len() == self.majority() {
+            if replies.len() == self.majority() {
                 let now = Instant::now();
-                end = now.plus(start.until(now).max(MOMENT));
+                deadline = now.plus(start.until(now).max(MIN_STRAGGLER_WAIT));
             }
         }
-        if answers.len() >= self.majority() { Ok(answers) } else { Err(self.out_of_reach(&errors)) }
+        if replies.len() >= self.majority() {
+            Ok(replies)
+        } else {
+            Err(self.no_majority_error(&errors))
+        }
     }
 
-    /// Combines the answers into the view of a majority. A waiter with fewer votes still waits.
-    /// A waiter that fewer servers know has just come or just gone, and is left out.
-    fn common(&self, infos: Vec<LockInfo>) -> LockInfo {
-        let is_common = |shows: &dyn Fn(&LockInfo) -> bool| {
+    /// Combines the replies into the view of a majority. A waiter with only a minority of the votes
+    /// shows as waiting. A waiter that only a minority knows is left out, because it has just
+    /// arrived or left.
+    fn majority_view(&self, infos: Vec<LockInfo>) -> LockInfo {
+        let majority_shows = |shows: &dyn Fn(&LockInfo) -> bool| {
             infos.iter().filter(|i| shows(i)).count() >= self.majority()
         };
         // Each server has at most one holder.
@@ -153,7 +163,7 @@ impl Nodes {
                     || info.queue.iter().any(|other| other.owner == waiter.owner)
             };
             if holder.as_ref().is_none_or(|holder| holder.owner != waiter.owner)
-                && is_common(&knows)
+                && majority_shows(&knows)
             {
                 queue.entry(&waiter.owner).or_insert(waiter);
             }

@@ -1,11 +1,11 @@
 //! One lock on 3 or 5 independent Redis servers (experimental).
 //!
-//! Each server has a queue and gives one *vote*. The waiter with the votes of a majority holds
-//! the lock. Each owner id begins with a *ticket*: the time at which the waiter began to wait.
-//! So all servers queue in the same order. A waiter that hasn't won gives its votes back to an
-//! earlier one. So split votes end after one more round trip.
+//! Each server has a queue and gives one *vote*. The waiter with the votes of a majority holds the
+//! lock. Each owner id begins with a *ticket*: the time at which the waiter began to wait. So all
+//! servers queue in the same order. A waiter that hasn't won gives its votes back to an earlier
+//! waiter. So a split vote ends after one more round trip.
 //!
-//! `place.rs` has the rules for clients, and `lua/quorum_*.lua` the rules for servers.
+//! `ballot/` has the rules for clients, and `lua/quorum_*.lua` the rules for servers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,19 +15,19 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 
-use self::ballot::{Answer, Ask, Place};
-use self::ballot_task::Contest;
-use self::clock::Clock;
-use self::node::{Ear, Node, Service};
-use super::error::Server;
+use self::ballot::{Ballot, NodeReply, NodeRequest};
+use self::ballot_task::BallotTask;
+use self::clock::QuorumClock;
+use self::node::{Node, NodeListener, ServiceState};
+use super::error::ServerName;
 use super::keys::Prefix;
 use super::topology::deployment::Deployment;
 use super::topology::endpoint::Endpoint;
-use super::transport::dialer::Dialer;
-use super::transport::manager::Link;
+use super::transport::connector::Connector;
+use super::transport::manager::ConnectionManager;
 use super::transport::subscription::Subscription;
 use super::transport::tls::Tls;
-use super::{Route, Shared};
+use super::{RedisInner, Route};
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -49,24 +49,25 @@ mod clock;
 mod inspect;
 mod node;
 
-/// The age below which a mark is new: another client is setting up the same new deployment.
-const YOUNG: Duration = Duration::from_secs(5);
+/// If a server has been in service for less than this, another client may still be setting up the
+/// new quorum.
+const SETUP_WINDOW: Duration = Duration::from_secs(5);
 
 /// A quorum of Redis servers.
 pub(crate) struct Quorum {
-    nodes: Arc<Nodes>,
+    inner: Arc<QuorumInner>,
 }
 
-/// The servers, and this client's places on them.
-struct Nodes {
+/// The servers of a [`Quorum`], and this client's ballots.
+struct QuorumInner {
     nodes: Vec<Node>,
     /// The name of the quorum in error messages.
-    name: Server,
-    clock: Clock,
+    name: ServerName,
+    clock: QuorumClock,
     events: Arc<dyn EventSink>,
     longest_ttl: Duration,
     request_timeout: Duration,
-    contests: Mutex<HashMap<OwnerId, Arc<Contest>>>,
+    tasks: Mutex<HashMap<OwnerId, Arc<BallotTask>>>,
 }
 
 impl Quorum {
@@ -78,7 +79,7 @@ impl Quorum {
     ) -> Result<Self> {
         let quorum = Self::new(target, settings, events)?;
         // This is less than the connect timeout, so that the error can name the servers.
-        quorum.nodes.handshake(settings.connect_timeout * 4 / 5).await?;
+        quorum.inner.handshake(settings.connect_timeout * 4 / 5).await?;
         Ok(quorum)
     }
 
@@ -90,58 +91,59 @@ impl Quorum {
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
         let deployment = Deployment::parse(target)?;
-        let tls = Tls::of(&deployment, &settings.tls)?;
-        let name = Server::new(&deployment);
-        let dialer = Dialer::new(deployment.settings.clone(), tls, settings.connect_timeout);
+        let tls = Tls::for_deployment(&deployment, &settings.tls)?;
+        let name = ServerName::new(&deployment);
+        let connector = Connector::new(deployment.settings.clone(), tls, settings.connect_timeout);
         let client = ClientId::random();
-        let nodes = Arc::new_cyclic(|nodes| {
-            let server = |(node, address)| {
-                let server = Server::of_quorum(&address);
+        let inner = Arc::new_cyclic(|quorum| {
+            let new_node = |(node, address)| {
+                let server = ServerName::of_quorum_node(&address);
                 let endpoint = Endpoint::Fixed(address);
-                let ear = Arc::new(Ear { nodes: nodes.clone(), node });
+                let listener = Arc::new(NodeListener { quorum: quorum.clone(), node });
                 let subscription = Subscription::new(
                     endpoint.clone(),
-                    dialer.clone(),
+                    connector.clone(),
                     server.clone(),
                     prefix.channel(client),
-                    ear,
+                    listener,
                 );
-                Node::new(Shared {
+                Node::new(RedisInner {
                     server,
                     prefix: prefix.clone(),
-                    channels: prefix.channels(),
+                    channel_prefix: prefix.channel_prefix(),
                     client,
-                    route: Route::One(Link::new(endpoint, dialer.clone())),
+                    route: Route::Single(ConnectionManager::new(endpoint, connector.clone())),
                     subscription,
                     replicas: 0,
                     request_timeout: settings.request_timeout,
                     highest_token: Default::default(),
                 })
             };
-            let nodes: Vec<_> = deployment.addresses.into_iter().enumerate().map(server).collect();
-            Nodes {
+            let nodes: Vec<_> =
+                deployment.addresses.into_iter().enumerate().map(new_node).collect();
+            QuorumInner {
                 name,
-                clock: Clock::new(nodes.len()),
+                clock: QuorumClock::new(nodes.len()),
                 nodes,
                 events,
                 longest_ttl: settings.longest_ttl,
                 request_timeout: settings.request_timeout,
-                contests: Mutex::default(),
+                tasks: Mutex::default(),
             }
         });
-        Ok(Quorum { nodes })
+        Ok(Quorum { inner })
     }
 }
 
 impl Backend for Quorum {
     /// Creates an owner id that begins with the ticket, so that all servers see the same order.
     fn new_owner_id(&self) -> OwnerId {
-        self.nodes.clock.at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
+        self.inner.clock.at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
     }
 
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
-        Box::pin(async move { nodes.acquire(waiter, mode).await })
+        let (quorum, waiter) = (self.inner.clone(), waiter.clone());
+        Box::pin(async move { quorum.acquire(waiter, mode).await })
     }
 
     fn release(
@@ -150,8 +152,8 @@ impl Backend for Quorum {
         token: Option<Token>,
         tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
-        Box::pin(async move { nodes.release(&waiter, token, tombstone, None).await })
+        let (quorum, waiter) = (self.inner.clone(), waiter.clone());
+        Box::pin(async move { quorum.release(&waiter, token, tombstone, None).await })
     }
 
     fn release_after(
@@ -159,52 +161,54 @@ impl Backend for Quorum {
         waiter: &Arc<LockRequest>,
         token: Token,
         tombstone: bool,
-        left: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        let (nodes, waiter) = (self.nodes.clone(), waiter.clone());
-        Box::pin(async move { nodes.release(&waiter, Some(token), tombstone, Some(left)).await })
+        let (quorum, waiter) = (self.inner.clone(), waiter.clone());
+        Box::pin(
+            async move { quorum.release(&waiter, Some(token), tombstone, Some(cooldown)).await },
+        )
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let nodes = self.nodes.clone();
-        Box::pin(async move { Ok(nodes.renew(leases.into()).await) })
+        let quorum = self.inner.clone();
+        Box::pin(async move { Ok(quorum.renew(leases.into()).await) })
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        let (nodes, name) = (self.nodes.clone(), name.clone());
-        Box::pin(async move { nodes.inspect(&name).await })
+        let (quorum, name) = (self.inner.clone(), name.clone());
+        Box::pin(async move { quorum.inspect(&name).await })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        let nodes = self.nodes.clone();
-        Box::pin(async move { nodes.list().await })
+        let quorum = self.inner.clone();
+        Box::pin(async move { quorum.list().await })
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        let (nodes, name) = (self.nodes.clone(), name.clone());
-        Box::pin(async move { nodes.force_release(&name).await })
+        let (quorum, name) = (self.inner.clone(), name.clone());
+        Box::pin(async move { quorum.force_release(&name).await })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
-        let nodes = self.nodes.clone();
-        Box::pin(async move { nodes.guarantees().await })
+        let quorum = self.inner.clone();
+        Box::pin(async move { quorum.guarantees().await })
     }
 
     fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
-        let nodes = self.nodes.clone();
-        Box::pin(async move { nodes.eviction_risk().await })
+        let quorum = self.inner.clone();
+        Box::pin(async move { quorum.eviction_risk().await })
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        for node in &self.nodes.nodes {
-            node.server.subscription.end();
-            node.server.end();
+        for node in &self.inner.nodes {
+            node.redis.subscription.close();
+            node.redis.close();
         }
         Box::pin(std::future::ready(Ok(())))
     }
 }
 
-impl Nodes {
+impl QuorumInner {
     fn majority(&self) -> usize {
         self.nodes.len() / 2 + 1
     }
@@ -215,50 +219,50 @@ impl Nodes {
     }
 
     async fn handshake(&self, limit: Duration) -> Result<()> {
-        let end = Instant::now().plus(limit);
-        let greetings = self.nodes.iter().enumerate().map(|(number, node)| async move {
-            node.server.handshake().await?;
+        let deadline = Instant::now().plus(limit);
+        let checks = self.nodes.iter().enumerate().map(|(index, node)| async move {
+            node.redis.handshake().await?;
             let sent = Instant::now();
-            let (service, time) = node.mark("look", self.longest_ttl).await?;
-            self.clock.says(number, time, sent, Instant::now());
-            Ok::<_, Error>(service)
+            let (state, time) = node.status("read", self.longest_ttl).await?;
+            self.clock.observe(index, time, sent, Instant::now());
+            Ok::<_, Error>(state)
         });
-        let mut greetings: FuturesUnordered<_> = greetings
-            .enumerate()
-            .map(|(node, greeting)| async move { (node, greeting.await) })
-            .collect();
-        let mut services = vec![None; self.nodes.len()];
+        let mut checks: FuturesUnordered<_> =
+            checks.enumerate().map(|(node, check)| async move { (node, check.await) }).collect();
+        let mut states = vec![None; self.nodes.len()];
         let mut errors = vec![None; self.nodes.len()];
         loop {
-            match with_timeout(Instant::now().until(end), greetings.next()).await {
-                Some(Some((node, Ok(service)))) => services[node] = Some(service),
+            match with_timeout(Instant::now().until(deadline), checks.next()).await {
+                Some(Some((node, Ok(state)))) => states[node] = Some(state),
                 Some(Some((node, Err(error)))) => {
                     errors[node] = Some((error.kind(), error.to_string()));
                 }
                 Some(None) | None => break,
             }
-            // A silent server matters only for a new deployment.
-            let known = services.iter().flatten();
-            if known.clone().count() >= self.majority() && known.clone().any(is_in_service) {
+            // Only the setup of a new quorum needs all servers. Otherwise, a majority is enough.
+            let replied = states.iter().flatten();
+            if replied.clone().count() >= self.majority() && replied.clone().any(is_established) {
                 break;
             }
         }
-        let known: Vec<_> = services.iter().flatten().collect();
-        if known.len() < self.majority() {
-            return Err(self.out_of_reach(&errors));
+        let replied: Vec<_> = states.iter().flatten().collect();
+        if replied.len() < self.majority() {
+            return Err(self.no_majority_error(&errors));
         }
-        if self.clock.agreeing().len() < self.majority() {
+        if self.clock.agreeing_nodes().len() < self.majority() {
             return Err(Error::unavailable(format!(
-                "the clocks of {} are more than 1 s apart; votes end by them",
+                "the clocks of {} are more than 1 s apart; votes expire by these clocks",
                 self.name
             )));
         }
-        if known.len() == self.nodes.len()
-            && known.iter().all(|service| **service == Service::Never)
+        if replied.len() == self.nodes.len()
+            && replied.iter().all(|state| **state == ServiceState::Uninitialized)
         {
-            join_all(self.nodes.iter().map(|node| node.mark("in", self.longest_ttl))).await;
-        } else if known.iter().any(|service| **service == Service::Never)
-            && known.iter().any(|service| matches!(service, Service::Since(age) if *age < YOUNG))
+            join_all(self.nodes.iter().map(|node| node.status("in", self.longest_ttl))).await;
+        } else if replied.iter().any(|state| **state == ServiceState::Uninitialized)
+            && replied.iter().any(
+                |state| matches!(state, ServiceState::InServiceFor(age) if *age < SETUP_WINDOW),
+            )
         {
             // Another client is putting the servers in service right now.
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -273,33 +277,34 @@ impl Nodes {
     ) -> Result<AcquireReply> {
         let owner = waiter.owner;
         let limit = self.request_limit(&waiter);
-        let known = self.contests().get(&owner).cloned();
-        let contest = match known {
-            Some(contest) => contest,
+        let existing = self.tasks().get(&owner).cloned();
+        let task = match existing {
+            Some(task) => task,
             None => {
-                // An owner id from before the first answer has a ticket that is far from the
-                // servers' time.
+                // An owner id from before the first reply has no valid ticket. `Gone` makes the
+                // waiter start over with a new owner id.
                 let now = Instant::now();
-                let ahead = self.clock.at(now).map(|time| owner.ticket().abs_diff(time));
-                if ahead.is_none_or(|ahead| u128::from(ahead) > clock::TOLERANCE.as_micros()) {
+                let skew = self.clock.at(now).map(|time| owner.ticket().abs_diff(time));
+                if skew.is_none_or(|skew| u128::from(skew) > clock::MAX_CLOCK_SKEW.as_micros()) {
                     return Ok(AcquireReply::Gone);
                 }
                 let jitter = owner.jitter(PollSchedule::FAST.poll_interval(waiter.ttl) / 10);
                 let (nodes, is_try) = (self.nodes.len(), mode == AcquireMode::Try);
-                let place = Place::new(nodes, waiter.ttl, jitter, is_try, now);
-                let contest = Arc::new(Contest::new(waiter.clone(), place, nodes));
-                self.contests().insert(owner, contest.clone());
-                contest
+                let ballot = Ballot::new(nodes, waiter.ttl, jitter, is_try, now);
+                let task = Arc::new(BallotTask::new(waiter.clone(), ballot, nodes));
+                self.tasks().insert(owner, task.clone());
+                task
             }
         };
-        contest.ensure_driven(self);
-        // This is less than the limit of the request, so that the error can name the servers.
-        let look = contest.look(self, limit * 4 / 5).await;
-        if matches!(look, Ok(AcquireReply::Busy)) {
-            // A failed try leaves no place behind. An entry on a silent server expires by itself.
+        task.ensure_running(self);
+        // This is less than the request timeout, so that the error can name the servers.
+        let reply = task.wait_for_result(self, limit * 4 / 5).await;
+        if matches!(reply, Ok(AcquireReply::Busy)) {
+            // Removes the queue entries of the failed `try_acquire`. An entry on a silent server
+            // expires by itself.
             let _ = self.release(&waiter, None, false, None).await;
         }
-        look
+        reply
     }
 
     async fn release(
@@ -307,37 +312,37 @@ impl Nodes {
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
         tombstone: bool,
-        rest: Option<Duration>,
+        cooldown: Option<Duration>,
     ) -> Result<ReleaseReply> {
-        let contest = self.contests().remove(&waiter.owner);
-        let traces = match contest {
-            Some(contest) => contest.end(),
-            // An earlier release removed the contest, but got no answer from a majority.
+        let task = self.tasks().remove(&waiter.owner);
+        let nodes_to_release = match task {
+            Some(task) => task.stop(),
+            // An earlier release removed the ballot, but got no reply from a majority.
             None => (0..self.nodes.len()).map(|node| (node, tombstone)).collect(),
         };
-        let mut open = self.nodes.len();
-        let releases = traces.into_iter().map(|(node, may_arrive)| {
-            let (nodes, waiter) = (self.clone(), waiter.clone());
-            async move { nodes.nodes[node].release(&waiter, token, may_arrive, rest).await }
+        let mut pending = self.nodes.len();
+        let releases = nodes_to_release.into_iter().map(|(node, may_arrive)| {
+            let (quorum, waiter) = (self.clone(), waiter.clone());
+            async move { quorum.nodes[node].release(&waiter, token, may_arrive, cooldown).await }
         });
         let mut releases: FuturesUnordered<_> = releases.collect();
-        let (mut answers, mut released, mut trouble) = (0, 0, None);
-        while let Some(answer) = releases.next().await {
-            match answer {
+        let (mut replies, mut released, mut last_error) = (0, 0, None);
+        while let Some(reply) = releases.next().await {
+            match reply {
                 Ok(is_released) => {
-                    open -= 1;
-                    answers += 1;
+                    pending -= 1;
+                    replies += 1;
                     released += usize::from(is_released);
                 }
-                Err(error) => trouble = Some(error),
+                Err(error) => last_error = Some(error),
             }
-            if answers >= self.majority() {
-                finish(releases);
-                let is_released = released + open >= self.majority();
+            if replies >= self.majority() {
+                finish_in_background(releases);
+                let is_released = released + pending >= self.majority();
                 return Ok(if is_released { ReleaseReply::Released } else { ReleaseReply::Lost });
             }
         }
-        match trouble {
+        match last_error {
             // No majority ever knew this waiter.
             None => Ok(ReleaseReply::Lost),
             Some(error) => Err(error),
@@ -346,47 +351,48 @@ impl Nodes {
 
     async fn renew(self: &Arc<Self>, leases: Arc<[Renewal]>) -> Vec<Result<RenewReply>> {
         let renewals = (0..self.nodes.len()).map(|node| {
-            let (nodes, leases) = (self.clone(), leases.clone());
-            async move { nodes.renew_at(node, &leases).await }
+            let (quorum, leases) = (self.clone(), leases.clone());
+            async move { quorum.renew_at(node, &leases).await }
         });
         let mut renewals: FuturesUnordered<_> = renewals.collect();
-        let mut votes = vec![Votes::default(); leases.len()];
-        let (mut answers, mut end) = (0, Instant::NEVER);
+        let mut votes = vec![RenewalTally::default(); leases.len()];
+        let (mut replies, mut deadline) = (0, Instant::NEVER);
         while let Some(Some(results)) =
-            with_timeout(Instant::now().until(end), renewals.next()).await
+            with_timeout(Instant::now().until(deadline), renewals.next()).await
         {
             for (votes, result) in votes.iter_mut().zip(results) {
                 votes.add(result);
             }
-            let is_clear =
-                |votes: &Votes| votes.ours >= self.majority() || votes.others > self.minority();
-            if votes.iter().all(is_clear) {
+            let is_decided = |votes: &RenewalTally| {
+                votes.renewed >= self.majority() || votes.lost > self.minority()
+            };
+            if votes.iter().all(is_decided) {
                 break;
             }
-            answers += 1;
-            if answers == self.majority() {
+            replies += 1;
+            if replies == self.majority() {
                 // One lease may need the vote of a silent server. The other leases must not wait
                 // for it.
-                end = Instant::now().plus(self.request_timeout / 4);
+                deadline = Instant::now().plus(self.request_timeout / 4);
             }
         }
-        finish(renewals);
-        let judge = |votes: Votes| match votes.until {
-            Some(until) if votes.ours >= self.majority() => {
+        finish_in_background(renewals);
+        let to_reply = |votes: RenewalTally| match votes.until {
+            Some(until) if votes.renewed >= self.majority() => {
                 Ok(RenewReply::Renewed(Validity::Until(until)))
             }
-            _ if votes.others > self.minority() => Ok(RenewReply::Lost),
+            _ if votes.lost > self.minority() => Ok(RenewReply::Lost),
             _ => Err(Error::unavailable(format!(
-                "fewer than {} servers of {} answered",
+                "fewer than {} servers of {} replied",
                 self.majority(),
                 self.name
             ))),
         };
-        votes.into_iter().map(judge).collect()
+        votes.into_iter().map(to_reply).collect()
     }
 
-    /// Renews the votes of one node. Returns for each lease the node's vote, and the time until
-    /// which a majority votes for the lease.
+    /// Renews the votes of one node. For each lease, it returns whether the node still votes for
+    /// it, and until when a majority does.
     async fn renew_at(
         self: &Arc<Self>,
         node: usize,
@@ -395,65 +401,66 @@ impl Nodes {
         let sent = Instant::now();
         let results = self.nodes[node].renew(leases).await;
         let received = Instant::now();
-        let judge = |(lease, result): (&Renewal, Result<(bool, clock::Micros)>)| {
-            let (is_ours, time) = result.ok()?;
-            let is_ours = is_ours && self.clock.says(node, time, sent, received);
+        let to_reply = |(lease, result): (&Renewal, Result<(bool, clock::Micros)>)| {
+            let (has_vote, time) = result.ok()?;
+            let has_vote = has_vote && self.clock.observe(node, time, sent, received);
             let renewed =
-                |place: &mut Place, now| place.renewed(node, is_ours, sent, lease.ttl, now);
-            let until = self.of(Some(lease.waiter.owner), renewed).flatten();
-            Some((is_ours, until))
+                |ballot: &mut Ballot, now| ballot.on_renewal(node, has_vote, sent, lease.ttl, now);
+            let until = self.update_ballot(Some(lease.waiter.owner), renewed).flatten();
+            Some((has_vote, until))
         };
-        leases.iter().zip(results).map(judge).collect()
+        leases.iter().zip(results).map(to_reply).collect()
     }
 
-    /// Asks one node on behalf of a place, and logs if the node goes away or comes back.
-    async fn ask(
+    /// Sends a ballot's request to one node, and logs if the node becomes unreachable or recovers.
+    async fn send(
         self: &Arc<Self>,
-        number: usize,
+        index: usize,
         waiter: &LockRequest,
-        ask: Ask,
-    ) -> Result<Answer> {
-        let answer = self.answer(number, waiter, ask).await;
-        self.nodes[number].note(&answer);
-        answer
+        request: NodeRequest,
+    ) -> Result<NodeReply> {
+        let reply = self.send_with_timeout(index, waiter, request).await;
+        self.nodes[index].log_reachability(&reply);
+        reply
     }
 
-    /// Asks one node. If the time in its answer is too far ahead, the answer gives no vote.
-    async fn answer(
+    /// Sends a request to one node. If the node's clock is too far ahead, this takes the node out
+    /// of service.
+    async fn send_with_timeout(
         self: &Arc<Self>,
-        number: usize,
+        index: usize,
         waiter: &LockRequest,
-        ask: Ask,
-    ) -> Result<Answer> {
-        let (node, limit) = (&self.nodes[number], waiter.ttl.min(self.request_timeout));
+        request: NodeRequest,
+    ) -> Result<NodeReply> {
+        let (node, limit) = (&self.nodes[index], waiter.ttl.min(self.request_timeout));
         let sent = Instant::now();
-        let mut request = std::pin::pin!(node.ask(waiter, ask, self.longest_ttl));
-        let patience = PollSchedule::FAST.poll_interval(waiter.ttl) / 4;
-        let mut answer = with_timeout(patience, request.as_mut()).await;
-        if answer.is_none() {
-            node.is_silent(true);
-            answer = with_timeout(limit.saturating_sub(patience), request).await;
+        let mut in_flight = std::pin::pin!(node.send(waiter, request, self.longest_ttl));
+        let silence_limit = PollSchedule::FAST.poll_interval(waiter.ttl) / 4;
+        let mut reply = with_timeout(silence_limit, in_flight.as_mut()).await;
+        if reply.is_none() {
+            node.set_silent(true);
+            reply = with_timeout(limit.saturating_sub(silence_limit), in_flight).await;
         }
-        let Some(answer) = answer else {
-            return Err(node.server.server.unavailable("does not answer"));
+        let Some(reply) = reply else {
+            return Err(node.redis.server.unavailable("does not reply"));
         };
-        if node.is_silent(false) {
-            self.each_place(|place, now| place.changed(number, now));
+        if node.set_silent(false) {
+            self.update_all_ballots(|ballot, now| ballot.on_changed(index, now));
         }
-        let (answer, time) = answer?;
-        if time.is_none_or(|time| self.clock.says(number, time, sent, Instant::now())) {
-            return Ok(answer);
+        let (reply, time) = reply?;
+        if time.is_none_or(|time| self.clock.observe(index, time, sent, Instant::now())) {
+            return Ok(reply);
         }
         tracing::warn!(
-            server = %node.server.server,
+            server = %node.redis.server,
             "its clock is ahead of the others; it gives no votes for a while"
         );
-        node.mark("out", self.longest_ttl).await?;
-        Ok(Answer::Out)
+        node.status("out", self.longest_ttl).await?;
+        Ok(NodeReply::OutOfService)
     }
 
-    fn may_ask(&self, node: usize, waiter: &LockRequest, now: Instant) -> bool {
-        self.nodes[node].may_be_asked(now, PollSchedule::FAST.poll_interval(waiter.ttl))
+    fn may_send(&self, node: usize, waiter: &LockRequest, now: Instant) -> bool {
+        self.nodes[node].may_send(now, PollSchedule::FAST.poll_interval(waiter.ttl))
     }
 
     fn request_limit(&self, waiter: &LockRequest) -> Duration {
@@ -462,44 +469,44 @@ impl Nodes {
 
     /// Subscribes to the messages of the servers. A server sends one when it gives a vote or wants
     /// it back.
-    fn listen(&self) {
-        self.nodes.iter().for_each(|node| node.server.subscription.start());
+    fn subscribe(&self) {
+        self.nodes.iter().for_each(|node| node.redis.subscription.start());
     }
 
-    /// Returns the state of a queued waiter. An event tells the core about each change, so the
-    /// core rarely looks by itself.
-    fn told_by_us(&self) -> Queued {
+    /// Returns the reply for a queued waiter. The ballot's task polls the nodes and reports each
+    /// change as an event, so the waiter itself rarely polls.
+    fn queued_reply(&self) -> Queued {
         Queued { remaining: None, min_token: u64::MAX, first: false, foreign: false }
     }
 
-    /// Changes the place of this owner, if there is one.
-    fn of<T>(
+    /// Applies `change` to the ballot of this owner, if there is one.
+    fn update_ballot<T>(
         self: &Arc<Self>,
         owner: Option<OwnerId>,
-        change: impl FnOnce(&mut Place, Instant) -> T,
+        change: impl FnOnce(&mut Ballot, Instant) -> T,
     ) -> Option<T> {
-        let contest = self.contests().get(&owner?).cloned()?;
-        let output = contest.change(self, change);
-        contest.ensure_driven(self);
+        let task = self.tasks().get(&owner?).cloned()?;
+        let output = task.update(self, change);
+        task.ensure_running(self);
         Some(output)
     }
 
-    fn each_place(self: &Arc<Self>, change: impl Fn(&mut Place, Instant)) {
-        let owners: Vec<_> = self.contests().keys().copied().collect();
+    fn update_all_ballots(self: &Arc<Self>, change: impl Fn(&mut Ballot, Instant)) {
+        let owners: Vec<_> = self.tasks().keys().copied().collect();
         for owner in owners {
-            self.of(Some(owner), &change);
+            self.update_ballot(Some(owner), &change);
         }
     }
 
     /// Returns the error that explains the missing majority.
-    fn out_of_reach(&self, errors: &[Option<(ErrorKind, String)>]) -> Error {
-        let refusals = errors.iter().flatten();
-        if let Some(refusal) = refusals.clone().find(|(kind, _)| *kind != ErrorKind::Unavailable) {
-            return ballot_task::again(refusal);
+    fn no_majority_error(&self, errors: &[Option<(ErrorKind, String)>]) -> Error {
+        let failures = errors.iter().flatten();
+        if let Some(failure) = failures.clone().find(|(kind, _)| *kind != ErrorKind::Unavailable) {
+            return ballot_task::rebuild_error(failure);
         }
-        let mut texts: Vec<&str> = refusals.map(|(_, text)| text.as_str()).collect();
+        let mut texts: Vec<&str> = failures.map(|(_, text)| text.as_str()).collect();
         if texts.is_empty() {
-            texts.push("no answer");
+            texts.push("no reply");
         }
         Error::unavailable(format!(
             "fewer than {} servers of {} give votes: {}",
@@ -509,38 +516,42 @@ impl Nodes {
         ))
     }
 
-    fn contests(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<Contest>>> {
-        self.contests.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tasks(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<BallotTask>>> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The answers of the nodes to the renewal of one lease.
+/// Counts the replies of the nodes to the renewal of one lease.
 #[derive(Clone, Copy, Default)]
-struct Votes {
-    ours: usize,
-    others: usize,
+struct RenewalTally {
+    renewed: usize,
+    lost: usize,
     until: Option<Instant>,
 }
 
-impl Votes {
+impl RenewalTally {
     fn add(&mut self, result: Option<(bool, Option<Instant>)>) {
         match result {
             Some((true, until @ Some(_))) => {
-                self.ours += 1;
+                self.renewed += 1;
                 self.until = self.until.max(until);
             }
-            Some((false, _)) => self.others += 1,
-            // A vote that extends nothing must not end the wait for the other nodes.
+            Some((false, _)) => self.lost += 1,
+            // A renewed vote that doesn't extend the lease isn't counted, so the wait for the other
+            // nodes continues.
             Some((true, None)) | None => {}
         }
     }
 }
 
-fn is_in_service(service: &Service) -> bool {
-    matches!(service, Service::Since(age) if *age >= YOUNG)
+/// Returns true if the server has been in service for so long that the quorum's setup is over.
+fn is_established(state: &ServiceState) -> bool {
+    matches!(state, ServiceState::InServiceFor(age) if *age >= SETUP_WINDOW)
 }
 
-/// Completes requests in the background if their answers are no longer needed.
-fn finish<T: Send + 'static>(mut requests: impl Stream<Item = T> + Send + Unpin + 'static) {
+/// Completes requests in the background if their replies are no longer needed.
+fn finish_in_background<T: Send + 'static>(
+    mut requests: impl Stream<Item = T> + Send + Unpin + 'static,
+) {
     tokio::spawn(async move { while requests.next().await.is_some() {} });
 }

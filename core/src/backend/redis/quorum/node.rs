@@ -6,256 +6,271 @@ use std::time::Duration;
 
 use redis::{Cmd, Value};
 
-use super::Nodes;
-use super::ballot::{Answer, Ask, Queued};
+use super::QuorumInner;
+use super::ballot::{NodeReply, NodeRequest, Queued};
 use super::clock::Micros;
 use crate::backend::redis::owner_value::owner_value;
-use crate::backend::redis::replies::{bytes, newer_layout, remaining_time, unsigned};
-use crate::backend::redis::scripts::{Script, vote};
-use crate::backend::redis::transport::subscription::{Listener, owner};
-use crate::backend::redis::{Shared, millis};
+use crate::backend::redis::replies::{bytes, newer_layout_error, remaining_time, unsigned};
+use crate::backend::redis::scripts::{self, Script};
+use crate::backend::redis::transport::subscription::{Listener, owner_id_of};
+use crate::backend::redis::{RedisInner, millis};
 use crate::error::{Error, Result};
 use crate::protocol::messages::{LockRequest, Renewal};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 pub(super) struct Node {
-    pub(super) server: Shared,
-    /// The server let a request wait for too long.
+    pub(super) redis: RedisInner,
+    /// The server hasn't replied to a request in time, so it only gets occasional probes.
     is_silent: AtomicBool,
-    /// The last request failed or got no answer.
-    is_away: AtomicBool,
+    /// The last request failed or got no reply.
+    is_unreachable: AtomicBool,
     /// The time of the last request to the silent server, in nanoseconds of [`Instant`].
-    probed: AtomicU64,
+    last_probe_at: AtomicU64,
 }
 
-/// The service state of a server.
+/// Tells if a server may vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Service {
-    Since(Duration),
+pub(super) enum ServiceState {
+    InServiceFor(Duration),
     /// The server has lost its data, or it is new.
-    Never,
-    Out,
+    Uninitialized,
+    OutOfService,
 }
 
 impl Node {
-    pub(super) fn new(server: Shared) -> Self {
+    pub(super) fn new(redis: RedisInner) -> Self {
         Node {
-            server,
+            redis,
             is_silent: AtomicBool::new(false),
-            is_away: AtomicBool::new(false),
-            probed: AtomicU64::new(0),
+            is_unreachable: AtomicBool::new(false),
+            last_probe_at: AtomicU64::new(0),
         }
     }
 
-    /// Returns true if the server may get a request. A silent server gets only one per `pause`,
-    /// because a frozen server would later work through all of them.
-    pub(super) fn may_be_asked(&self, now: Instant, pause: Duration) -> bool {
+    /// Returns true if the server may get a request. A silent server gets only one per
+    /// `probe_interval`, because a frozen server would later run all of them.
+    pub(super) fn may_send(&self, now: Instant, probe_interval: Duration) -> bool {
         if !self.is_silent.load(Ordering::Acquire) {
             return true;
         }
-        let probed = self.probed.load(Ordering::Acquire);
-        let is_due = Instant::from_nanos(probed).plus(pause) <= now;
-        let (old, new) = (probed, now.as_nanos());
+        let last_probe_at = self.last_probe_at.load(Ordering::Acquire);
+        let is_due = Instant::from_nanos(last_probe_at).plus(probe_interval) <= now;
+        let (old, new) = (last_probe_at, now.as_nanos());
         is_due
-            && self.probed.compare_exchange(old, new, Ordering::AcqRel, Ordering::Acquire).is_ok()
+            && self
+                .last_probe_at
+                .compare_exchange(old, new, Ordering::AcqRel, Ordering::Acquire)
+                .is_ok()
     }
 
-    /// Notes if the server is silent. Returns true if it was silent before.
-    pub(super) fn is_silent(&self, is_silent: bool) -> bool {
+    /// Records if the server is silent. Returns true if it was silent before.
+    pub(super) fn set_silent(&self, is_silent: bool) -> bool {
         self.is_silent.swap(is_silent, Ordering::AcqRel)
     }
 
-    /// Logs that the server is away, or that it is back.
-    pub(super) fn note(&self, answer: &Result<Answer>) {
-        match answer {
-            Err(error) if !self.is_away.swap(true, Ordering::AcqRel) => {
-                tracing::warn!(%error, "a server of the quorum is away");
+    /// Logs if the server has become unreachable, or has recovered.
+    pub(super) fn log_reachability(&self, reply: &Result<NodeReply>) {
+        match reply {
+            Err(error) if !self.is_unreachable.swap(true, Ordering::AcqRel) => {
+                tracing::warn!(%error, "a server of the quorum is unreachable");
             }
-            Ok(_) if self.is_away.swap(false, Ordering::AcqRel) => {
-                tracing::info!(server = %self.server.server, "a server of the quorum is back");
+            Ok(_) if self.is_unreachable.swap(false, Ordering::AcqRel) => {
+                tracing::info!(server = %self.redis.server, "a server of the quorum is reachable again");
             }
             _ => {}
         }
     }
 
     /// Returns the error for a server that is out of service.
-    pub(super) fn out_of_service(&self) -> Error {
-        self.server.server.unavailable(
+    pub(super) fn out_of_service_error(&self) -> Error {
+        self.redis.server.unavailable(
             "gives no votes for longest_ttl after a restart, lost data or a clock jump",
         )
     }
 
-    /// Sends one request of a place. Returns the answer and the server's time.
-    pub(super) async fn ask(
+    /// Sends one request of a ballot. Returns the reply and the server's time.
+    pub(super) async fn send(
         &self,
         waiter: &LockRequest,
-        ask: Ask,
+        request: NodeRequest,
         longest_ttl: Duration,
-    ) -> Result<(Answer, Option<Micros>)> {
-        match ask {
-            Ask::Vote { is_known, floor } => {
-                let mut call = self.call(&vote::CONTEND, waiter);
-                call.arg(&self.server.channels).arg(millis(waiter.ttl));
-                call.arg(if is_known { "again" } else { "intro" });
-                call.arg(floor).arg(millis(longest_ttl));
-                let reply = self.server.run(&vote::CONTEND, &call, 0).await?;
-                let (answer, time) =
-                    contended(&reply).ok_or_else(|| self.server.server.unexpected("a look"))?;
-                Ok((answer.ok_or_else(newer_layout)?, Some(time)))
+    ) -> Result<(NodeReply, Option<Micros>)> {
+        match request {
+            NodeRequest::Vote { is_queued, min_token } => {
+                let mut call = self.call(&scripts::quorum::ACQUIRE, waiter);
+                call.arg(&self.redis.channel_prefix).arg(millis(waiter.ttl));
+                call.arg(if is_queued { "poll" } else { "enqueue" });
+                call.arg(min_token).arg(millis(longest_ttl));
+                let reply = self.redis.run(&scripts::quorum::ACQUIRE, &call, 0).await?;
+                let (reply, time) = parse_vote_reply(&reply)
+                    .ok_or_else(|| self.redis.server.unexpected_reply("an acquire"))?;
+                Ok((reply.ok_or_else(newer_layout_error)?, Some(time)))
             }
-            Ask::Raise(token) => {
-                let call = self.renewal(waiter, waiter.ttl, token);
-                let reply = self.server.run(&vote::RENEW, &call, 0).await?;
-                let (is_ours, time) = self.renewed(&reply)?;
-                Ok((if is_ours { Answer::Raised } else { Answer::Lost }, Some(time)))
+            NodeRequest::Raise(token) => {
+                let call = self.renew_call(waiter, waiter.ttl, token);
+                let reply = self.redis.run(&scripts::quorum::RENEW, &call, 0).await?;
+                let (has_vote, time) = self.parse_renewal(&reply)?;
+                Ok((if has_vote { NodeReply::Raised } else { NodeReply::Lost }, Some(time)))
             }
-            Ask::Forget { floor } => {
-                let mut call = self.call(&vote::RELEASE, waiter);
-                call.arg(&self.server.channels).arg(0).arg(0).arg(0).arg(floor);
-                self.server.run(&vote::RELEASE, &call, 0).await?;
-                Ok((Answer::Lost, None))
+            NodeRequest::Forget { min_token } => {
+                let mut call = self.call(&scripts::quorum::RELEASE, waiter);
+                call.arg(&self.redis.channel_prefix).arg(0).arg(0).arg(0).arg(min_token);
+                self.redis.run(&scripts::quorum::RELEASE, &call, 0).await?;
+                Ok((NodeReply::Lost, None))
             }
         }
     }
 
-    /// Gives back the server's vote, or the place in its queue. Returns true if the lease still had
-    /// the vote.
+    /// Gives back the server's vote, or removes the queue entry. Returns true if the lease still
+    /// had the vote.
     pub(super) async fn release(
         &self,
         waiter: &LockRequest,
         token: Option<Token>,
         tombstone: bool,
-        rest: Option<Duration>,
+        cooldown: Option<Duration>,
     ) -> Result<bool> {
-        let mut call = self.call(&vote::RELEASE, waiter);
-        call.arg(&self.server.channels).arg(token.map_or(0, Token::get)).arg(u8::from(tombstone));
-        if let Some(rest) = rest {
-            call.arg(millis(rest).max(1));
+        let mut call = self.call(&scripts::quorum::RELEASE, waiter);
+        call.arg(&self.redis.channel_prefix)
+            .arg(token.map_or(0, Token::get))
+            .arg(u8::from(tombstone));
+        if let Some(cooldown) = cooldown {
+            call.arg(millis(cooldown).max(1));
         }
-        match self.server.run(&vote::RELEASE, &call, 0).await? {
+        match self.redis.run(&scripts::quorum::RELEASE, &call, 0).await? {
             Value::Int(released) => Ok(released == 1),
-            _ => Err(self.server.server.unexpected("a release")),
+            _ => Err(self.redis.server.unexpected_reply("a release")),
         }
     }
 
     /// Renews the server's votes for these leases.
     pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<(bool, Micros)>> {
-        let mut batch = self.server.batch(leases.len());
+        let mut batch = self.redis.batch(leases.len());
         for Renewal { waiter, token, ttl } in leases {
-            let call = self.renewal(waiter, *ttl, token.get());
-            self.server.add(&mut batch, call, 0);
+            let call = self.renew_call(waiter, *ttl, token.get());
+            self.redis.add(&mut batch, call, 0);
         }
-        let replies = self.server.run_all(&vote::RENEW, &batch, None).await;
+        let replies = self.redis.run_all(&scripts::quorum::RENEW, &batch, None).await;
         let renewed = |reply: std::result::Result<Value, _>| match reply {
-            Ok(reply) => self.renewed(&reply),
-            Err(fault) => Err(self.server.server.explain(&fault)),
+            Ok(reply) => self.parse_renewal(&reply),
+            Err(error) => Err(self.redis.server.explain(&error)),
         };
         replies.into_iter().map(renewed).collect()
     }
 
-    /// Returns the service state of the server. `quorum_status.lua` lists the values of `what`.
-    pub(super) async fn mark(&self, what: &str, out: Duration) -> Result<(Service, Micros)> {
-        let mut call = vote::MARK.call(1);
-        call.arg(self.server.prefix.mark()).arg(what).arg(millis(out));
-        let reply = self.server.run(&vote::MARK, &call, 0).await?;
+    /// Returns the service state of the server. `quorum_status.lua` lists the values of `kind`.
+    pub(super) async fn status(
+        &self,
+        action: &str,
+        out_for: Duration,
+    ) -> Result<(ServiceState, Micros)> {
+        let mut call = scripts::quorum::STATUS.call(1);
+        call.arg(self.redis.prefix.quorum_status()).arg(action).arg(millis(out_for));
+        let reply = self.redis.run(&scripts::quorum::STATUS, &call, 0).await?;
         let service = |reply: &Value| match reply {
-            Value::Int(-2) => Some(Service::Out),
-            Value::Int(-1) => Some(Service::Never),
-            other => Some(Service::Since(Duration::from_millis(unsigned(other)?))),
+            Value::Int(-2) => Some(ServiceState::OutOfService),
+            Value::Int(-1) => Some(ServiceState::Uninitialized),
+            other => Some(ServiceState::InServiceFor(Duration::from_millis(unsigned(other)?))),
         };
-        let known = match &reply {
+        let parsed = match &reply {
             Value::Array(fields) => match fields.as_slice() {
-                [mark, time] => service(mark).zip(unsigned(time)),
+                [status, time] => service(status).zip(unsigned(time)),
                 _ => None,
             },
             _ => None,
         };
-        known.ok_or_else(|| self.server.server.unexpected("the handshake"))
+        parsed.ok_or_else(|| self.redis.server.unexpected_reply("the handshake"))
     }
 
     fn call(&self, script: &Script, waiter: &LockRequest) -> Cmd {
-        let keys = self.server.prefix.keys(&waiter.name);
+        let keys = self.redis.prefix.keys(&waiter.name);
         let mut call = script.call(4);
         call.arg(&keys.lock)
             .arg(keys.queue())
             .arg(keys.record())
-            .arg(self.server.prefix.mark())
-            .arg(owner_value(waiter, self.server.client));
+            .arg(self.redis.prefix.quorum_status())
+            .arg(owner_value(waiter, self.redis.client));
         call
     }
 
-    fn renewal(&self, waiter: &LockRequest, ttl: Duration, token: u64) -> Cmd {
-        let keys = self.server.prefix.keys(&waiter.name);
-        let mut call = vote::RENEW.call(2);
-        call.arg(&keys.lock).arg(keys.record()).arg(owner_value(waiter, self.server.client));
+    fn renew_call(&self, waiter: &LockRequest, ttl: Duration, token: u64) -> Cmd {
+        let keys = self.redis.prefix.keys(&waiter.name);
+        let mut call = scripts::quorum::RENEW.call(2);
+        call.arg(&keys.lock).arg(keys.record()).arg(owner_value(waiter, self.redis.client));
         call.arg(millis(ttl)).arg(format!("{token:016}"));
         call
     }
 
-    fn renewed(&self, reply: &Value) -> Result<(bool, Micros)> {
-        let known = match reply {
+    fn parse_renewal(&self, reply: &Value) -> Result<(bool, Micros)> {
+        let parsed = match reply {
             Value::Array(fields) => match fields.as_slice() {
-                [Value::Int(ours @ (0 | 1)), time] => unsigned(time).map(|time| (*ours == 1, time)),
+                [Value::Int(renewed @ (0 | 1)), time] => {
+                    unsigned(time).map(|time| (*renewed == 1, time))
+                }
                 _ => None,
             },
             _ => None,
         };
-        known.ok_or_else(|| self.server.server.unexpected("a renewal"))
+        parsed.ok_or_else(|| self.redis.server.unexpected_reply("a renewal"))
     }
 }
 
-/// Parses the answer of `quorum_acquire.lua`. The inner `None` means that a newer layout holds the
+/// Parses the reply of `quorum_acquire.lua`. The inner `None` means that a newer layout holds the
 /// lock.
-fn contended(reply: &Value) -> Option<(Option<Answer>, Micros)> {
+fn parse_vote_reply(reply: &Value) -> Option<(Option<NodeReply>, Micros)> {
     let Value::Array(fields) = reply else { return None };
-    let [what, time, fields @ ..] = fields.as_slice() else { return None };
-    let answer = match (bytes(what)?, fields) {
-        (b"granted", [token]) => Answer::Vote(unsigned(token)?),
-        (b"queued", [remaining, floor, first, foreign, late]) => Answer::Queued(Queued {
+    let [kind, time, fields @ ..] = fields.as_slice() else { return None };
+    let reply = match (bytes(kind)?, fields) {
+        (b"granted", [token]) => NodeReply::Vote(unsigned(token)?),
+        (b"queued", [remaining, min_token, first, foreign, earlier]) => NodeReply::Queued(Queued {
             remaining: remaining_time(remaining)?,
-            floor: unsigned(floor)?,
+            min_token: unsigned(min_token)?,
             is_first: unsigned(first)? == 1,
             is_foreign: unsigned(foreign)? == 1,
-            is_late: unsigned(late)? == 1,
+            has_earlier_waiter: unsigned(earlier)? == 1,
         }),
-        (b"cold", [_]) => Answer::Out,
-        (b"gone", []) => Answer::Gone,
+        (b"out", [_]) => NodeReply::OutOfService,
+        (b"gone", []) => NodeReply::Gone,
         (b"newer", []) => return Some((None, unsigned(time)?)),
         _ => return None,
     };
-    Some((Some(answer), unsigned(time)?))
+    Some((Some(reply), unsigned(time)?))
 }
 
 /// Listens to the messages of one server.
-pub(super) struct Ear {
-    pub(super) nodes: Weak<Nodes>,
+pub(super) struct NodeListener {
+    pub(super) quorum: Weak<QuorumInner>,
     pub(super) node: usize,
 }
 
-impl Listener for Ear {
-    fn subscribed(&self) {
-        if let Some(nodes) = self.nodes.upgrade() {
-            nodes.each_place(|place, now| place.changed(self.node, now));
+impl Listener for NodeListener {
+    fn on_subscribed(&self) {
+        if let Some(quorum) = self.quorum.upgrade() {
+            quorum.update_all_ballots(|ballot, now| ballot.on_changed(self.node, now));
         }
     }
 
-    fn heard(&self, message: &[u8]) {
-        let Some(nodes) = self.nodes.upgrade() else { return };
-        if let Some(value) = message.strip_prefix(b"look ") {
-            nodes.of(owner(value), |place, now| place.changed(self.node, now));
+    fn on_message(&self, message: &[u8]) {
+        let Some(quorum) = self.quorum.upgrade() else { return };
+        if let Some(value) = message.strip_prefix(b"poll ") {
+            quorum
+                .update_ballot(owner_id_of(value), |ballot, now| ballot.on_changed(self.node, now));
         } else if let Some(value) = message.strip_prefix(b"lost ") {
-            nodes.of(owner(value), |place, now| place.revoked(self.node, now));
-        } else if let Some((value, token, time)) = pushed(message)
-            && nodes.clock.trusts(time, Instant::now())
+            quorum
+                .update_ballot(owner_id_of(value), |ballot, now| ballot.on_revoked(self.node, now));
+        } else if let Some((value, token, time)) = parse_push(message)
+            && quorum.clock.is_plausible(time, Instant::now())
         {
-            nodes.of(owner(value), |place, now| place.pushed(self.node, token, now));
+            quorum.update_ballot(owner_id_of(value), |ballot, now| {
+                ballot.on_push(self.node, token, now)
+            });
         }
     }
 }
 
 /// Parses `<owner value> <token> <server microseconds>`.
-fn pushed(message: &[u8]) -> Option<(&[u8], u64, Micros)> {
+fn parse_push(message: &[u8]) -> Option<(&[u8], u64, Micros)> {
     let last = |message: &[u8]| -> Option<(usize, u64)> {
         let space = message.iter().rposition(|&b| b == b' ')?;
         Some((space, std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?))

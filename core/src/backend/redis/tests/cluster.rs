@@ -8,14 +8,14 @@ use crate::protocol::timing::Validity;
 use crate::{ErrorKind, LockState};
 
 /// The number of slots per node. The last node has slightly fewer.
-const SHARE: u16 = 5_462;
+const SLOTS_PER_NODE: u16 = 5_462;
 
 fn start_cluster() -> Vec<RedisServer> {
     let nodes: Vec<_> =
         (0..3).map(|_| RedisServer::start_with(&["--cluster-enabled", "yes"])).collect();
     for (n, node) in (0..).zip(&nodes) {
         let mut raw = raw(node.port());
-        let range = n * SHARE..(n * SHARE + SHARE).min(16_384);
+        let range = n * SLOTS_PER_NODE..(n * SLOTS_PER_NODE + SLOTS_PER_NODE).min(16_384);
         let () = redis::cmd("CLUSTER")
             .arg("ADDSLOTS")
             .arg(range.map(|slot| slot.to_string()).collect::<Vec<_>>())
@@ -50,23 +50,23 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
     // A single node can't serve a name of another node.
     let clients = clients(&nodes, PREFIX);
     let waiter = waiter("n", TTL);
-    let node = usize::from(slot(keys("n").lock.as_bytes()) / SHARE);
+    let node = usize::from(slot(keys("n").lock.as_bytes()) / SLOTS_PER_NODE);
     let error = clients[(node + 1) % 3].acquire(&waiter, AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
 
     for prefix in ["", "fencelock:", "app{7}:"] {
         let clients = self::clients(&nodes, prefix);
         // 400 names for all prefixes together.
-        for name in super::keys::hard_names().iter().step_by(14) {
+        for name in super::keys::tricky_names().iter().step_by(14) {
             let key = format!("{prefix}{}", name.as_str());
-            let redis = &clients[usize::from(slot(key.as_bytes()) / SHARE)];
-            drive(redis, name.as_str()).await;
+            let redis = &clients[usize::from(slot(key.as_bytes()) / SLOTS_PER_NODE)];
+            run_every_script(redis, name.as_str()).await;
         }
     }
 }
 
 /// Runs every script once, with keys of every kind.
-async fn drive(redis: &Redis, name: &str) {
+async fn run_every_script(redis: &Redis, name: &str) {
     let [holder, waiting, late] = [waiter(name, TTL), waiter(name, TTL), waiter(name, TTL)];
     let token = granted(redis.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
@@ -78,8 +78,8 @@ async fn drive(redis: &Redis, name: &str) {
     assert_eq!(renewed, RenewReply::Renewed(Validity::FullTtl), "{name:?}");
     let info = redis.inspect(&holder.name).await.unwrap();
     assert_eq!((info.state, info.queue.len()), (LockState::Held, 1), "{name:?}");
-    let verdict = redis.release(&holder, Some(token), true).await.unwrap();
-    assert_eq!(verdict, ReleaseReply::Released, "{name:?}");
+    let reply = redis.release(&holder, Some(token), true).await.unwrap();
+    assert_eq!(reply, ReleaseReply::Released, "{name:?}");
     granted(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
     assert!(redis.force_release(&holder.name).await.unwrap(), "{name:?}");
 }

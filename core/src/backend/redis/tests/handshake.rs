@@ -9,73 +9,74 @@ use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
 use crate::protocol::timing::Validity;
 
 /// Returns the minimum permissions, as the page for users lists them.
-fn rights() -> Vec<&'static str> {
+fn permissions() -> Vec<&'static str> {
     let page = include_str!("../../../../docs/backends/redis.md");
     let command = "ACL SETUSER fencelock on >secret ";
     page.lines().find_map(|line| line.strip_prefix(command)).unwrap().split(' ').collect()
 }
 
-fn rights_without(missing: &str) -> Vec<&'static str> {
-    let mut rights = rights();
-    let all = rights.len();
-    rights.retain(|right| *right != missing);
-    assert_eq!(rights.len(), all - 1, "the page has {missing}");
-    rights
+fn permissions_without(missing: &str) -> Vec<&'static str> {
+    let mut permissions = permissions();
+    let all = permissions.len();
+    permissions.retain(|permission| *permission != missing);
+    assert_eq!(permissions.len(), all - 1, "the page has {missing}");
+    permissions
 }
 
-fn add_user(server: &RedisServer, name: &str, rights: &[&str]) -> String {
+fn add_user(server: &RedisServer, name: &str, permissions: &[&str]) -> String {
     let () = redis::cmd("ACL")
         .arg(&["SETUSER", name, "reset", "on", ">p@ss/w:rd%"])
-        .arg(rights)
+        .arg(permissions)
         .query(&mut raw(server.port()))
         .unwrap();
     format!("redis://{name}:p%40ss%2Fw%3Ard%25@127.0.0.1:{}/", server.port())
 }
 
 #[tokio::test]
-async fn the_smallest_rights_are_enough_for_everything() {
+async fn the_minimum_permissions_are_enough_for_everything() {
     let server = RedisServer::start();
-    let (redis, registry) = connect(&add_user(&server, "locker", &rights())).await;
-    let mut scene = Scene { raw: raw(server.port()), server, redis, registry };
-    let (holder, token) = scene.hold(TTL).await;
+    let (redis, registry) = connect(&add_user(&server, "locker", &permissions())).await;
+    let mut fixture = Fixture { raw: raw(server.port()), server, redis, registry };
+    let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let inbox = scene.registry.add_waiter(first.owner);
-    queued(scene.intro(&first).await);
-    queued(scene.intro(&first).await);
+    let inbox = fixture.registry.add_waiter(first.owner);
+    queued(fixture.enqueue(&first).await);
+    queued(fixture.enqueue(&first).await);
     wait_until("the subscription", || async {
         matches!(inbox.next().await, crate::protocol::waiter::Notification::Changed)
     })
     .await;
-    queued(scene.again(&first).await);
-    queued(scene.intro(&second).await);
-    assert_eq!(scene.attempt(&waiter("n", TTL)).await, AcquireReply::Busy);
-    let () = scene.command(&["SCRIPT", "FLUSH"]);
+    queued(fixture.poll(&first).await);
+    queued(fixture.enqueue(&second).await);
+    assert_eq!(fixture.try_acquire(&waiter("n", TTL)).await, AcquireReply::Busy);
+    let () = fixture.command(&["SCRIPT", "FLUSH"]);
     let lease = Renewal::new(holder.clone(), token);
-    let () = scene.command(&["DEL", &keys("n").record]);
+    let () = fixture.command(&["DEL", &keys("n").record]);
     for _ in 0..2 {
-        let renewed = scene.redis.renew(vec![lease.clone()]).await.unwrap().remove(0).unwrap();
+        let renewed = fixture.redis.renew(vec![lease.clone()]).await.unwrap().remove(0).unwrap();
         assert_eq!(renewed, RenewReply::Renewed(Validity::FullTtl));
     }
-    assert_eq!(scene.redis.inspect(&holder.name).await.unwrap().queue.len(), 2);
-    assert_eq!(scene.redis.list().await.unwrap().len(), 1);
-    let verdict = scene.redis.release(&holder, Some(token), true).await.unwrap();
-    assert_eq!(verdict, ReleaseReply::Released);
-    granted(scene.again(&first).await);
-    assert!(scene.redis.force_release(&holder.name).await.unwrap());
-    scene.expire_lock();
-    granted(scene.intro(&second).await);
+    assert_eq!(fixture.redis.inspect(&holder.name).await.unwrap().queue.len(), 2);
+    assert_eq!(fixture.redis.list().await.unwrap().len(), 1);
+    let reply = fixture.redis.release(&holder, Some(token), true).await.unwrap();
+    assert_eq!(reply, ReleaseReply::Released);
+    granted(fixture.poll(&first).await);
+    assert!(fixture.redis.force_release(&holder.name).await.unwrap());
+    fixture.expire_lock();
+    granted(fixture.enqueue(&second).await);
 }
 
 #[tokio::test]
-async fn g10_a_missing_right_shows_when_the_client_connects() {
+async fn g10_a_missing_permission_shows_when_the_client_connects() {
     let server = RedisServer::start();
     // The handshake doesn't need these. `+evalsha` is first needed at the first lock, after the
     // server knows a script.
     let later = ["+subscribe", "+scan", "+evalsha"];
-    let asked_for = rights().into_iter().filter(|right| right.starts_with(['+', '~', '&']));
-    for missing in asked_for.filter(|right| !later.contains(right)) {
-        let rights = rights_without(missing);
-        let error = connect_error(&add_user(&server, "weak", &rights)).await;
+    let asked_for =
+        permissions().into_iter().filter(|permission| permission.starts_with(['+', '~', '&']));
+    for missing in asked_for.filter(|permission| !later.contains(permission)) {
+        let permissions = permissions_without(missing);
+        let error = connect_error(&add_user(&server, "weak", &permissions)).await;
         assert_eq!(error.kind(), ErrorKind::AuthFailed, "without {missing}: {error}");
         let text = error.to_string().to_lowercase();
         if let Some(command) = missing.strip_prefix('+') {
@@ -83,53 +84,54 @@ async fn g10_a_missing_right_shows_when_the_client_connects() {
         }
         assert!(!text.contains("p@ss"), "{error}");
     }
-    let (redis, _) = connect(&add_user(&server, "weak", &rights_without("+evalsha"))).await;
+    let (redis, _) = connect(&add_user(&server, "weak", &permissions_without("+evalsha"))).await;
     let error = redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AuthFailed);
 }
 
 #[tokio::test]
-async fn g10_without_the_right_to_subscribe_locks_still_work() {
+async fn g10_locks_work_without_the_permission_to_subscribe() {
     let server = RedisServer::start();
-    let user = add_user(&server, "deaf", &rights_without("+subscribe"));
+    let user = add_user(&server, "no_subscribe", &permissions_without("+subscribe"));
     let (redis, registry) = connect(&user).await;
-    let scene = Scene { raw: raw(server.port()), server, redis, registry };
-    let (holder, token) = scene.hold(TTL).await;
+    let fixture = Fixture { raw: raw(server.port()), server, redis, registry };
+    let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
-    queued(scene.intro(&waiting).await);
-    scene.redis.release(&holder, Some(token), false).await.unwrap();
-    granted(scene.again(&waiting).await);
+    queued(fixture.enqueue(&waiting).await);
+    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    granted(fixture.poll(&waiting).await);
 }
 
 #[tokio::test]
-async fn g10_without_the_right_to_scan_only_list_is_refused() {
+async fn g10_without_the_permission_to_scan_only_list_is_rejected() {
     let server = RedisServer::start();
-    let (redis, registry) = connect(&add_user(&server, "near", &rights_without("+scan"))).await;
-    let scene = Scene { raw: raw(server.port()), server, redis, registry };
-    let (holder, token) = scene.hold(TTL).await;
-    let error = scene.redis.list().await.unwrap_err();
+    let (redis, registry) =
+        connect(&add_user(&server, "no_scan", &permissions_without("+scan"))).await;
+    let fixture = Fixture { raw: raw(server.port()), server, redis, registry };
+    let (holder, token) = fixture.hold(TTL).await;
+    let error = fixture.redis.list().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
-    assert!(scene.redis.inspect(&holder.name).await.unwrap().queue.is_empty());
-    let verdict = scene.redis.release(&holder, Some(token), true).await.unwrap();
-    assert_eq!(verdict, ReleaseReply::Released);
+    assert!(fixture.redis.inspect(&holder.name).await.unwrap().queue.is_empty());
+    let reply = fixture.redis.release(&holder, Some(token), true).await.unwrap();
+    assert_eq!(reply, ReleaseReply::Released);
 }
 
 #[tokio::test]
-async fn g10_another_database_needs_the_right_to_select_it() {
+async fn g10_another_database_needs_the_permission_to_select_it() {
     let server = RedisServer::start();
-    let url = add_user(&server, "locker", &rights());
+    let url = add_user(&server, "locker", &permissions());
     let error = connect_error(&format!("{url}3")).await;
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
-    add_user(&server, "locker", &[&rights()[..], &["+select"]].concat());
+    add_user(&server, "locker", &[&permissions()[..], &["+select"]].concat());
     let (redis, _) = connect(&format!("{url}3")).await;
     granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
 }
 
 #[tokio::test]
-async fn g10_the_smallest_rights_with_another_prefix() {
+async fn g10_the_minimum_permissions_work_with_another_prefix() {
     let server = RedisServer::start();
     let theirs: Vec<_> =
-        rights().iter().map(|right| right.replace("fencelock:", "shop:")).collect();
+        permissions().iter().map(|permission| permission.replace("fencelock:", "shop:")).collect();
     let theirs: Vec<_> = theirs.iter().map(String::as_str).collect();
     let url = add_user(&server, "shop", &theirs);
     let redis = connect_with_prefix(&url, "shop:").await;
@@ -221,8 +223,8 @@ async fn g10_a_server_that_is_not_there_is_unavailable_at_once_slow() {
     assert!(start.elapsed() < ms(4_000), "{:?}", start.elapsed());
 }
 
-/// Starts a server that sends `answer` for each piece that it reads.
-fn impostor(answer: fn(&str) -> String) -> String {
+/// Starts a server that sends `reply` for each piece that it reads.
+fn fake_server(reply: fn(&str) -> String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}/", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -231,7 +233,7 @@ fn impostor(answer: fn(&str) -> String) -> String {
             std::thread::spawn(move || {
                 let mut request = [0; 8192];
                 while let Ok(n @ 1..) = socket.read(&mut request) {
-                    let reply = answer(&String::from_utf8_lossy(&request[..n]));
+                    let reply = reply(&String::from_utf8_lossy(&request[..n]));
                     if socket.write_all(reply.as_bytes()).is_err() {
                         return;
                     }
@@ -242,10 +244,10 @@ fn impostor(answer: fn(&str) -> String) -> String {
     url
 }
 
-/// An [`impostor`] that speaks the protocol, with these replies to INFO and EVAL.
+/// Starts a [`fake_server`] that speaks the protocol, with these replies to INFO and EVAL.
 macro_rules! server_with {
     ($info:expr, $eval:expr) => {
-        impostor(|request| {
+        fake_server(|request| {
             if request.contains("SETINFO") {
                 "+OK\r\n+OK\r\n".to_owned()
             } else {
@@ -257,11 +259,11 @@ macro_rules! server_with {
 }
 
 #[tokio::test]
-async fn g10_what_is_not_redis_is_named_as_such() {
+async fn g10_the_error_says_that_a_server_is_not_redis() {
     for url in [
-        impostor(|_| "HTTP/1.1 400 Bad Request\r\n\r\n".to_owned()),
-        impostor(|_| "220 mail.example ESMTP\r\n".to_owned()),
-        impostor(|_| "\u{0}\u{1}".to_owned()),
+        fake_server(|_| "HTTP/1.1 400 Bad Request\r\n\r\n".to_owned()),
+        fake_server(|_| "220 mail.example ESMTP\r\n".to_owned()),
+        fake_server(|_| "\u{0}\u{1}".to_owned()),
     ] {
         let error = connect_error(&url).await;
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -270,15 +272,18 @@ async fn g10_what_is_not_redis_is_named_as_such() {
 }
 
 #[tokio::test]
-async fn g10_a_server_that_does_not_answer_is_given_up_after_the_connect_timeout_slow() {
+async fn g10_connecting_to_a_silent_server_times_out_slow() {
     let options = ClientOptions::new()
         .connect_timeout(ms(200))
         .into_settings(crate::config::settings::BackendKind::Redis)
         .unwrap();
     let start = Instant::now();
-    let connected =
-        Redis::connect(&target(&impostor(|_| String::new())), &options, Arc::<Registry>::default())
-            .await;
+    let connected = Redis::connect(
+        &target(&fake_server(|_| String::new())),
+        &options,
+        Arc::<Registry>::default(),
+    )
+    .await;
     let error = connected.err().unwrap();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!((ms(200)..ms(2_000)).contains(&start.elapsed()), "{:?}", start.elapsed());
@@ -311,7 +316,7 @@ async fn g10_servers_that_are_too_old_or_lack_commands_are_unsupported() {
 }
 
 #[tokio::test]
-async fn g10_a_server_without_room_is_unavailable() {
+async fn g10_a_server_at_maxclients_is_unavailable() {
     let server = RedisServer::start();
     let mut raw = raw(server.port());
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut raw).unwrap();

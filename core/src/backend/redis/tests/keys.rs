@@ -6,9 +6,9 @@ use super::super::keys::{Prefix, slot};
 use super::*;
 use crate::ErrorKind;
 
-/// Returns 1,849 names that are hard on a layout. They are all texts of up to three of these parts,
-/// and the known difficult names.
-pub(super) fn hard_names() -> Vec<Name> {
+/// Returns 1,849 names that could break the key layout: known difficult names, and combinations of
+/// special characters.
+pub(super) fn tricky_names() -> Vec<Name> {
     const PARTS: [&str; 11] = ["a", "{", "}", "x", ":", "q", "~", "\u{1}", "🔒", "\n", "é"];
     let mut names: Vec<String> = ["{x}", "a{b", "a}b", "{}x", "x}{y", "{}{z}", "}{", "{{x}}"]
         .iter()
@@ -46,7 +46,7 @@ pub(super) fn hard_names() -> Vec<Name> {
 
 #[test]
 fn g1_all_keys_of_a_name_share_a_slot_and_no_two_are_alike() {
-    let names = hard_names();
+    let names = tricky_names();
     assert_eq!(names.len(), 1_849);
     for prefix in ["", "fencelock:", "app{7}:"] {
         let prefix = Prefix::new(prefix).unwrap();
@@ -77,7 +77,7 @@ fn g1_the_layout_of_keys_is_fixed() {
     assert_eq!(keys.queue(), format!("fencelock:~fl1:q:{{{tag}}}:orders/42"));
     assert_eq!(keys.record(), format!("fencelock:~fl1:t:{{{tag}}}:orders/42"));
     assert_eq!(keys.leases(), format!("fencelock:~fl1:l:{{{tag}}}:orders/42"));
-    assert_eq!(prefix.channels(), "fencelock:~fl1:w:");
+    assert_eq!(prefix.channel_prefix(), "fencelock:~fl1:w:");
 }
 
 const TAG_OF_ORDERS_42: &str = "1u5";

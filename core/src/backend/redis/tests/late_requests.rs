@@ -1,4 +1,4 @@
-//! Tests of a request that arrives after its waiter has ended, as the client sees it.
+//! Tests of a request that arrives after its waiter has withdrawn, through the public API.
 
 use redis::FromRedisValue;
 
@@ -6,20 +6,20 @@ use super::proxy::Proxy;
 use super::*;
 use crate::{Client, LockOptions};
 
-/// Returns the number of scripts that the server has run or refused to run.
+/// Returns the number of scripts that the server has run or rejected.
 fn script_calls(connection: &mut Connection) -> u64 {
     let stats: String = redis::cmd("INFO").arg("commandstats").query(connection).unwrap();
     let calls = |line: &str| line.split(['=', ',']).nth(1).unwrap().parse::<u64>().unwrap();
     stats.lines().filter(|line| line.starts_with("cmdstat_eval")).map(calls).sum()
 }
 
-fn ask<T: FromRedisValue>(connection: &mut Connection, command: &[&str]) -> T {
+fn command<T: FromRedisValue>(connection: &mut Connection, command: &[&str]) -> T {
     redis::cmd(command[0]).arg(&command[1..]).query(connection).unwrap()
 }
 
-/// Waits for `lock` through a proxy that swallows the first request. That request arrives after the
-/// wait and its cleanup are over. It must find that its owner id has ended.
-async fn check_late_intro(wait: Duration, expected: Option<crate::ErrorKind>) {
+/// Acquires a lock through a proxy that holds back the first request. That request arrives after
+/// the wait and its cleanup are over, and must find the tombstone.
+async fn check_late_enqueue(wait: Duration, expected: Option<crate::ErrorKind>) {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port()).await;
     let mut raw = raw(server.port());
@@ -39,11 +39,11 @@ async fn check_late_intro(wait: Duration, expected: Option<crate::ErrorKind>) {
         Err(error) => assert_eq!(Some(error.kind()), expected),
     }
     wait_until("the tombstone", || {
-        let keys: Vec<String> = ask(&mut raw, &["KEYS", "*~fl1:q:*"]);
+        let keys: Vec<String> = command(&mut raw, &["KEYS", "*~fl1:q:*"]);
         async move { !keys.is_empty() }
     })
     .await;
-    assert_eq!(ask::<Option<String>>(&mut raw, &["GET", "fencelock:a"]), None);
+    assert_eq!(command::<Option<String>>(&mut raw, &["GET", "fencelock:a"]), None);
 
     let before = script_calls(&mut raw);
     proxy.deliver_late();
@@ -52,16 +52,16 @@ async fn check_late_intro(wait: Duration, expected: Option<crate::ErrorKind>) {
         async move { calls > before }
     })
     .await;
-    let holder: Option<String> = ask(&mut raw, &["GET", "fencelock:a"]);
+    let holder: Option<String> = command(&mut raw, &["GET", "fencelock:a"]);
     assert_eq!(holder, None, "a request of an ended owner id took the lock");
 }
 
 #[tokio::test]
-async fn g7_a_request_that_arrives_after_its_wait_timed_out_finds_it_ended_slow() {
-    check_late_intro(ms(100), Some(crate::ErrorKind::Timeout)).await;
+async fn g7_a_request_that_arrives_after_its_timeout_finds_the_tombstone_slow() {
+    check_late_enqueue(ms(100), Some(crate::ErrorKind::Timeout)).await;
 }
 
 #[tokio::test]
-async fn g7_a_request_that_arrives_after_its_second_try_was_released_finds_it_ended_slow() {
-    check_late_intro(ms(10_000), None).await;
+async fn g7_a_request_that_arrives_after_the_release_finds_the_tombstone_slow() {
+    check_late_enqueue(ms(10_000), None).await;
 }

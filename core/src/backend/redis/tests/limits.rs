@@ -1,4 +1,4 @@
-//! Tests of several leases of one name: readers, writers, semaphores, and the rest after a lease.
+//! Tests of several leases of one name (readers, writers, semaphores), and of the cooldown.
 
 use std::collections::VecDeque;
 
@@ -10,20 +10,20 @@ use crate::protocol::owner::ClientId;
 use crate::protocol::table::{LockRecord, Owner, TableEnv};
 use crate::runtime::clock;
 
-impl Scene {
+impl Fixture {
     async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
         let waiter = limited("n", TTL, limit);
-        let token = granted(self.intro(&waiter).await);
+        let token = granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
     async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
         let waiter = limited("n", TTL, limit);
-        queued(self.intro(&waiter).await);
+        queued(self.enqueue(&waiter).await);
         waiter
     }
 
-    async fn end(&self, waiter: &Arc<LockRequest>, token: Token) -> ReleaseReply {
+    async fn release_lease(&self, waiter: &Arc<LockRequest>, token: Token) -> ReleaseReply {
         self.redis.release(waiter, Some(token), false).await.unwrap()
     }
 
@@ -32,17 +32,17 @@ impl Scene {
         self.redis.renew(vec![lease]).await.unwrap().remove(0).unwrap()
     }
 
-    async fn known(&self) -> LockInfo {
+    async fn lock_info(&self) -> LockInfo {
         self.redis.inspect(&Name::new("n").unwrap()).await.unwrap()
     }
 
     /// Returns the owner ids of the holders, oldest first.
     async fn holders(&self) -> Vec<String> {
-        self.known().await.holders.into_iter().map(|holder| holder.owner).collect()
+        self.lock_info().await.holders.into_iter().map(|holder| holder.owner).collect()
     }
 
     /// Ends a lease that shares the lock, as if its time were over.
-    fn lapse(&mut self, waiter: &LockRequest) {
+    fn expire_lease(&mut self, waiter: &LockRequest) {
         let member = owner_value(waiter, &self.redis);
         let () = self.command(&["ZADD", &keys("n").leases, "XX", "1", &member]);
     }
@@ -54,37 +54,38 @@ fn owners(waiters: &[&LockRequest]) -> Vec<String> {
 
 #[tokio::test]
 async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =
-        [scene.hold_limited(NO_LIMIT).await, scene.hold_limited(NO_LIMIT).await];
+        [fixture.hold_limited(NO_LIMIT).await, fixture.hold_limited(NO_LIMIT).await];
     assert!(second_token > first_token);
-    let writer = scene.queue_limited(1).await;
+    let writer = fixture.queue_limited(1).await;
     // A later reader doesn't pass the writer. After the writer, all waiting readers get the lock.
-    let readers = [scene.queue_limited(NO_LIMIT).await, scene.queue_limited(NO_LIMIT).await];
-    assert_eq!(scene.attempt(&limited("n", TTL, NO_LIMIT)).await, AcquireReply::Busy);
-    assert_eq!(scene.end(&first, first_token).await, ReleaseReply::Released);
-    assert_eq!(scene.holders().await, owners(&[&second]));
-    assert_eq!(scene.end(&second, second_token).await, ReleaseReply::Released);
-    let written = granted(scene.again(&writer).await);
+    let readers = [fixture.queue_limited(NO_LIMIT).await, fixture.queue_limited(NO_LIMIT).await];
+    assert_eq!(fixture.try_acquire(&limited("n", TTL, NO_LIMIT)).await, AcquireReply::Busy);
+    assert_eq!(fixture.release_lease(&first, first_token).await, ReleaseReply::Released);
+    assert_eq!(fixture.holders().await, owners(&[&second]));
+    assert_eq!(fixture.release_lease(&second, second_token).await, ReleaseReply::Released);
+    let written = granted(fixture.poll(&writer).await);
     assert!(written > second_token);
-    assert_eq!(scene.end(&writer, written).await, ReleaseReply::Released);
-    assert_eq!(scene.holders().await, owners(&[&readers[0], &readers[1]]));
+    assert_eq!(fixture.release_lease(&writer, written).await, ReleaseReply::Released);
+    assert_eq!(fixture.holders().await, owners(&[&readers[0], &readers[1]]));
     for reader in &readers {
-        assert!(granted(scene.again(reader).await) > written);
+        assert!(granted(fixture.poll(reader).await) > written);
     }
 }
 
 #[tokio::test]
 async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
-    let scene = Scene::new().await;
-    let [(three, token), (five, _)] = [scene.hold_limited(3).await, scene.hold_limited(5).await];
-    assert_eq!(scene.attempt(&limited("n", TTL, 2)).await, AcquireReply::Busy);
-    scene.hold_limited(NO_LIMIT).await;
-    let waiting = scene.queue_limited(5).await;
+    let fixture = Fixture::new().await;
+    let [(three, token), (five, _)] =
+        [fixture.hold_limited(3).await, fixture.hold_limited(5).await];
+    assert_eq!(fixture.try_acquire(&limited("n", TTL, 2)).await, AcquireReply::Busy);
+    fixture.hold_limited(NO_LIMIT).await;
+    let waiting = fixture.queue_limited(5).await;
     // The smallest limit ends with its lease, so there is room for two more.
-    scene.end(&three, token).await;
-    scene.hold_limited(5).await;
-    let holders = scene.known().await.holders;
+    fixture.release_lease(&three, token).await;
+    fixture.hold_limited(5).await;
+    let holders = fixture.lock_info().await.holders;
     let limits: Vec<_> = holders.iter().map(|holder| holder.limit).collect();
     assert_eq!(limits, [Some(5), None, Some(5), Some(5)]);
     assert_eq!(holders[0].owner, five.owner.to_string());
@@ -93,176 +94,179 @@ async fn g1_each_lease_keeps_to_its_own_limit_and_to_that_of_the_others() {
 
 #[tokio::test]
 async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
-    let mut scene = Scene::new().await;
+    let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
     let long = limited("n", 2 * TTL, NO_LIMIT);
-    let token = granted(scene.intro(&long).await);
-    let (short, short_token) = scene.hold_limited(NO_LIMIT).await;
-    assert_just_below(scene.pttl(&lock), 2 * TTL);
-    let taken: Option<String> = scene.command(&["SET", &lock, "theirs", "NX", "PX", "1000"]);
+    let token = granted(fixture.enqueue(&long).await);
+    let (short, short_token) = fixture.hold_limited(NO_LIMIT).await;
+    assert_just_below(fixture.pttl(&lock), 2 * TTL);
+    let taken: Option<String> = fixture.command(&["SET", &lock, "theirs", "NX", "PX", "1000"]);
     assert_eq!(taken, None);
-    scene.end(&long, token).await;
-    assert_just_below(scene.pttl(&lock), TTL);
-    let () = scene.command(&["PEXPIRE", &lock, "20000"]);
-    assert!(matches!(scene.renew_one(&short, short_token).await, RenewReply::Renewed(_)));
-    assert_just_below(scene.pttl(&lock), TTL);
-    for key in scene.all_keys() {
-        assert!((1..=690_000).contains(&scene.pttl(&key)), "{key}");
+    fixture.release_lease(&long, token).await;
+    assert_just_below(fixture.pttl(&lock), TTL);
+    let () = fixture.command(&["PEXPIRE", &lock, "20000"]);
+    assert!(matches!(fixture.renew_one(&short, short_token).await, RenewReply::Renewed(_)));
+    assert_just_below(fixture.pttl(&lock), TTL);
+    for key in fixture.all_keys() {
+        assert!((1..=690_000).contains(&fixture.pttl(&key)), "{key}");
     }
-    scene.end(&short, short_token).await;
+    fixture.release_lease(&short, short_token).await;
     let record = keys("n").record;
-    assert_eq!(scene.all_keys(), [record]);
+    assert_eq!(fixture.all_keys(), [record]);
 }
 
 #[tokio::test]
-async fn g4_a_lease_next_to_others_ends_alone_when_nobody_renews_it() {
-    let mut scene = Scene::new().await;
+async fn g4_a_shared_lease_that_is_not_renewed_expires_alone() {
+    let mut fixture = Fixture::new().await;
     let [(dead, dead_token), (alive, token)] =
-        [scene.hold_limited(2).await, scene.hold_limited(2).await];
-    let waiting = scene.queue_limited(2).await;
-    let writer = scene.queue_limited(1).await;
-    scene.lapse(&dead);
-    assert_eq!(scene.renew_one(&dead, dead_token).await, RenewReply::Lost);
-    // A look of any waiter lets the next one in.
-    queued(scene.again(&writer).await);
-    assert_eq!(scene.holders().await, owners(&[&alive, &waiting]));
-    assert_eq!(scene.end(&dead, dead_token).await, ReleaseReply::Lost);
-    assert_eq!(scene.end(&alive, token).await, ReleaseReply::Released);
-    assert_eq!(scene.end(&alive, token).await, ReleaseReply::Released, "sent again");
+        [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    let waiting = fixture.queue_limited(2).await;
+    let writer = fixture.queue_limited(1).await;
+    fixture.expire_lease(&dead);
+    assert_eq!(fixture.renew_one(&dead, dead_token).await, RenewReply::Lost);
+    // A poll of any waiter grants the lock to the next one.
+    queued(fixture.poll(&writer).await);
+    assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
+    assert_eq!(fixture.release_lease(&dead, dead_token).await, ReleaseReply::Lost);
+    assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Released);
+    assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Released, "sent again");
 }
 
 #[tokio::test]
-async fn g8_a_lease_next_to_others_that_ran_out_is_told_lost_whoever_looked_since() {
-    for looked in [false, true] {
-        let mut scene = Scene::new().await;
-        let [(dead, token), _] = [scene.hold_limited(2).await, scene.hold_limited(2).await];
-        scene.lapse(&dead);
-        if looked {
-            scene.hold_limited(2).await;
+async fn g8_an_expired_shared_lease_is_lost_before_and_after_the_next_attempt() {
+    for was_noticed in [false, true] {
+        let mut fixture = Fixture::new().await;
+        let [(dead, token), _] = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+        fixture.expire_lease(&dead);
+        if was_noticed {
+            fixture.hold_limited(2).await;
         }
-        assert_eq!(scene.end(&dead, token).await, ReleaseReply::Lost, "{looked}");
+        assert_eq!(fixture.release_lease(&dead, token).await, ReleaseReply::Lost, "{was_noticed}");
     }
     // All leases are lost if an administrator deletes the lock.
-    let mut scene = Scene::new().await;
-    let (gone, token) = scene.hold_limited(2).await;
-    scene.expire_lock();
-    assert_eq!(scene.end(&gone, token).await, ReleaseReply::Lost);
-    let (next, next_token) = scene.hold_limited(2).await;
+    let mut fixture = Fixture::new().await;
+    let (gone, token) = fixture.hold_limited(2).await;
+    fixture.expire_lock();
+    assert_eq!(fixture.release_lease(&gone, token).await, ReleaseReply::Lost);
+    let (next, next_token) = fixture.hold_limited(2).await;
     assert!(next_token > token);
-    assert_eq!(scene.holders().await, owners(&[&next]));
-    assert_eq!(scene.end(&gone, token).await, ReleaseReply::Lost);
+    assert_eq!(fixture.holders().await, owners(&[&next]));
+    assert_eq!(fixture.release_lease(&gone, token).await, ReleaseReply::Lost);
 }
 
 #[tokio::test]
-async fn g4_readers_behind_a_writer_that_gives_up_or_dies_come_in() {
+async fn g4_readers_behind_a_writer_that_withdraws_or_dies_get_the_lock() {
     for dies in [false, true] {
-        let mut scene = Scene::new().await;
-        let (reader, token) = scene.hold_limited(NO_LIMIT).await;
+        let mut fixture = Fixture::new().await;
+        let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
         let writer = waiter("n", TTL);
         if dies {
-            let redis = scene.client().await;
-            scene.enqueue(&writer, &redis, ms(6_001));
+            let redis = fixture.client().await;
+            fixture.insert_queue_entry(&writer, &redis, ms(6_001));
         } else {
-            queued(scene.intro(&writer).await);
+            queued(fixture.enqueue(&writer).await);
         }
         let behind = limited("n", TTL, NO_LIMIT);
         if dies {
-            granted(scene.intro(&behind).await);
+            granted(fixture.enqueue(&behind).await);
         } else {
-            queued(scene.intro(&behind).await);
-            scene.redis.release(&writer, None, false).await.unwrap();
+            queued(fixture.enqueue(&behind).await);
+            fixture.redis.release(&writer, None, false).await.unwrap();
         }
-        assert_eq!(scene.holders().await, owners(&[&reader, &behind]));
-        assert_eq!(scene.end(&reader, token).await, ReleaseReply::Released);
+        assert_eq!(fixture.holders().await, owners(&[&reader, &behind]));
+        assert_eq!(fixture.release_lease(&reader, token).await, ReleaseReply::Released);
     }
 }
 
 #[tokio::test]
-async fn g8_a_repeated_request_of_a_lease_next_to_others_is_granted_the_same_one() {
-    let scene = Scene::new().await;
-    let (reader, token) = scene.hold_limited(NO_LIMIT).await;
-    scene.hold_limited(NO_LIMIT).await;
+async fn g8_a_repeated_attempt_is_granted_the_same_shared_lease() {
+    let fixture = Fixture::new().await;
+    let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
+    fixture.hold_limited(NO_LIMIT).await;
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-        assert_eq!(granted(scene.redis.acquire(&reader, mode).await.unwrap()), token);
+        assert_eq!(granted(fixture.redis.acquire(&reader, mode).await.unwrap()), token);
     }
-    assert_eq!(scene.holders().await.len(), 2);
+    assert_eq!(fixture.holders().await.len(), 2);
     // An owner id that has ended never comes back.
-    scene.redis.release(&reader, Some(token), true).await.unwrap();
+    fixture.redis.release(&reader, Some(token), true).await.unwrap();
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-        assert_eq!(scene.redis.acquire(&reader, mode).await.unwrap(), AcquireReply::Gone);
+        assert_eq!(fixture.redis.acquire(&reader, mode).await.unwrap(), AcquireReply::Gone);
     }
 }
 
 #[tokio::test]
 async fn g6_a_forced_release_ends_all_leases_that_exist() {
-    let scene = Scene::new().await;
-    let holders = [scene.hold_limited(2).await, scene.hold_limited(2).await];
-    let waiting = [scene.queue_limited(1).await, scene.queue_limited(2).await];
-    assert!(scene.redis.force_release(&Name::new("n").unwrap()).await.unwrap());
-    assert_eq!(scene.holders().await, owners(&[&waiting[0]]));
+    let fixture = Fixture::new().await;
+    let holders = [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    let waiting = [fixture.queue_limited(1).await, fixture.queue_limited(2).await];
+    assert!(fixture.redis.force_release(&Name::new("n").unwrap()).await.unwrap());
+    assert_eq!(fixture.holders().await, owners(&[&waiting[0]]));
     // The record remembers only the newest lost lease.
-    for ((holder, token), verdict) in
-        holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
+    for ((holder, token), reply) in holders.iter().zip([ReleaseReply::Unknown, ReleaseReply::Lost])
     {
-        assert_eq!(scene.renew_one(holder, *token).await, RenewReply::Lost);
-        assert_eq!(scene.end(holder, *token).await, verdict);
+        assert_eq!(fixture.renew_one(holder, *token).await, RenewReply::Lost);
+        assert_eq!(fixture.release_lease(holder, *token).await, reply);
     }
 }
 
 #[tokio::test]
-async fn g7_a_full_server_lets_leases_next_to_each_other_renew_and_end() {
-    let mut scene = Scene::new().await;
+async fn g7_a_full_server_still_renews_and_releases_shared_leases() {
+    let mut fixture = Fixture::new().await;
     let [(first, first_token), (second, second_token)] =
-        [scene.hold_limited(2).await, scene.hold_limited(2).await];
-    let waiting = scene.queue_limited(2).await;
-    let () = scene.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-    let () = scene.command(&["CONFIG", "SET", "maxmemory", "1"]);
-    queued(scene.again(&waiting).await);
-    assert!(matches!(scene.renew_one(&first, first_token).await, RenewReply::Renewed(_)));
-    assert_eq!(scene.end(&first, first_token).await, ReleaseReply::Released);
-    let rest = scene.redis.release_after(&second, second_token, true, ms(9_000)).await.unwrap();
-    assert_eq!(rest, ReleaseReply::Released);
-    assert_eq!(scene.known().await.holders.len(), 2);
+        [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    let waiting = fixture.queue_limited(2).await;
+    let () = fixture.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    let () = fixture.command(&["CONFIG", "SET", "maxmemory", "1"]);
+    queued(fixture.poll(&waiting).await);
+    assert!(matches!(fixture.renew_one(&first, first_token).await, RenewReply::Renewed(_)));
+    assert_eq!(fixture.release_lease(&first, first_token).await, ReleaseReply::Released);
+    let reply = fixture.redis.release_after(&second, second_token, true, ms(9_000)).await.unwrap();
+    assert_eq!(reply, ReleaseReply::Released);
+    assert_eq!(fixture.lock_info().await.holders.len(), 2);
 }
 
 /// `min_hold` needs this: the name stays taken, and no client renews it.
 #[tokio::test]
-async fn g1_a_released_lease_can_rest_and_counts_until_its_end() {
+async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
     for limit in [1, 2] {
-        let mut scene = Scene::new().await;
-        let (resting, token) = scene.hold_limited(limit).await;
+        let mut fixture = Fixture::new().await;
+        let (holder, token) = fixture.hold_limited(limit).await;
         let waiting = waiter("n", TTL);
-        queued(scene.intro(&waiting).await);
-        let released = scene.redis.release_after(&resting, token, false, ms(9_000)).await.unwrap();
+        queued(fixture.enqueue(&waiting).await);
+        let released = fixture.redis.release_after(&holder, token, false, ms(9_000)).await.unwrap();
         assert_eq!(released, ReleaseReply::Released);
-        let known = scene.known().await;
-        assert_eq!((known.state, known.token), (LockState::Cooldown, Some(token)));
-        assert_eq!(known.owner, Some(resting.owner.to_string()));
-        assert_just_below(known.ttl_left.unwrap().as_millis() as i64, ms(9_000));
-        assert_eq!(scene.renew_one(&resting, token).await, RenewReply::Lost);
-        assert_eq!(scene.again(&resting).await, AcquireReply::Gone);
-        assert_eq!(scene.end(&resting, token).await, ReleaseReply::Released, "sent again");
-        let look = queued(scene.again(&waiting).await);
-        assert!(look.first && !look.foreign, "it looks when the rest ends");
-        assert_just_below(look.remaining.unwrap().as_millis() as i64, ms(9_000));
+        let info = fixture.lock_info().await;
+        assert_eq!((info.state, info.token), (LockState::Cooldown, Some(token)));
+        assert_eq!(info.owner, Some(holder.owner.to_string()));
+        assert_just_below(info.ttl_left.unwrap().as_millis() as i64, ms(9_000));
+        assert_eq!(fixture.renew_one(&holder, token).await, RenewReply::Lost);
+        assert_eq!(fixture.poll(&holder).await, AcquireReply::Gone);
+        assert_eq!(
+            fixture.release_lease(&holder, token).await,
+            ReleaseReply::Released,
+            "sent again"
+        );
+        let reply = queued(fixture.poll(&waiting).await);
+        assert!(reply.first && !reply.foreign, "it polls when the cooldown ends");
+        assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(9_000));
         if limit == 2 {
-            let member = owner_value(&resting, &scene.redis).replace(":30000:", ":0:");
-            let () = scene.command(&["ZADD", &keys("n").leases, "XX", "1", &member]);
+            let member = owner_value(&holder, &fixture.redis).replace(":30000:", ":0:");
+            let () = fixture.command(&["ZADD", &keys("n").leases, "XX", "1", &member]);
         } else {
-            scene.expire_lock();
+            fixture.expire_lock();
         }
-        // The lease ended by a release, so no later look counts it as lost.
-        scene.attempt(&waiter("n", TTL)).await;
-        assert_eq!(scene.end(&resting, token).await, ReleaseReply::Released);
+        // The lease ended by a release, so no later attempt counts it as lost.
+        fixture.try_acquire(&waiter("n", TTL)).await;
+        assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Released);
     }
 }
 
-/// The surroundings of the plain table, with a clock that stands still.
-struct Still {
+/// The environment of the in-memory lock table, with a frozen clock.
+struct FrozenEnv {
     last_token: u64,
 }
 
-impl TableEnv for Still {
+impl TableEnv for FrozenEnv {
     fn now(&self) -> clock::Instant {
         clock::Instant::from_nanos(1)
     }
@@ -285,13 +289,13 @@ impl TableEnv for Still {
     fn revoked(&mut self, _from: &Owner) {}
 }
 
-/// The scripts and the table of `memory:` give the same answers to a random series of calls.
+/// The scripts and the table of `memory:` give the same replies to a random series of calls.
 #[tokio::test]
-async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
+async fn g1_g5_the_scripts_agree_with_the_in_memory_table_slow() {
     const LIMITS: [u32; 5] = [1, 2, 3, 5, NO_LIMIT];
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     let client = ClientId::random();
-    let seed = scene.redis.shared.highest_token.load(std::sync::atomic::Ordering::Relaxed)
+    let seed = fixture.redis.inner.highest_token.load(std::sync::atomic::Ordering::Relaxed)
         + std::process::id() as u64;
     let mut state = seed;
     let mut pick = |of: usize| {
@@ -299,14 +303,14 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
             state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % of
     };
-    // The name changes often, because a waiter that doesn't look for 6 s counts as dead.
+    // The name changes often, because a waiter that doesn't poll for 6 s counts as dead.
     for round in 0..60 {
         let name = Name::new(&format!("n{round}")).unwrap();
-        let (mut table, mut around) = (LockRecord::default(), Still { last_token: 0 });
-        let mut known: VecDeque<Arc<LockRequest>> = VecDeque::new();
+        let (mut table, mut env) = (LockRecord::default(), FrozenEnv { last_token: 0 });
+        let mut waiters: VecDeque<Arc<LockRequest>> = VecDeque::new();
         for step in 0..100 {
-            let what = format!("seed {seed}, round {round}, step {step}");
-            let kind = if known.is_empty() { 0 } else { pick(10) };
+            let context = format!("seed {seed}, round {round}, step {step}");
+            let kind = if waiters.is_empty() { 0 } else { pick(10) };
             if kind < 5 {
                 let mode = [
                     AcquireMode::Enqueue,
@@ -316,13 +320,13 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
                     AcquireMode::Poll,
                 ][kind];
                 let waiter = if mode == AcquireMode::Poll {
-                    known[pick(known.len())].clone()
+                    waiters[pick(waiters.len())].clone()
                 } else {
                     limited(name.as_str(), TTL, LIMITS[pick(LIMITS.len())])
                 };
-                let ours = scene.redis.acquire(&waiter, mode).await.unwrap();
-                let theirs = table.acquire(Owner::new(&waiter, client), mode, &mut around);
-                let shape = |look| match look {
+                let actual = fixture.redis.acquire(&waiter, mode).await.unwrap();
+                let expected = table.acquire(Owner::new(&waiter, client), mode, &mut env);
+                let kind_of = |reply| match reply {
                     AcquireReply::Granted(..) => "granted",
                     AcquireReply::Queued(queued) if queued.first => "first",
                     AcquireReply::Queued(_) => "queued",
@@ -330,28 +334,28 @@ async fn g1_g5_the_scripts_do_what_the_plain_table_does_slow() {
                     AcquireReply::Gone => "gone",
                     AcquireReply::Full => "full",
                 };
-                assert_eq!(shape(ours), shape(theirs), "{what}: {mode:?}");
-                known.push_back(waiter);
+                assert_eq!(kind_of(actual), kind_of(expected), "{context}: {mode:?}");
+                waiters.push_back(waiter);
             } else if kind < 9 {
-                let at = pick(known.len());
-                if let Some(waiter) = known.remove(at) {
-                    scene.redis.release(&waiter, None, false).await.unwrap();
-                    table.release(waiter.owner, None, Duration::ZERO, &mut around);
+                let at = pick(waiters.len());
+                if let Some(waiter) = waiters.remove(at) {
+                    fixture.redis.release(&waiter, None, false).await.unwrap();
+                    table.release(waiter.owner, None, Duration::ZERO, &mut env);
                 }
             } else {
-                let ours = scene.redis.force_release(&name).await.unwrap();
-                assert_eq!(ours, table.force_release(&mut around), "{what}");
+                let actual = fixture.redis.force_release(&name).await.unwrap();
+                assert_eq!(actual, table.force_release(&mut env), "{context}");
             }
-            let (ours, theirs) =
-                (scene.redis.inspect(&name).await.unwrap(), table.info(&name, &mut around));
+            let (actual, expected) =
+                (fixture.redis.inspect(&name).await.unwrap(), table.info(&name, &mut env));
             let holders = |info: &LockInfo| -> Vec<_> {
                 info.holders.iter().map(|holder| (holder.owner.clone(), holder.limit)).collect()
             };
             let queue = |info: &LockInfo| -> Vec<_> {
                 info.queue.iter().map(|waiter| waiter.owner.clone()).collect()
             };
-            assert_eq!(holders(&ours), holders(&theirs), "{what}");
-            assert_eq!(queue(&ours), queue(&theirs), "{what}");
+            assert_eq!(holders(&actual), holders(&expected), "{context}");
+            assert_eq!(queue(&actual), queue(&expected), "{context}");
         }
     }
 }
@@ -361,19 +365,19 @@ async fn g1_no_late_request_shortens_a_lease() {
     const HOUR: Duration = ms(3_600_000);
     let mut shortened = Vec::new();
     for limit in [1, 2, NO_LIMIT] {
-        let mut scene = Scene::new().await;
-        let (holder, token) = scene.hold_limited(limit).await;
+        let mut fixture = Fixture::new().await;
+        let (holder, token) = fixture.hold_limited(limit).await;
         for late in
             [None, Some(AcquireMode::Enqueue), Some(AcquireMode::Poll), Some(AcquireMode::Try)]
         {
             let long = Renewal { ttl: HOUR, ..Renewal::new(holder.clone(), token) };
-            scene.redis.renew(vec![long]).await.unwrap();
+            fixture.redis.renew(vec![long]).await.unwrap();
             match late {
-                Some(mode) => _ = granted(scene.redis.acquire(&holder, mode).await.unwrap()),
-                None => assert_ne!(scene.renew_one(&holder, token).await, RenewReply::Lost),
+                Some(mode) => _ = granted(fixture.redis.acquire(&holder, mode).await.unwrap()),
+                None => assert_ne!(fixture.renew_one(&holder, token).await, RenewReply::Lost),
             }
-            let lease = scene.known().await.holders[0].ttl_left.unwrap();
-            let keys = scene.all_keys().into_iter().map(|key| ms(scene.pttl(&key) as u64));
+            let lease = fixture.lock_info().await.holders[0].ttl_left.unwrap();
+            let keys = fixture.all_keys().into_iter().map(|key| ms(fixture.pttl(&key) as u64));
             if keys.fold(lease, Duration::min) < HOUR / 2 {
                 shortened.push((limit, late));
             }
@@ -384,23 +388,23 @@ async fn g1_no_late_request_shortens_a_lease() {
 
 #[tokio::test]
 async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
-    let mut scene = Scene::new().await;
-    let healthy = [scene.hold_limited(5).await, scene.hold_limited(5).await];
-    let (dead, _) = scene.hold_limited(5).await;
-    scene.lapse(&dead);
+    let mut fixture = Fixture::new().await;
+    let healthy = [fixture.hold_limited(5).await, fixture.hold_limited(5).await];
+    let (dead, _) = fixture.hold_limited(5).await;
+    fixture.expire_lease(&dead);
     // The second round repeats each release, as after a lost reply.
     for (holder, token) in healthy.iter().chain(&healthy) {
-        assert_eq!(scene.end(holder, *token).await, ReleaseReply::Released);
+        assert_eq!(fixture.release_lease(holder, *token).await, ReleaseReply::Released);
     }
-    assert!(!scene.known().await.is_in_use());
+    assert!(!fixture.lock_info().await.is_in_use());
 }
 
 #[tokio::test]
 async fn g8_the_newest_lease_stays_lost_after_the_release_of_an_older_one() {
-    let mut scene = Scene::new().await;
+    let mut fixture = Fixture::new().await;
     let [(healthy, older), (dead, newer)] =
-        [scene.hold_limited(2).await, scene.hold_limited(2).await];
-    scene.lapse(&dead);
-    scene.end(&healthy, older).await;
-    assert_eq!(scene.end(&dead, newer).await, ReleaseReply::Lost);
+        [fixture.hold_limited(2).await, fixture.hold_limited(2).await];
+    fixture.expire_lease(&dead);
+    fixture.release_lease(&healthy, older).await;
+    assert_eq!(fixture.release_lease(&dead, newer).await, ReleaseReply::Lost);
 }

@@ -1,7 +1,7 @@
 //! Tests of the protocol against real servers, step by step. They cover every branch of every
 //! script, and their names begin with the guarantee.
 //!
-//! `core/tests/contract` tests the client's reaction to the answers. `tests/chaos/mutate.py` breaks
+//! `core/tests/contract` tests the client's reaction to the replies. `tests/chaos/mutate.py` breaks
 //! each rule of the protocol, and shows that a test fails.
 
 use std::sync::Arc;
@@ -50,18 +50,18 @@ use redis_server::RedisServer;
 
 const PREFIX: &str = "fencelock:";
 const TTL: Duration = Duration::from_secs(30);
-/// The score that separates the line of waiters from the owner ids in a queue.
-const BEHIND: &str = "10000000000000000";
+/// The score that separates a queue's entries from its heartbeats and tombstones.
+const ID_SCORE_BASE: &str = "10000000000000000";
 
-/// A server, a client's backend on it, and a separate connection to look at the data.
-struct Scene {
+/// A server, a client's backend on it, and a separate connection to inspect the data.
+struct Fixture {
     server: RedisServer,
     redis: Redis,
     registry: Arc<Registry>,
     raw: Connection,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         Self::on(RedisServer::start()).await
     }
@@ -69,7 +69,7 @@ impl Scene {
     async fn on(server: RedisServer) -> Self {
         let (redis, registry) = connect(&server.url()).await;
         let raw = raw(server.port());
-        Scene { server, redis, registry, raw }
+        Fixture { server, redis, registry, raw }
     }
 
     /// Connects another client to the same server.
@@ -101,7 +101,7 @@ impl Scene {
     }
 
     /// Adds a waiter to the queue, as if it had come this long ago.
-    fn enqueue(&mut self, waiter: &LockRequest, redis: &Redis, ago: Duration) {
+    fn insert_queue_entry(&mut self, waiter: &LockRequest, redis: &Redis, ago: Duration) {
         let order = self.micros() - ago.as_micros() as u64;
         let member = owner_value(waiter, redis);
         let () = self.command(&["ZADD", &keys("n").queue, &order.to_string(), &member]);
@@ -125,14 +125,14 @@ impl Scene {
     }
 
     fn queue(&mut self) -> Vec<String> {
-        self.command(&["ZRANGEBYSCORE", &keys("n").queue, "0", BEHIND])
+        self.command(&["ZRANGEBYSCORE", &keys("n").queue, "0", ID_SCORE_BASE])
     }
 
-    /// Returns the ms for which the queue remembers an owner id, as alive or as ended.
-    fn known_for(&mut self, waiter: &LockRequest) -> Option<i64> {
+    /// Returns the ms until the waiter's heartbeat or tombstone expires.
+    fn id_ttl(&mut self, waiter: &LockRequest) -> Option<i64> {
         let owner = waiter.owner.to_string();
         let until: Option<f64> = self.command(&["ZSCORE", &keys("n").queue, &owner]);
-        let behind: f64 = BEHIND.parse().unwrap();
+        let behind: f64 = ID_SCORE_BASE.parse().unwrap();
         until.map(|until| (until - behind) as i64 / 1000 - self.micros() as i64 / 1000)
     }
 
@@ -143,22 +143,22 @@ impl Scene {
         Some((parts[0].parse().unwrap(), parts[1].to_owned(), parts[2].parse().unwrap()))
     }
 
-    async fn intro(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+    async fn enqueue(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
         self.redis.acquire(waiter, AcquireMode::Enqueue).await.unwrap()
     }
 
-    async fn again(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+    async fn poll(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
         self.redis.acquire(waiter, AcquireMode::Poll).await.unwrap()
     }
 
-    async fn attempt(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
+    async fn try_acquire(&self, waiter: &Arc<LockRequest>) -> AcquireReply {
         self.redis.acquire(waiter, AcquireMode::Try).await.unwrap()
     }
 
     /// Acquires the lock with a new waiter.
     async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
         let waiter = waiter("n", ttl);
-        let token = granted(self.intro(&waiter).await);
+        let token = granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 }
@@ -233,12 +233,12 @@ fn keys(name: &str) -> KeyNames {
 }
 
 fn owner_value(waiter: &LockRequest, redis: &Redis) -> String {
-    owner_value::owner_value(waiter, redis.shared.client)
+    owner_value::owner_value(waiter, redis.inner.client)
 }
 
 #[track_caller]
-fn granted(look: AcquireReply) -> Token {
-    testing::granted(look).0
+fn granted(reply: AcquireReply) -> Token {
+    testing::granted(reply).0
 }
 
 /// Asserts that `value` is at most `of`, and only slightly less.

@@ -1,7 +1,7 @@
 //! Redis Cluster: finds the node of each name, and follows names that move to another node.
 //!
-//! fencelock routes requests itself, over one [`Link`] per node. The driver's cluster client
-//! doesn't guarantee three things that locks need:
+//! fencelock routes requests itself, over one [`ConnectionManager`] per node. The driver's cluster
+//! client doesn't guarantee three things that locks need:
 //!
 //! - Renewals go to each node in one pipeline.
 //! - A WAIT follows on the same connection.
@@ -20,66 +20,69 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::endpoint::Endpoint;
-use super::slots::{Address, Layout};
-use crate::backend::redis::error::{Fault, Redirection};
-use crate::backend::redis::transport::dialer::Dialer;
-use crate::backend::redis::transport::manager::Link;
-use crate::backend::redis::transport::script_runner::{Answer, Exchange};
+use super::slots::{NodeAddress, SlotLayout};
+use crate::backend::redis::error::{Redirection, RequestError};
+use crate::backend::redis::transport::connector::Connector;
+use crate::backend::redis::transport::manager::ConnectionManager;
+use crate::backend::redis::transport::script_runner::{ScriptReply, ScriptRunner};
 use crate::protocol::owner::OwnerId;
 
-/// The time limit for one node to answer, if another node can answer instead.
-pub(crate) const ANSWER: Duration = Duration::from_millis(500);
-/// The pause between two requests for the layout. It doubles while no node answers.
-const PAUSE: Duration = Duration::from_millis(100);
-/// The range of a random number, in nanoseconds. Any long span works.
-const SPREAD: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The timeout for one node's reply, when another node can be asked instead.
+pub(crate) const NODE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The minimum interval between two refreshes of the layout. It doubles while no node replies.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// The range of the random first `next_index`, in nanoseconds. Any large range works.
+const START_INDEX_RANGE: Duration = Duration::from_millis(1);
+const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Cluster {
-    seeds: Vec<Address>,
-    dialer: Dialer,
-    map: Mutex<Map>,
-    /// Counts layout requests and subscriptions, so that each one begins at the next node.
-    turn: AtomicUsize,
-    /// A request was given up without an answer, so its node may be dead.
-    doubtful: AtomicBool,
+    seeds: Vec<NodeAddress>,
+    connector: Connector,
+    table: Mutex<RoutingTable>,
+    /// The index of the node for the next refresh or subscription. It rotates through the nodes.
+    next_index: AtomicUsize,
+    /// A request was dropped without a reply, so its node may be dead and the layout stale.
+    may_be_stale: AtomicBool,
 }
 
-struct Map {
-    layout: Layout,
-    /// One link per node, in the order of the layout. Each link is created at its first use.
-    links: Vec<Option<Link>>,
-    question: Option<Outcome>,
-    /// The earliest time of the next layout request. The one after it waits for `pause`.
-    not_before: Instant,
-    pause: Duration,
-    ended: bool,
+struct RoutingTable {
+    layout: SlotLayout,
+    /// One connection manager per node, in the order of the layout. Each is created at its first
+    /// use.
+    managers: Vec<Option<ConnectionManager>>,
+    refresh: Option<RefreshResult>,
+    /// The earliest time of the next refresh.
+    next_refresh_at: Instant,
+    refresh_interval: Duration,
+    is_closed: bool,
 }
 
-/// The result of a layout request, or `None` while it runs.
-type Outcome = watch::Receiver<Option<Result<(), Fault>>>;
+/// The result of a refresh, or `None` while the refresh runs.
+type RefreshResult = watch::Receiver<Option<Result<(), RequestError>>>;
 
 impl Cluster {
-    pub(crate) fn new(seeds: &[ConnectionAddr], dialer: Dialer) -> Self {
+    pub(crate) fn new(seeds: &[ConnectionAddr], connector: Connector) -> Self {
         let address = |seed: &ConnectionAddr| match seed {
             ConnectionAddr::Tcp(host, port) => Some((host.clone(), *port)),
             _ => None,
         };
-        let map = Map {
-            layout: Layout::default(),
-            links: Vec::new(),
-            question: None,
-            not_before: Instant::now(),
-            pause: PAUSE,
-            ended: false,
+        let table = RoutingTable {
+            layout: SlotLayout::default(),
+            managers: Vec::new(),
+            refresh: None,
+            next_refresh_at: Instant::now(),
+            refresh_interval: MIN_REFRESH_INTERVAL,
+            is_closed: false,
         };
         Cluster {
             seeds: seeds.iter().filter_map(address).collect(),
-            dialer,
-            map: Mutex::new(map),
+            connector,
+            table: Mutex::new(table),
             // Each client begins at a random node.
-            turn: AtomicUsize::new(OwnerId::random().jitter(SPREAD).as_nanos() as usize),
-            doubtful: AtomicBool::new(false),
+            next_index: AtomicUsize::new(
+                OwnerId::random().jitter(START_INDEX_RANGE).as_nanos() as usize
+            ),
+            may_be_stale: AtomicBool::new(false),
         }
     }
 
@@ -87,30 +90,30 @@ impl Cluster {
     pub(crate) async fn run(
         self: &Arc<Self>,
         slot: u16,
-        exchange: Exchange<'_>,
+        runner: ScriptRunner<'_>,
         call: &Cmd,
-    ) -> Result<Answer, Fault> {
-        let (node, link) = self.at(slot).await?;
-        let guard = DropGuard(&self.doubtful);
-        let answer = exchange.run(&link, call, false).await;
+    ) -> Result<ScriptReply, RequestError> {
+        let (node, manager) = self.route(slot).await?;
+        let guard = StaleLayoutGuard(&self.may_be_stale);
+        let reply = runner.run(&manager, call, false).await;
         guard.disarm();
-        let Err(fault) = answer else {
-            return answer;
+        let Err(error) = reply else {
+            return reply;
         };
-        match fault.redirection() {
+        match error.redirection() {
             Some(Redirection::Moved(host, port)) => {
-                let link = self.moved(slot, self.named_by(&node, host, port));
-                exchange.run(&link, call, false).await
+                let manager = self.record_move(slot, self.redirect_address(&node, host, port));
+                runner.run(&manager, call, false).await
             }
             Some(Redirection::Ask(host, port)) => {
-                let link = self.link(&self.named_by(&node, host, port));
-                exchange.run(&link, call, true).await
+                let manager = self.manager(&self.redirect_address(&node, host, port));
+                runner.run(&manager, call, true).await
             }
             None => {
-                if fault.is_silence() {
-                    self.look_around();
+                if error.suggests_dead_server() {
+                    self.refresh_in_background();
                 }
-                Err(fault)
+                Err(error)
             }
         }
     }
@@ -119,297 +122,326 @@ impl Cluster {
     pub(crate) async fn run_all(
         self: &Arc<Self>,
         slots: &[u16],
-        exchange: Exchange<'_>,
+        runner: ScriptRunner<'_>,
         calls: &Pipeline,
-    ) -> Vec<Result<Value, Fault>> {
+    ) -> Vec<Result<Value, RequestError>> {
         let calls: Vec<&Cmd> = calls.cmd_iter().collect();
-        let mut results = vec![Err(Fault::NoNode); calls.len()];
+        let mut results = vec![Err(RequestError::NoNodeForSlot); calls.len()];
         let all: Vec<usize> = (0..calls.len()).collect();
         let mut moved = Vec::new();
-        let mut asked = Vec::new();
-        for (i, node, result) in self.pass(&all, slots, exchange, &calls).await {
-            match result.as_ref().err().and_then(Fault::redirection) {
+        let mut ask_redirects = Vec::new();
+        for (i, node, result) in self.run_by_node(&all, slots, runner, &calls).await {
+            match result.as_ref().err().and_then(RequestError::redirection) {
                 Some(Redirection::Moved(host, port)) => {
-                    self.moved(slots[i], self.named_by(&node, host, port));
+                    self.record_move(slots[i], self.redirect_address(&node, host, port));
                     moved.push(i);
                 }
                 Some(Redirection::Ask(host, port)) => {
-                    asked.push((i, self.link(&self.named_by(&node, host, port))));
+                    ask_redirects
+                        .push((i, self.manager(&self.redirect_address(&node, host, port))));
                 }
                 None => {}
             }
             results[i] = result;
         }
         if !moved.is_empty() {
-            for (i, _, result) in self.pass(&moved, slots, exchange, &calls).await {
+            for (i, _, result) in self.run_by_node(&moved, slots, runner, &calls).await {
                 results[i] = result;
             }
         }
-        let asking = asked.iter().map(|(i, link)| exchange.run(link, calls[*i], true));
-        let answers = join_all(asking).await;
-        for ((i, _), answer) in asked.into_iter().zip(answers) {
-            results[i] = answer.and_then(|(value, acknowledged)| acknowledged.map(|()| value));
+        let redirected =
+            ask_redirects.iter().map(|(i, manager)| runner.run(manager, calls[*i], true));
+        let replies = join_all(redirected).await;
+        for ((i, _), reply) in ask_redirects.into_iter().zip(replies) {
+            results[i] = reply.and_then(|(value, acknowledged)| acknowledged.map(|()| value));
         }
-        if results.iter().any(|result| matches!(result, Err(fault) if fault.is_silence())) {
-            self.look_around();
+        if results.iter().any(|result| matches!(result, Err(error) if error.suggests_dead_server()))
+        {
+            self.refresh_in_background();
         }
         results
     }
 
-    /// Runs the calls with these numbers, with one pipeline per node.
-    async fn pass(
+    /// Runs the calls at these indexes, with one pipeline per node.
+    async fn run_by_node(
         self: &Arc<Self>,
-        numbers: &[usize],
+        indexes: &[usize],
         slots: &[u16],
-        exchange: Exchange<'_>,
+        runner: ScriptRunner<'_>,
         calls: &[&Cmd],
-    ) -> Vec<(usize, Address, Result<Value, Fault>)> {
-        let mut groups: Vec<(Address, Link, Vec<usize>)> = Vec::new();
-        let mut results = Vec::with_capacity(numbers.len());
-        for &i in numbers {
-            match self.at(slots[i]).await {
-                Ok((node, link)) => match groups.iter_mut().find(|group| group.1.is(&link)) {
-                    Some(group) => group.2.push(i),
-                    None => groups.push((node, link, vec![i])),
-                },
-                Err(fault) => results.push((i, Address::default(), Err(fault))),
+    ) -> Vec<(usize, NodeAddress, Result<Value, RequestError>)> {
+        let mut groups: Vec<(NodeAddress, ConnectionManager, Vec<usize>)> = Vec::new();
+        let mut results = Vec::with_capacity(indexes.len());
+        for &i in indexes {
+            match self.route(slots[i]).await {
+                Ok((node, manager)) => {
+                    match groups.iter_mut().find(|group| group.1.is_same(&manager)) {
+                        Some(group) => group.2.push(i),
+                        None => groups.push((node, manager, vec![i])),
+                    }
+                }
+                Err(error) => results.push((i, NodeAddress::default(), Err(error))),
             }
         }
-        let guard = DropGuard(&self.doubtful);
-        let pipelines = groups.iter().map(|(_, link, numbers)| async move {
-            let mut pipeline = Pipeline::with_capacity(numbers.len() + 1);
-            for &i in numbers {
+        let guard = StaleLayoutGuard(&self.may_be_stale);
+        let pipelines = groups.iter().map(|(_, manager, indexes)| async move {
+            let mut pipeline = Pipeline::with_capacity(indexes.len() + 1);
+            for &i in indexes {
                 pipeline.add_command(calls[i].clone());
             }
-            exchange.run_all(link, &pipeline).await
+            runner.run_all(manager, &pipeline).await
         });
-        let answers = join_all(pipelines).await;
+        let replies = join_all(pipelines).await;
         guard.disarm();
-        for ((node, _, numbers), answers) in groups.iter().zip(answers) {
-            let answers = numbers.iter().zip(answers);
-            results.extend(answers.map(|(&i, answer)| (i, node.clone(), answer)));
+        for ((node, _, indexes), replies) in groups.iter().zip(replies) {
+            let replies = indexes.iter().zip(replies);
+            results.extend(replies.map(|(&i, reply)| (i, node.clone(), reply)));
         }
         results
     }
 
-    /// Returns the number of the node that has the slot, or 0 if it isn't known.
+    /// Returns the index of the node that has the slot, or 0 if that node isn't known.
     pub(crate) fn shard(&self, slot: u16) -> usize {
-        self.map().layout.owner(slot).unwrap_or_default()
+        self.table().layout.owner(slot).unwrap_or_default()
     }
 
-    /// Returns a link to each node that has slots, and one of its slots.
-    pub(crate) async fn masters(self: &Arc<Self>) -> Result<Vec<(Link, u16)>, Fault> {
-        self.known().await?;
-        let mut map = self.map();
-        let masters = map.layout.masters();
-        Ok(masters.into_iter().map(|(node, slot)| (map.link(node, &self.dialer), slot)).collect())
+    /// Returns a connection to each node that has slots, and one of its slots.
+    pub(crate) async fn primaries(
+        self: &Arc<Self>,
+    ) -> Result<Vec<(ConnectionManager, u16)>, RequestError> {
+        self.ensure_layout().await?;
+        let mut table = self.table();
+        let primaries = table.layout.primaries();
+        Ok(primaries
+            .into_iter()
+            .map(|(node, slot)| (table.manager(node, &self.connector), slot))
+            .collect())
     }
 
-    /// Returns the link to the node that has the slot.
-    pub(crate) async fn link_of(self: &Arc<Self>, slot: u16) -> Result<Link, Fault> {
-        Ok(self.at(slot).await?.1)
+    /// Returns the connection to the node that has the slot.
+    pub(crate) async fn manager_for_slot(
+        self: &Arc<Self>,
+        slot: u16,
+    ) -> Result<ConnectionManager, RequestError> {
+        Ok(self.route(slot).await?.1)
     }
 
     /// Returns the address of a node for a subscription, a different one each time.
     pub(crate) fn next_node(&self) -> ConnectionAddr {
-        let map = self.map();
-        let nodes = map.layout.nodes();
+        let table = self.table();
+        let nodes = table.layout.nodes();
         let nodes = if nodes.is_empty() { &self.seeds } else { nodes };
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let (host, port) = nodes[turn % nodes.len()].clone();
+        let next_index = self.next_index.fetch_add(1, Ordering::Relaxed);
+        let (host, port) = nodes[next_index % nodes.len()].clone();
         ConnectionAddr::Tcp(host, port)
     }
 
     /// Closes all connections permanently.
-    pub(crate) fn end(&self) {
-        let mut map = self.map();
-        map.ended = true;
-        for link in map.links.iter().flatten() {
-            link.end();
+    pub(crate) fn close(&self) {
+        let mut table = self.table();
+        table.is_closed = true;
+        for manager in table.managers.iter().flatten() {
+            manager.close();
         }
     }
 
-    /// Returns the node that has the slot, and the link to it.
-    async fn at(self: &Arc<Self>, slot: u16) -> Result<(Address, Link), Fault> {
-        if self.doubtful.swap(false, Ordering::AcqRel) {
-            self.look_around();
+    /// Returns the node that has the slot, and the connection to it.
+    async fn route(
+        self: &Arc<Self>,
+        slot: u16,
+    ) -> Result<(NodeAddress, ConnectionManager), RequestError> {
+        if self.may_be_stale.swap(false, Ordering::AcqRel) {
+            self.refresh_in_background();
         }
         for _ in 0..2 {
             {
-                let mut map = self.map();
-                if map.ended {
-                    return Err(Fault::Closed);
+                let mut table = self.table();
+                if table.is_closed {
+                    return Err(RequestError::Closed);
                 }
-                if let Some(node) = map.layout.owner(slot) {
-                    return Ok((map.layout.nodes()[node].clone(), map.link(node, &self.dialer)));
+                if let Some(node) = table.layout.owner(slot) {
+                    return Ok((
+                        table.layout.nodes()[node].clone(),
+                        table.manager(node, &self.connector),
+                    ));
                 }
             }
-            self.ask_around().await?;
+            self.refresh_layout().await?;
         }
-        Err(Fault::NoNode)
+        Err(RequestError::NoNodeForSlot)
     }
 
     /// Waits until a layout is known.
-    async fn known(self: &Arc<Self>) -> Result<(), Fault> {
-        if self.map().layout.nodes().is_empty() { self.ask_around().await } else { Ok(()) }
+    async fn ensure_layout(self: &Arc<Self>) -> Result<(), RequestError> {
+        if self.table().layout.nodes().is_empty() { self.refresh_layout().await } else { Ok(()) }
     }
 
     /// Returns the address in a redirection. An empty host means the host of the redirecting node.
-    fn named_by(&self, node: &Address, host: String, port: u16) -> Address {
+    fn redirect_address(&self, node: &NodeAddress, host: String, port: u16) -> NodeAddress {
         (if host.is_empty() { node.0.clone() } else { host }, port)
     }
 
-    /// Notes the new node of a slot and returns its link. Other slots may have moved too, so this
-    /// also requests the layout.
-    fn moved(self: &Arc<Self>, slot: u16, address: Address) -> Link {
-        let link = {
-            let mut map = self.map();
-            let node = map.layout.add(address);
-            map.layout.set_owner(slot, node);
-            map.link(node, &self.dialer)
+    /// Records the new node of a slot, and returns its connection. Other slots may have moved too,
+    /// so this also refreshes the layout.
+    fn record_move(self: &Arc<Self>, slot: u16, address: NodeAddress) -> ConnectionManager {
+        let manager = {
+            let mut table = self.table();
+            let node = table.layout.add(address);
+            table.layout.set_owner(slot, node);
+            table.manager(node, &self.connector)
         };
-        self.look_around();
-        link
+        self.refresh_in_background();
+        manager
     }
 
-    fn link(&self, address: &Address) -> Link {
-        let mut map = self.map();
-        let node = map.layout.add(address.clone());
-        map.link(node, &self.dialer)
+    fn manager(&self, address: &NodeAddress) -> ConnectionManager {
+        let mut table = self.table();
+        let node = table.layout.add(address.clone());
+        table.manager(node, &self.connector)
     }
 
-    /// Requests the layout in the background.
-    fn look_around(self: &Arc<Self>) {
-        drop(self.question());
+    /// Refreshes the layout in the background.
+    fn refresh_in_background(self: &Arc<Self>) {
+        drop(self.start_refresh());
     }
 
-    /// Requests the layout and waits for the result.
-    async fn ask_around(self: &Arc<Self>) -> Result<(), Fault> {
-        let mut outcome = self.question();
+    /// Refreshes the layout and waits for the result.
+    async fn refresh_layout(self: &Arc<Self>) -> Result<(), RequestError> {
+        let mut outcome = self.start_refresh();
         match outcome.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(result)) => result.clone(),
-            _ => Err(Fault::Interrupted),
+            _ => Err(RequestError::RuntimeShutDown),
         }
     }
 
-    fn question(self: &Arc<Self>) -> Outcome {
-        let mut map = self.map();
-        match &map.question {
-            // A request without a sender has ended with its runtime. Then the next arm starts
-            // another one.
+    fn start_refresh(self: &Arc<Self>) -> RefreshResult {
+        let mut table = self.table();
+        match &table.refresh {
+            // Joins the running refresh, unless its runtime has shut down and dropped the sender.
             Some(outcome) if outcome.has_changed().is_ok() => outcome.clone(),
             _ => {
                 let (result, outcome) = watch::channel(None);
-                map.question = Some(outcome.clone());
-                // A separate task, because other callers wait for it too. The time limit of one
-                // caller must not end it.
-                tokio::spawn(self.clone().ask_in_turn(map.not_before, result));
+                table.refresh = Some(outcome.clone());
+                // The refresh gets its own task, because other callers wait for it too. The timeout
+                // of one caller must not cancel it.
+                tokio::spawn(self.clone().run_refresh(table.next_refresh_at, result));
                 outcome
             }
         }
     }
 
-    async fn ask_in_turn(
+    async fn run_refresh(
         self: Arc<Self>,
-        not_before: Instant,
-        result: watch::Sender<Option<Result<(), Fault>>>,
+        next_refresh_at: Instant,
+        result: watch::Sender<Option<Result<(), RequestError>>>,
     ) {
-        tokio::time::sleep_until(not_before.into()).await;
-        let found = self.find_layout().await;
-        let mut map = self.map();
-        map.question = None;
-        map.pause = if found.is_ok() { PAUSE } else { (map.pause * 2).min(LONGEST_PAUSE) };
-        map.not_before = Instant::now() + map.pause;
-        let outcome = found.map(|layout| map.replace(layout));
-        drop(map);
+        tokio::time::sleep_until(next_refresh_at.into()).await;
+        let fetched = self.fetch_layout().await;
+        let mut table = self.table();
+        table.refresh = None;
+        table.refresh_interval = if fetched.is_ok() {
+            MIN_REFRESH_INTERVAL
+        } else {
+            (table.refresh_interval * 2).min(MAX_REFRESH_INTERVAL)
+        };
+        table.next_refresh_at = Instant::now() + table.refresh_interval;
+        let outcome = fetched.map(|layout| table.replace(layout));
+        drop(table);
         result.send_replace(Some(outcome));
     }
 
-    /// Asks one node after the other until one answers. Each search begins at a different node,
-    /// because a node that is cut off still answers with its old layout.
-    async fn find_layout(&self) -> Result<Layout, Fault> {
-        let mut nodes = self.map().layout.nodes().to_vec();
+    /// Queries one node after the other until one replies. Each refresh begins at a different node,
+    /// because a partitioned node still reports its old layout.
+    async fn fetch_layout(&self) -> Result<SlotLayout, RequestError> {
+        let mut nodes = self.table().layout.nodes().to_vec();
         nodes.extend(
             self.seeds.iter().filter(|seed| !nodes.contains(seed)).cloned().collect::<Vec<_>>(),
         );
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % nodes.len();
-        nodes.rotate_left(turn);
-        let limit = ANSWER.min(self.dialer.limit() / 2);
-        let (mut trouble, mut is_late) = (Fault::NoNode, false);
+        let next_index = self.next_index.fetch_add(1, Ordering::Relaxed) % nodes.len();
+        nodes.rotate_left(next_index);
+        let limit = NODE_REPLY_TIMEOUT.min(self.connector.limit() / 2);
+        let (mut last_error, mut has_timed_out) = (RequestError::NoNodeForSlot, false);
         for node in nodes {
-            match timeout(limit, self.layout_by(&node)).await {
+            match timeout(limit, self.fetch_layout_from(&node)).await {
                 Ok(Ok(layout)) => return Ok(layout),
-                Ok(Err(fault)) => trouble = fault,
-                Err(_) => is_late = true,
+                Ok(Err(error)) => last_error = error,
+                Err(_) => has_timed_out = true,
             }
         }
-        // A late node may still answer, but a wrong password or TLS setting stays wrong.
-        Err(if is_late && trouble.is_outage() { Fault::Late(limit) } else { trouble })
+        // A timeout is worth a retry, but a wrong password or TLS setting is not.
+        Err(if has_timed_out && last_error.is_outage() {
+            RequestError::TimedOut(limit)
+        } else {
+            last_error
+        })
     }
 
-    async fn layout_by(&self, node: &Address) -> Result<Layout, Fault> {
-        // A node outside the layout gets a temporary link. It may be a seed with an address that no
-        // node announces.
-        let link = {
-            let mut map = self.map();
-            match map.layout.number(node) {
-                Some(number) => map.link(number, &self.dialer),
-                None => new_link(node, &self.dialer),
+    async fn fetch_layout_from(&self, node: &NodeAddress) -> Result<SlotLayout, RequestError> {
+        // A node outside the layout gets a temporary connection. It may be a seed with an address
+        // that no node announces.
+        let manager = {
+            let mut table = self.table();
+            match table.layout.index_of(node) {
+                Some(index) => table.manager(index, &self.connector),
+                None => new_manager(node, &self.connector),
             }
         };
-        let mut question = redis::cmd("CLUSTER");
-        question.arg("SLOTS");
-        let reply = link.send(&question).await?;
-        let layout = Layout::of(&reply, node).ok_or(Fault::NoNode)?;
+        let mut command = redis::cmd("CLUSTER");
+        command.arg("SLOTS");
+        let reply = manager.send(&command).await?;
+        let layout = SlotLayout::parse(&reply, node).ok_or(RequestError::NoNodeForSlot)?;
         // A node that has just started knows no slots. Another node may know them.
-        if layout.nodes().is_empty() { Err(Fault::NoNode) } else { Ok(layout) }
+        if layout.nodes().is_empty() { Err(RequestError::NoNodeForSlot) } else { Ok(layout) }
     }
 
-    fn map(&self) -> MutexGuard<'_, Map> {
+    fn table(&self) -> MutexGuard<'_, RoutingTable> {
         // No code under this lock can panic, so the data is intact.
-        self.map.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Map {
-    fn link(&mut self, node: usize, dialer: &Dialer) -> Link {
-        if self.links.len() <= node {
-            self.links.resize(node + 1, None);
+impl RoutingTable {
+    fn manager(&mut self, node: usize, connector: &Connector) -> ConnectionManager {
+        if self.managers.len() <= node {
+            self.managers.resize(node + 1, None);
         }
-        let link = self.links[node]
-            .get_or_insert_with(|| new_link(&self.layout.nodes()[node], dialer))
+        let manager = self.managers[node]
+            .get_or_insert_with(|| new_manager(&self.layout.nodes()[node], connector))
             .clone();
-        if self.ended {
-            link.end();
+        if self.is_closed {
+            manager.close();
         }
-        link
+        manager
     }
 
-    /// Replaces the layout. Nodes that are still there keep their links.
-    fn replace(&mut self, layout: Layout) {
-        let links = layout.nodes().iter().map(|node| {
-            self.layout.number(node).and_then(|old| self.links.get(old).cloned().flatten())
+    /// Replaces the layout. Nodes that are still there keep their connections.
+    fn replace(&mut self, layout: SlotLayout) {
+        let managers = layout.nodes().iter().map(|node| {
+            self.layout.index_of(node).and_then(|old| self.managers.get(old).cloned().flatten())
         });
-        self.links = links.collect();
+        self.managers = managers.collect();
         self.layout = layout;
     }
 }
 
-fn new_link((host, port): &Address, dialer: &Dialer) -> Link {
-    Link::new(Endpoint::Fixed(ConnectionAddr::Tcp(host.clone(), *port)), dialer.clone())
+fn new_manager((host, port): &NodeAddress, connector: &Connector) -> ConnectionManager {
+    ConnectionManager::new(
+        Endpoint::Fixed(ConnectionAddr::Tcp(host.clone(), *port)),
+        connector.clone(),
+    )
 }
 
-/// Guards a request under way. If it is dropped without an answer, the next request asks for the
-/// layout.
-struct DropGuard<'a>(&'a AtomicBool);
+/// Marks the layout as possibly stale if a request is dropped without a reply. The next request
+/// then refreshes the layout.
+struct StaleLayoutGuard<'a>(&'a AtomicBool);
 
-impl DropGuard<'_> {
+impl StaleLayoutGuard<'_> {
     fn disarm(self) {
         std::mem::forget(self);
     }
 }
 
-impl Drop for DropGuard<'_> {
+impl Drop for StaleLayoutGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }

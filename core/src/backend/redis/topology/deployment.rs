@@ -1,4 +1,4 @@
-//! The parts of a Redis URL: a single server, a cluster, the sentinels of a service, or a quorum.
+//! Parses a Redis URL, which names a single server, a cluster, sentinels, or a quorum.
 
 use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
@@ -13,7 +13,7 @@ const ALLOWED: &str = "expected redis://[user:password@]host[:port][/database], 
 
 /// Options of redis-py, go-redis, Lettuce, ioredis and Celery that locks don't need. An option that
 /// selects the server, the database or the keys must not be here.
-const UNUSED_OPTIONS: &[&str] = &[
+const IGNORED_OPTIONS: &[&str] = &[
     "allowusernameinuri",
     "client_name",
     "clientname",
@@ -52,8 +52,8 @@ const UNUSED_OPTIONS: &[&str] = &[
     "timeout",
     "write_timeout",
 ];
-/// Settings that fencelock always uses, so a URL may contain them.
-const UNUSED_VALUES: &[(&str, &str)] = &[
+/// Options with a value that matches fencelock's own behaviour, so a URL may contain them.
+const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
     ("skip_verify", "false"),
     ("ssl_cert_reqs", "cert_required"),
     ("ssl_cert_reqs", "required"),
@@ -63,9 +63,9 @@ const UNUSED_VALUES: &[(&str, &str)] = &[
 
 /// The servers that a URL names, and the settings to connect to them.
 pub(crate) struct Deployment {
-    pub(crate) kind: Kind,
-    /// At least one address: the server, the sentinels, the quorum, or the first cluster nodes to
-    /// ask.
+    pub(crate) kind: DeploymentKind,
+    /// At least one address: the server, the sentinels, the quorum's servers, or the cluster's seed
+    /// nodes.
     pub(crate) addresses: Vec<ConnectionAddr>,
     /// Credentials and database, for the servers that store locks.
     pub(crate) settings: RedisConnectionInfo,
@@ -73,10 +73,10 @@ pub(crate) struct Deployment {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum DeploymentKind {
     Single,
     Cluster,
-    /// The primary of this service.
+    /// The primary of the Sentinel service with this name.
     Sentinel(String),
     /// Several independent servers.
     Quorum,
@@ -88,48 +88,50 @@ impl Deployment {
         let scheme = target.scheme.as_str();
         let tls = scheme.starts_with("rediss");
         if tls && target.url.contains('#') {
-            return Err(refused("it ends in #…, but the server's certificate is always checked"));
+            return Err(invalid_url(
+                "it ends in #…, but the server's certificate is always checked",
+            ));
         }
         let rest = target.after_scheme();
         let (kind, addresses, info) = match scheme {
-            "redis" | "rediss" => single(&format!("redis:{rest}"))?,
+            "redis" | "rediss" => parse_single(&format!("redis:{rest}"))?,
             "redis-cluster" | "rediss-cluster" => {
-                let list = List::of(rest)?;
-                let (addresses, info) = list.servers(REDIS_PORT, list.tail)?;
-                (Kind::Cluster, addresses, info)
+                let parts = MultiHostUrl::parse(rest)?;
+                let (addresses, info) = parts.servers(REDIS_PORT, parts.tail)?;
+                (DeploymentKind::Cluster, addresses, info)
             }
             "redis-sentinel" | "rediss-sentinel" => {
-                let list = List::of(rest)?;
-                let (service, tail) = service(list.tail)?;
-                let (addresses, info) = list.servers(SENTINEL_PORT, &tail)?;
-                (Kind::Sentinel(service), addresses, info)
+                let parts = MultiHostUrl::parse(rest)?;
+                let (service, tail) = split_service(parts.tail)?;
+                let (addresses, info) = parts.servers(SENTINEL_PORT, &tail)?;
+                (DeploymentKind::Sentinel(service), addresses, info)
             }
             "redis-quorum" | "rediss-quorum" => {
-                let list = List::of(rest)?;
-                let (addresses, info) = list.servers(REDIS_PORT, list.tail)?;
+                let parts = MultiHostUrl::parse(rest)?;
+                let (addresses, info) = parts.servers(REDIS_PORT, parts.tail)?;
                 if !matches!(addresses.len(), 3 | 5) {
-                    return Err(refused(&format!(
+                    return Err(invalid_url(&format!(
                         "it names {} servers; a quorum has 3 or 5",
                         addresses.len()
                     )));
                 }
                 if (1..addresses.len()).any(|n| addresses[..n].contains(&addresses[n])) {
-                    return Err(refused("it names a server twice"));
+                    return Err(invalid_url("it names a server twice"));
                 }
-                (Kind::Quorum, addresses, info)
+                (DeploymentKind::Quorum, addresses, info)
             }
-            _ => single(&target.url)?,
+            _ => parse_single(&target.url)?,
         };
         let settings = with_options(info.redis_settings().clone(), target)?;
         if settings.db() < 0 {
-            return Err(refused("the database number is negative"));
+            return Err(invalid_url("the database number is negative"));
         }
-        if kind == Kind::Cluster && settings.db() != 0 {
-            return Err(refused("it names a database, and a cluster has only 0"));
+        if kind == DeploymentKind::Cluster && settings.db() != 0 {
+            return Err(invalid_url("it names a database, and a cluster has only 0"));
         }
         if settings.username().is_some() && settings.password().is_none() {
             // The driver would ignore the name and connect as another user.
-            return Err(refused("it has a user name without a password"));
+            return Err(invalid_url("it has a user name without a password"));
         }
         let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
         Ok(Deployment { kind, addresses, settings, tls })
@@ -150,8 +152,8 @@ pub(crate) fn sentinel_settings(user: &SentinelCredentials) -> Result<RedisConne
     })
 }
 
-fn refused(why: &str) -> Error {
-    Error::invalid(format!("the Redis URL is not valid: {why}; {ALLOWED}"))
+fn invalid_url(reason: &str) -> Error {
+    Error::invalid(format!("the Redis URL is not valid: {reason}; {ALLOWED}"))
 }
 
 /// Adds the options after the question mark. A database there overrides the one in the path, as in
@@ -160,11 +162,11 @@ fn with_options(
     mut settings: RedisConnectionInfo,
     target: &BackendUrl,
 ) -> Result<RedisConnectionInfo> {
-    let mut unused = Vec::new();
+    let mut ignored = Vec::new();
     for (name, value) in target.options() {
         match name.to_ascii_lowercase().as_str() {
             "db" | "database" => {
-                let db = value.parse().map_err(|_| refused("the database is no number"))?;
+                let db = value.parse().map_err(|_| invalid_url("the database is not a number"))?;
                 settings = settings.set_db(db);
             }
             "user" | "username" if settings.username().is_none() => {
@@ -175,47 +177,47 @@ fn with_options(
             }
             // Already set, by the driver or by the credentials before the host.
             "user" | "username" | "pass" | "password" | "protocol" => {}
-            lower if UNUSED_OPTIONS.contains(&lower) => unused.push(name),
-            lower if UNUSED_VALUES.contains(&(lower, &value.to_ascii_lowercase())) => {
-                unused.push(name);
+            lower if IGNORED_OPTIONS.contains(&lower) => ignored.push(name),
+            lower if IGNORED_OPTION_VALUES.contains(&(lower, &value.to_ascii_lowercase())) => {
+                ignored.push(name);
             }
             "ssl_cert_reqs" | "ssl_check_hostname" | "skip_verify" | "verifypeer" => {
-                return Err(refused(&format!(
+                return Err(invalid_url(&format!(
                     "{name} would skip a check, but the server's certificate is always checked"
                 )));
             }
             // The error doesn't show the name, which may be part of a password with a question
             // mark.
             _ => {
-                return Err(refused(
+                return Err(invalid_url(
                     "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore",
                 ));
             }
         }
     }
-    if !unused.is_empty() {
-        let options = unused.join(", ");
+    if !ignored.is_empty() {
+        let options = ignored.join(", ");
         tracing::warn!(options, "locks ignore some options of the Redis URL");
     }
     Ok(settings)
 }
 
-fn single(url: &str) -> Result<(Kind, Vec<ConnectionAddr>, ConnectionInfo)> {
-    let info = checked(url)?;
-    Ok((Kind::Single, vec![info.addr().clone()], info))
+fn parse_single(url: &str) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
+    let info = parse_with_driver(url)?;
+    Ok((DeploymentKind::Single, vec![info.addr().clone()], info))
 }
 
 /// Lets the driver parse a URL for one server.
-fn checked(url: &str) -> Result<ConnectionInfo> {
+fn parse_with_driver(url: &str) -> Result<ConnectionInfo> {
     url.into_connection_info().map_err(|error| {
         // The driver's text is "<reason> - <kind>".
         let text = error.to_string();
-        refused(text.split(" - ").next().unwrap_or("it does not parse"))
+        invalid_url(text.split(" - ").next().unwrap_or("it does not parse"))
     })
 }
 
 /// The parts of `//[user:password@]host[:port],host[:port]/tail?query`.
-struct List<'a> {
+struct MultiHostUrl<'a> {
     /// The credentials with the `@`, or an empty text.
     user: &'a str,
     hosts: &'a str,
@@ -223,14 +225,14 @@ struct List<'a> {
     tail: &'a str,
 }
 
-impl<'a> List<'a> {
-    fn of(rest: &'a str) -> Result<Self> {
-        let rest = rest.strip_prefix("//").ok_or_else(|| refused("// is missing"))?;
+impl<'a> MultiHostUrl<'a> {
+    fn parse(rest: &'a str) -> Result<Self> {
+        let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, tail) = rest.split_at(end);
         let at = authority.rfind('@').map_or(0, |at| at + 1);
         let (user, hosts) = authority.split_at(at);
-        Ok(List { user, hosts, tail })
+        Ok(MultiHostUrl { user, hosts, tail })
     }
 
     /// Returns the addresses, and the driver's settings from the credentials and `tail`.
@@ -243,29 +245,29 @@ impl<'a> List<'a> {
         let mut first = None;
         for host in self.hosts.split(',') {
             if host.is_empty() {
-                return Err(refused("a host is empty"));
+                return Err(invalid_url("a host is empty"));
             }
             // Colons between brackets belong to an IPv6 address.
             let port = host.rsplit(']').next().and_then(|rest| rest.split_once(':'));
             let has_port = port.is_some_and(|(_, port)| !port.is_empty());
             let port = if has_port { String::new() } else { format!(":{default_port}") };
-            let info = checked(&format!("redis://{}{host}{port}{tail}", self.user))?;
+            let info = parse_with_driver(&format!("redis://{}{host}{port}{tail}", self.user))?;
             addresses.push(info.addr().clone());
             first.get_or_insert(info);
         }
-        let first = first.ok_or_else(|| refused("it names no host"))?;
+        let first = first.ok_or_else(|| invalid_url("it names no host"))?;
         Ok((addresses, first))
     }
 }
 
 /// Splits `/service[/database][?query]` into the service and the tail of a URL for one server.
-fn service(tail: &str) -> Result<(String, String)> {
+fn split_service(tail: &str) -> Result<(String, String)> {
     let (path, query) = tail.split_at(tail.find(['?', '#']).unwrap_or(tail.len()));
     let path = path.strip_prefix('/').unwrap_or_default();
     let (service, database) = path.split_once('/').unwrap_or((path, ""));
     let service = percent_decode_str(service).decode_utf8_lossy().into_owned();
     if service.is_empty() {
-        return Err(refused("the name of the service is missing"));
+        return Err(invalid_url("the name of the service is missing"));
     }
     Ok((service, format!("/{database}{query}")))
 }
@@ -278,31 +280,49 @@ mod tests {
         Deployment::parse(&BackendUrl::parse(url)?.0)
     }
 
-    fn shown(deployment: &Deployment) -> Vec<String> {
+    fn address_texts(deployment: &Deployment) -> Vec<String> {
         deployment.addresses.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn g10_every_form_of_url_is_taken_apart() {
+    fn g10_every_form_of_url_is_parsed() {
         for (url, kind, addresses, db, tls) in [
-            ("redis://h/3", Kind::Single, &["h:6379"][..], 3, false),
-            ("rediss://u:p@h:1", Kind::Single, &["h:1"], 0, true),
-            ("redis+unix:///a/b?db=2", Kind::Single, &["/a/b"], 2, false),
-            ("redis-cluster://a,b:2,[::1]:3", Kind::Cluster, &["a:6379", "b:2", "::1:3"], 0, false),
-            ("rediss-cluster://u:p@a:1/", Kind::Cluster, &["a:1"], 0, true),
+            ("redis://h/3", DeploymentKind::Single, &["h:6379"][..], 3, false),
+            ("rediss://u:p@h:1", DeploymentKind::Single, &["h:1"], 0, true),
+            ("redis+unix:///a/b?db=2", DeploymentKind::Single, &["/a/b"], 2, false),
+            (
+                "redis-cluster://a,b:2,[::1]:3",
+                DeploymentKind::Cluster,
+                &["a:6379", "b:2", "::1:3"],
+                0,
+                false,
+            ),
+            ("rediss-cluster://u:p@a:1/", DeploymentKind::Cluster, &["a:1"], 0, true),
             (
                 "redis-sentinel://a,b:2/m%2Fx/4",
-                Kind::Sentinel("m/x".into()),
+                DeploymentKind::Sentinel("m/x".into()),
                 &["a:26379", "b:2"],
                 4,
                 false,
             ),
-            ("rediss-sentinel://u:p%40@a/m+n", Kind::Sentinel("m+n".into()), &["a:26379"], 0, true),
-            ("redis-quorum://a,b:2,c/4", Kind::Quorum, &["a:6379", "b:2", "c:6379"], 4, false),
+            (
+                "rediss-sentinel://u:p%40@a/m+n",
+                DeploymentKind::Sentinel("m+n".into()),
+                &["a:26379"],
+                0,
+                true,
+            ),
+            (
+                "redis-quorum://a,b:2,c/4",
+                DeploymentKind::Quorum,
+                &["a:6379", "b:2", "c:6379"],
+                4,
+                false,
+            ),
         ] {
             let deployment = parse(url).unwrap_or_else(|e| panic!("{url}: {e}"));
             assert_eq!((&deployment.kind, deployment.tls), (&kind, tls), "{url}");
-            assert_eq!(shown(&deployment), addresses, "{url}");
+            assert_eq!(address_texts(&deployment), addresses, "{url}");
             assert_eq!(deployment.settings.db(), db, "{url}");
         }
         let sentinel = parse("rediss-sentinel://u:p%40@a/m").unwrap().settings;
@@ -330,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn g10_what_names_no_server_is_refused_without_showing_the_password() {
+    fn g10_an_invalid_url_is_rejected_without_showing_the_password() {
         for url in [
             "redis-cluster:a",
             "redis-cluster://",
@@ -353,7 +373,7 @@ mod tests {
             "rediss://u:hunter2@h/?ssl_cert_reqs=none",
             "redis://h/?username=hunter2",
         ] {
-            let error = parse(url).err().unwrap_or_else(|| panic!("{url} is taken"));
+            let error = parse(url).err().unwrap_or_else(|| panic!("{url} was accepted"));
             assert_eq!(error.kind().code(), "INVALID_ARGUMENT", "{url}");
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error:?}");
         }

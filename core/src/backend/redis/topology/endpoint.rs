@@ -6,9 +6,9 @@ use redis::ConnectionAddr;
 
 use super::cluster::Cluster;
 use super::sentinel::Sentinels;
-use crate::backend::redis::error::Fault;
+use crate::backend::redis::error::RequestError;
 
-/// The server to connect to. Each new connection looks it up again.
+/// The server to connect to. Each new connection resolves its address again.
 #[derive(Clone)]
 pub(crate) enum Endpoint {
     Fixed(ConnectionAddr),
@@ -19,7 +19,7 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) async fn address(&self) -> Result<ConnectionAddr, Fault> {
+    pub(crate) async fn address(&self) -> Result<ConnectionAddr, RequestError> {
         match self {
             Endpoint::Fixed(address) => Ok(address.clone()),
             Endpoint::Primary(sentinels) => sentinels.primary().await,
@@ -27,7 +27,7 @@ impl Endpoint {
         }
     }
 
-    /// Waits until another server has taken the place of the one at this address.
+    /// Waits until a failover has replaced the server at this address.
     pub(crate) async fn replaced(&self, address: &ConnectionAddr) {
         match self {
             Endpoint::Primary(sentinels) => sentinels.replaced(address).await,

@@ -6,36 +6,36 @@ use crate::backend::redis::keys::SLOTS;
 use crate::backend::redis::replies::{bytes, unsigned};
 
 /// A host and a port.
-pub(crate) type Address = (String, u16);
+pub(crate) type NodeAddress = (String, u16);
 
 /// Marks a slot without a node.
-const NONE: u16 = u16::MAX;
+const NO_OWNER: u16 = u16::MAX;
 
-/// The numbered nodes, and the number of each slot's primary.
+/// The nodes of a cluster, and the primary of each slot.
 #[derive(Default)]
-pub(crate) struct Layout {
-    nodes: Vec<Address>,
-    /// One entry for each slot, or no entry at all.
+pub(crate) struct SlotLayout {
+    nodes: Vec<NodeAddress>,
+    /// The index of each slot's primary in `nodes`. This is empty while no slot has a primary.
     owners: Vec<u16>,
 }
 
-impl Layout {
-    /// Parses the answer to CLUSTER SLOTS. Each range has its first slot, its last slot and its
-    /// nodes, with the primary first. A node without a known host is on the host that was asked.
-    pub(crate) fn of(reply: &Value, asked: &Address) -> Option<Self> {
+impl SlotLayout {
+    /// Parses the reply to CLUSTER SLOTS. Each range has its first slot, its last slot and its
+    /// nodes, with the primary first. A node without a host gets the host of the queried node.
+    pub(crate) fn parse(reply: &Value, queried: &NodeAddress) -> Option<Self> {
         let Value::Array(ranges) = reply else {
             return None;
         };
-        let mut layout = Layout::default();
+        let mut layout = SlotLayout::default();
         for range in ranges {
             let Value::Array(fields) = range else { return None };
             let [first, last, nodes @ ..] = fields.as_slice() else { return None };
             let (first, last) = (unsigned(first)?, unsigned(last)?);
             for (n, node) in nodes.iter().enumerate() {
-                let number = layout.add(address(node, asked)?);
+                let index = layout.add(parse_address(node, queried)?);
                 if n == 0 {
                     for slot in first..=last.min(u64::from(SLOTS) - 1) {
-                        layout.set_owner(slot as u16, number);
+                        layout.set_owner(slot as u16, index);
                     }
                 }
             }
@@ -44,48 +44,48 @@ impl Layout {
     }
 
     /// Returns all known nodes, including replicas.
-    pub(crate) fn nodes(&self) -> &[Address] {
+    pub(crate) fn nodes(&self) -> &[NodeAddress] {
         &self.nodes
     }
 
-    pub(crate) fn number(&self, node: &Address) -> Option<usize> {
+    pub(crate) fn index_of(&self, node: &NodeAddress) -> Option<usize> {
         self.nodes.iter().position(|known| known == node)
     }
 
-    /// Returns the number of this node, and adds the node if it is new.
-    pub(crate) fn add(&mut self, node: Address) -> usize {
-        self.number(&node).unwrap_or_else(|| {
+    /// Returns the index of this node, and adds the node if it is new.
+    pub(crate) fn add(&mut self, node: NodeAddress) -> usize {
+        self.index_of(&node).unwrap_or_else(|| {
             self.nodes.push(node);
             self.nodes.len() - 1
         })
     }
 
     pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
-        self.owners.get(usize::from(slot)).filter(|&&n| n != NONE).map(|&n| usize::from(n))
+        self.owners.get(usize::from(slot)).filter(|&&n| n != NO_OWNER).map(|&n| usize::from(n))
     }
 
     pub(crate) fn set_owner(&mut self, slot: u16, node: usize) {
         if self.owners.is_empty() {
-            self.owners = vec![NONE; usize::from(SLOTS)];
+            self.owners = vec![NO_OWNER; usize::from(SLOTS)];
         }
-        self.owners[usize::from(slot)] = u16::try_from(node).unwrap_or(NONE);
+        self.owners[usize::from(slot)] = u16::try_from(node).unwrap_or(NO_OWNER);
     }
 
     /// Returns each node that has slots, with its first slot.
-    pub(crate) fn masters(&self) -> Vec<(usize, u16)> {
-        let mut masters: Vec<(usize, u16)> = Vec::new();
+    pub(crate) fn primaries(&self) -> Vec<(usize, u16)> {
+        let mut primaries: Vec<(usize, u16)> = Vec::new();
         for slot in 0..SLOTS {
             if let Some(node) = self.owner(slot)
-                && !masters.iter().any(|(known, _)| *known == node)
+                && !primaries.iter().any(|(known, _)| *known == node)
             {
-                masters.push((node, slot));
+                primaries.push((node, slot));
             }
         }
-        masters
+        primaries
     }
 }
 
-fn address(node: &Value, asked: &Address) -> Option<Address> {
+fn parse_address(node: &Value, queried: &NodeAddress) -> Option<NodeAddress> {
     let Value::Array(fields) = node else {
         return None;
     };
@@ -93,7 +93,7 @@ fn address(node: &Value, asked: &Address) -> Option<Address> {
         return None;
     };
     let host = bytes(host).and_then(|host| std::str::from_utf8(host).ok()).unwrap_or_default();
-    let host = if matches!(host, "" | "?") { &asked.0 } else { host };
+    let host = if matches!(host, "" | "?") { &queried.0 } else { host };
     Some((host.to_owned(), u16::try_from(unsigned(port)?).ok()?))
 }
 
@@ -110,22 +110,22 @@ mod tests {
     }
 
     #[test]
-    fn a_layout_has_primaries_holes_and_nodes_that_do_not_know_their_host() {
+    fn a_layout_may_have_unassigned_slots_and_nodes_without_a_host() {
         let text = |host: &str| Value::BulkString(host.into());
         let reply = Value::Array(vec![
             range(0, 5, vec![node(text("a"), 1), node(text("r"), 2)]),
             range(7, 16_383, vec![node(text(""), 3)]),
             range(6, 6, vec![node(Value::Nil, 4)]),
         ]);
-        let layout = Layout::of(&reply, &("asked".to_owned(), 9)).unwrap();
+        let layout = SlotLayout::parse(&reply, &("asked".to_owned(), 9)).unwrap();
         let owner = |slot| layout.owner(slot).map(|n| layout.nodes()[n].clone());
         assert_eq!(owner(5), Some(("a".to_owned(), 1)));
         assert_eq!(owner(16_383), Some(("asked".to_owned(), 3)));
         assert_eq!(owner(6), Some(("asked".to_owned(), 4)));
-        let masters: Vec<_> = layout.masters().into_iter().map(|(_, slot)| slot).collect();
-        assert_eq!(masters, [0, 6, 7]);
+        let primaries: Vec<_> = layout.primaries().into_iter().map(|(_, slot)| slot).collect();
+        assert_eq!(primaries, [0, 6, 7]);
         assert_eq!(layout.nodes().len(), 4);
-        assert!(Layout::of(&Value::Nil, &("x".to_owned(), 1)).is_none());
-        assert_eq!(Layout::default().owner(3), None);
+        assert!(SlotLayout::parse(&Value::Nil, &("x".to_owned(), 1)).is_none());
+        assert_eq!(SlotLayout::default().owner(3), None);
     }
 }

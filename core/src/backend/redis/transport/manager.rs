@@ -1,4 +1,4 @@
-//! The connection that carries all of a client's requests to one server, and its replacement.
+//! Keeps a client's connection to one server open, and reconnects when it breaks.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,208 +8,221 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::connection::Connection;
-use super::dialer::Dialer;
-use crate::backend::redis::error::Fault;
+use super::connector::Connector;
+use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::endpoint::Endpoint;
-use crate::backend::redis::topology::sentinel::FRESH;
+use crate::backend::redis::topology::sentinel::PRIMARY_CACHE_TTL;
 use crate::runtime::clock;
 use crate::runtime::engine::Engine;
 
-/// The pause between two attempts to connect. It doubles each time.
-const BACKOFF: Duration = Duration::from_millis(20);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
+/// The first delay between two attempts to connect. It doubles after each failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The connection for requests. It opens at the first request, and all requests share it. A broken
-/// or silent connection is replaced. Clones share the same connection.
+/// Manages the connection for requests to one server. It connects at the first request, and
+/// replaces a broken or silent connection. All requests and all clones share the connection.
 #[derive(Clone)]
-pub(crate) struct Link {
-    shared: Arc<Shared>,
+pub(crate) struct ConnectionManager {
+    main: Arc<ConnectionSlot>,
     /// A second connection to the same server, for requests that wait for its replicas.
-    waiting: Arc<Shared>,
+    replica_wait: Arc<ConnectionSlot>,
 }
 
-struct Shared {
+/// Holds one connection, or the state of opening it.
+struct ConnectionSlot {
     endpoint: Endpoint,
-    dialer: Dialer,
-    state: Mutex<State>,
+    connector: Connector,
+    state: Mutex<ConnectionState>,
 }
 
-enum State {
-    Closed(Retry),
-    Opening(Outcome),
-    Open(Current),
+enum ConnectionState {
+    Disconnected(Backoff),
+    Connecting(ConnectResult),
+    Connected(OpenConnection),
     /// Closed permanently.
-    Ended,
+    Closed,
 }
 
 /// An open connection.
 #[derive(Clone)]
-struct Current {
+struct OpenConnection {
     connection: Arc<Connection>,
-    /// Requests that begin later need a new answer of the sentinels.
+    /// A request that starts after this time needs the sentinels to confirm the primary again.
     confirmed_until: clock::Instant,
 }
 
-/// The start time of the next attempt to connect, and the pause after it.
+/// The time of the next attempt to connect, and the delay if that attempt fails.
 #[derive(Clone, Copy)]
-struct Retry {
-    at: Instant,
-    backoff: Duration,
+struct Backoff {
+    next_attempt_at: Instant,
+    delay: Duration,
 }
 
-impl Retry {
-    fn at_once() -> Self {
-        Retry { at: Instant::now(), backoff: BACKOFF }
+impl Backoff {
+    fn immediate() -> Self {
+        Backoff { next_attempt_at: Instant::now(), delay: MIN_BACKOFF }
     }
 
     fn after_failure(self) -> Self {
-        let backoff = (self.backoff * 2).min(LONGEST_BACKOFF);
-        Retry { at: Instant::now() + self.backoff, backoff }
+        let delay = (self.delay * 2).min(MAX_BACKOFF);
+        Backoff { next_attempt_at: Instant::now() + self.delay, delay }
     }
 }
 
 /// The result of an attempt to connect, or `None` while it runs.
-type Outcome = watch::Receiver<Option<Result<Current, Fault>>>;
+type ConnectResult = watch::Receiver<Option<Result<OpenConnection, RequestError>>>;
 
-impl Link {
-    pub(crate) fn new(endpoint: Endpoint, dialer: Dialer) -> Self {
-        let shared = |endpoint, dialer| {
-            let state = Mutex::new(State::Closed(Retry::at_once()));
-            Arc::new(Shared { endpoint, dialer, state })
+impl ConnectionManager {
+    pub(crate) fn new(endpoint: Endpoint, connector: Connector) -> Self {
+        let new_slot = |endpoint, connector| {
+            let state = Mutex::new(ConnectionState::Disconnected(Backoff::immediate()));
+            Arc::new(ConnectionSlot { endpoint, connector, state })
         };
-        let waiting = shared(endpoint.clone(), dialer.clone());
-        Link { shared: shared(endpoint, dialer), waiting }
+        let replica_wait = new_slot(endpoint.clone(), connector.clone());
+        ConnectionManager { main: new_slot(endpoint, connector), replica_wait }
     }
 
-    /// Returns the connection for requests that wait for the replicas. Meanwhile, the server
-    /// answers nothing else on that connection, and a release must not wait.
-    pub(crate) fn waiting(&self) -> Link {
-        Link { shared: self.waiting.clone(), waiting: self.waiting.clone() }
+    /// Returns the manager of the second connection, for requests with WAIT. WAIT blocks its
+    /// connection, and must not delay a release.
+    pub(crate) fn for_replica_wait(&self) -> ConnectionManager {
+        ConnectionManager {
+            main: self.replica_wait.clone(),
+            replica_wait: self.replica_wait.clone(),
+        }
     }
 
-    /// Returns true if both handles belong to the same link.
-    pub(crate) fn is(&self, other: &Link) -> bool {
-        Arc::ptr_eq(&self.shared, &other.shared)
+    /// Returns true if both managers share one connection.
+    pub(crate) fn is_same(&self, other: &ConnectionManager) -> bool {
+        Arc::ptr_eq(&self.main, &other.main)
     }
 
-    /// Sends one command, and never sends it twice. A server error becomes a fault.
-    pub(crate) async fn send(&self, command: &Cmd) -> Result<Value, Fault> {
-        let connection = self.shared.connection().await?;
-        self.shared.judge(&connection, connection.send(command).await?)
+    /// Sends one command, and never sends it twice. An error reply becomes an `Err`.
+    pub(crate) async fn send(&self, command: &Cmd) -> Result<Value, RequestError> {
+        let connection = self.main.connection().await?;
+        self.main.check_reply(&connection, connection.send(command).await?)
     }
 
     /// Sends several commands at once, on one connection. Each reply has its own result.
     pub(crate) async fn send_all(
         &self,
         commands: &Pipeline,
-    ) -> Result<Vec<Result<Value, Fault>>, Fault> {
-        let connection = self.shared.connection().await?;
+    ) -> Result<Vec<Result<Value, RequestError>>, RequestError> {
+        let connection = self.main.connection().await?;
         let replies = connection.send_all(commands).await?;
-        Ok(replies.into_iter().map(|reply| self.shared.judge(&connection, reply)).collect())
+        Ok(replies.into_iter().map(|reply| self.main.check_reply(&connection, reply)).collect())
     }
 
     /// Closes the connections permanently.
-    pub(crate) fn end(&self) {
-        *self.shared.state() = State::Ended;
-        *self.waiting.state() = State::Ended;
-        if let Endpoint::Primary(sentinels) = &self.shared.endpoint {
-            sentinels.end();
+    pub(crate) fn close(&self) {
+        *self.main.state() = ConnectionState::Closed;
+        *self.replica_wait.state() = ConnectionState::Closed;
+        if let Endpoint::Primary(sentinels) = &self.main.endpoint {
+            sentinels.close();
         }
     }
 }
 
-impl Shared {
-    /// Turns a server error into a fault.
-    fn judge(&self, connection: &Connection, reply: Value) -> Result<Value, Fault> {
+impl ConnectionSlot {
+    /// Turns an error reply into an `Err`.
+    fn check_reply(&self, connection: &Connection, reply: Value) -> Result<Value, RequestError> {
         let Value::ServerError(error) = reply else { return Ok(reply) };
-        let fault = Fault::from(RedisError::from(error));
+        let error = RequestError::from(RedisError::from(error));
         // The primary was demoted. A new connection leads to the next primary, even through a DNS
         // name or a load balancer.
-        if fault.is_of_a_replica() {
-            connection.distrust();
+        if error.is_from_replica() {
+            connection.mark_broken();
         }
-        Err(fault)
+        Err(error)
     }
 
     /// Returns the current connection, and opens or confirms it if necessary.
-    async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, Fault> {
-        let begun = clock::Instant::now();
+    async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, RequestError> {
+        let started = clock::Instant::now();
         loop {
             let mut outcome = match &mut *self.state() {
-                State::Open(Current { connection, confirmed_until })
-                    if begun <= *confirmed_until && connection.is_usable() =>
+                ConnectionState::Connected(OpenConnection { connection, confirmed_until })
+                    if started <= *confirmed_until && connection.is_usable() =>
                 {
                     return Ok(connection.clone());
                 }
-                State::Ended => return Err(Fault::Closed),
-                // An attempt without a sender has ended with its runtime. Then the next arm starts
-                // another one.
-                State::Opening(outcome) if outcome.has_changed().is_ok() => outcome.clone(),
-                state => self.start_opening(state),
+                ConnectionState::Closed => return Err(RequestError::Closed),
+                // Joins the running attempt, unless its runtime has shut down and dropped the
+                // sender.
+                ConnectionState::Connecting(outcome) if outcome.has_changed().is_ok() => {
+                    outcome.clone()
+                }
+                state => self.start_connecting(state),
             };
             let current = match outcome.wait_for(Option::is_some).await.as_deref() {
                 Ok(Some(result)) => result.clone()?,
-                _ => return Err(Fault::Interrupted),
+                _ => return Err(RequestError::RuntimeShutDown),
             };
-            // The attempt may be much older than this request. The next attempt can't be.
-            if begun <= current.confirmed_until {
+            // The confirmation may have expired before this request started. Then the loop gets a
+            // new one.
+            if started <= current.confirmed_until {
                 return Ok(current.connection);
             }
         }
     }
 
-    /// Starts a separate task, because other requests wait for it too. The time limit of one
-    /// request must not end it.
-    fn start_opening(self: &Arc<Self>, state: &mut State) -> Outcome {
+    /// Connects in its own task, because other requests wait for the result too. The timeout of one
+    /// request must not cancel it.
+    fn start_connecting(self: &Arc<Self>, state: &mut ConnectionState) -> ConnectResult {
         let (result, outcome) = watch::channel(None);
-        let before = std::mem::replace(state, State::Opening(outcome.clone()));
-        let work = self.clone().open(before, result);
+        let previous = std::mem::replace(state, ConnectionState::Connecting(outcome.clone()));
+        let task = self.clone().open(previous, result);
         match (&self.endpoint, Engine::current()) {
-            // Confirmations are frequent, and a caller that blocks its runtime must not stop
-            // renewals.
-            (Endpoint::Primary(_), Ok(engine)) => engine.spawn(work),
-            _ => tokio::spawn(work),
+            // With Sentinel, renewals often wait for this task. So it runs on the engine, where a
+            // caller that blocks its own runtime can't stall it.
+            (Endpoint::Primary(_), Ok(engine)) => engine.spawn(task),
+            _ => tokio::spawn(task),
         };
         outcome
     }
 
     /// Returns the old connection if it still leads to the primary, and otherwise a new one.
-    async fn confirm_or_connect(&self, before: State) -> Result<Current, Fault> {
-        let limit = self.dialer.limit();
+    async fn confirm_or_connect(
+        &self,
+        previous: ConnectionState,
+    ) -> Result<OpenConnection, RequestError> {
+        let limit = self.connector.limit();
         let mut confirmed_until = clock::Instant::NEVER;
         if let Endpoint::Primary(sentinels) = &self.endpoint {
-            confirmed_until = clock::Instant::now().plus(FRESH);
-            if let State::Open(Current { connection, .. }) = before
+            confirmed_until = clock::Instant::now().plus(PRIMARY_CACHE_TTL);
+            if let ConnectionState::Connected(OpenConnection { connection, .. }) = previous
                 && connection.is_usable()
                 && connection.is_primary(sentinels, limit).await
             {
-                return Ok(Current { connection, confirmed_until });
+                return Ok(OpenConnection { connection, confirmed_until });
             }
         } else {
-            drop(before);
+            drop(previous);
         }
-        let opened = timeout(limit, Connection::open(&self.endpoint, &self.dialer)).await;
-        Ok(Current { connection: opened.map_err(|_| Fault::Late(limit))??, confirmed_until })
+        let opened = timeout(limit, Connection::open(&self.endpoint, &self.connector)).await;
+        Ok(OpenConnection {
+            connection: opened.map_err(|_| RequestError::TimedOut(limit))??,
+            confirmed_until,
+        })
     }
 
     async fn open(
         self: Arc<Self>,
-        before: State,
-        result: watch::Sender<Option<Result<Current, Fault>>>,
+        previous: ConnectionState,
+        result: watch::Sender<Option<Result<OpenConnection, RequestError>>>,
     ) {
-        let mut retry = Retry::at_once();
-        if let State::Closed(next) = before {
-            retry = next;
-            tokio::time::sleep_until(retry.at.into()).await;
+        let mut backoff = Backoff::immediate();
+        if let ConnectionState::Disconnected(next) = previous {
+            backoff = next;
+            tokio::time::sleep_until(backoff.next_attempt_at.into()).await;
         }
-        let opened = self.confirm_or_connect(before).await;
+        let opened = self.confirm_or_connect(previous).await;
         let mut state = self.state();
-        if !matches!(*state, State::Ended) {
+        if !matches!(*state, ConnectionState::Closed) {
             *state = match &opened {
-                Ok(current) => State::Open(current.clone()),
-                Err(fault) => {
-                    tracing::debug!(error = fault.text(), "cannot connect to Redis");
-                    State::Closed(retry.after_failure())
+                Ok(current) => ConnectionState::Connected(current.clone()),
+                Err(error) => {
+                    tracing::debug!(error = error.text(), "cannot connect to Redis");
+                    ConnectionState::Disconnected(backoff.after_failure())
                 }
             };
         }
@@ -217,7 +230,7 @@ impl Shared {
         result.send_replace(Some(opened));
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ConnectionState> {
         // No code under this lock can panic, so the data is intact.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,7 +1,7 @@
 //! Connections to Redis: sockets, TLS, reconnecting, script calls and the subscription.
 
 mod connection;
-pub(super) mod dialer;
+pub(super) mod connector;
 pub(super) mod manager;
 pub(super) mod script_runner;
 mod socket;

@@ -14,28 +14,28 @@ use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio_rustls::client::TlsStream;
 
 use super::tls::{self, Tls};
-use super::unix::shared_socket::{End, Wire};
-use crate::backend::redis::error::Fault;
+use super::unix::shared_socket::{SharedSocket, SocketIo};
+use crate::backend::redis::error::RequestError;
 use crate::runtime::unix;
 
 /// The silence after which the kernel probes a TCP connection. This costs the server no command,
 /// and finds a dead connection within about ten seconds.
-const PROBE_AFTER: Duration = Duration::from_secs(5);
-const PROBE_EVERY: Duration = Duration::from_secs(2);
-const PROBES: u32 = 3;
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_RETRIES: u32 = 3;
 /// The maximum time that sent bytes may stay unacknowledged.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A socket, with TLS or without.
 pub(crate) struct Socket {
     stream: Stream,
-    wire: Arc<Wire>,
-    refusal: Arc<OnceLock<Fault>>,
+    shared_socket: Arc<SharedSocket>,
+    certificate_error: Arc<OnceLock<RequestError>>,
 }
 
 enum Stream {
-    Plain(End),
-    Tls(Box<TlsStream<End>>),
+    Plain(SocketIo),
+    Tls(Box<TlsStream<SocketIo>>),
 }
 
 impl Socket {
@@ -44,34 +44,38 @@ impl Socket {
         address: &ConnectionAddr,
         tls: Option<&Tls>,
         limit: Duration,
-    ) -> Result<Self, Fault> {
-        let wire = match address {
-            ConnectionAddr::Tcp(host, port) => Wire::tcp(open_tcp(host, *port).await?.into_std()?),
-            ConnectionAddr::Unix(path) => Wire::unix(UnixStream::connect(path).await?.into_std()?),
+    ) -> Result<Self, RequestError> {
+        let shared_socket = match address {
+            ConnectionAddr::Tcp(host, port) => {
+                SharedSocket::tcp(open_tcp(host, *port).await?.into_std()?)
+            }
+            ConnectionAddr::Unix(path) => {
+                SharedSocket::unix(UnixStream::connect(path).await?.into_std()?)
+            }
             _ => return Err(io::Error::from(io::ErrorKind::Unsupported).into()),
         };
-        let end = End::new(wire.clone())?;
+        let io = SocketIo::new(shared_socket.clone())?;
         let stream = match (address, tls) {
             (ConnectionAddr::Tcp(host, _), Some(tls)) => {
-                Stream::Tls(tls.connect(host, end, limit).await?)
+                Stream::Tls(tls.connect(host, io, limit).await?)
             }
-            _ => Stream::Plain(end),
+            _ => Stream::Plain(io),
         };
-        Ok(Socket { stream, wire, refusal: Arc::default() })
+        Ok(Socket { stream, shared_socket, certificate_error: Arc::default() })
     }
 
     pub(crate) fn is_plain_tcp(&self) -> bool {
-        matches!(self.stream, Stream::Plain(_)) && self.wire.is_tcp()
+        matches!(self.stream, Stream::Plain(_)) && self.shared_socket.is_tcp()
     }
 
-    /// Returns the place for the fault if the server rejects the client certificate. The server
-    /// does this only after the handshake.
-    pub(crate) fn refusal(&self) -> Arc<OnceLock<Fault>> {
-        self.refusal.clone()
+    /// Returns the cell that receives the error if the server rejects the client certificate. The
+    /// server does this only after the handshake.
+    pub(crate) fn certificate_error(&self) -> Arc<OnceLock<RequestError>> {
+        self.certificate_error.clone()
     }
 
-    pub(crate) fn wire(&self) -> Arc<Wire> {
-        self.wire.clone()
+    pub(crate) fn shared_socket(&self) -> Arc<SharedSocket> {
+        self.shared_socket.clone()
     }
 }
 
@@ -86,10 +90,12 @@ async fn open_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let (stream, _) = select_ok(attempts).await?;
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
-    let keepalive =
-        TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES);
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_IDLE_TIME)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
-    unix::set_tcp_user_timeout(&socket, UNACKNOWLEDGED)?;
+    unix::set_tcp_user_timeout(&socket, TCP_USER_TIMEOUT)?;
     Ok(stream)
 }
 
@@ -105,10 +111,11 @@ impl AsyncRead for Socket {
             Stream::Tls(stream) => {
                 let polled = Pin::new(stream).poll_read(cx, buffer);
                 if let Poll::Ready(Err(error)) = &polled
-                    && let Some(refusal) = tls::refusal(error)
+                    && let Some(certificate_error) = tls::certificate_error(error)
                 {
-                    // The driver keeps only the text of an error, so the fault is stored here.
-                    let _ = this.refusal.set(refusal);
+                    // The driver keeps only the text of an I/O error, so this stores the typed
+                    // error.
+                    let _ = this.certificate_error.set(certificate_error);
                 }
                 polled
             }

@@ -1,4 +1,4 @@
-//! The wake-up channel of a client: one subscription for any number of locks.
+//! The pub/sub subscription that notifies a client of grants and losses, for all of its locks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,110 +11,110 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::dialer::Dialer;
+use super::connector::Connector;
 use crate::backend::EventSink;
-use crate::backend::redis::error::{Fault, Server};
-use crate::backend::redis::owner_value::Value;
+use crate::backend::redis::error::{RequestError, ServerName};
+use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::protocol::owner::OwnerId;
 
 /// Receives the messages of a subscription.
 pub(crate) trait Listener: Send + Sync {
     /// Reports that the subscription has begun. Earlier messages may be missing.
-    fn subscribed(&self);
+    fn on_subscribed(&self);
 
-    fn heard(&self, message: &[u8]);
+    fn on_message(&self, message: &[u8]);
 
-    /// Returns true if a message is missing, after a look has found an earlier grant.
-    fn misses_a_message(&self) -> bool {
+    /// Returns true if a message may be missing. It is called after a poll has found an earlier
+    /// grant.
+    fn is_message_missing(&self) -> bool {
         true
     }
 }
 
-/// The pause between two attempts to connect. It doubles each time.
-const BACKOFF: Duration = Duration::from_millis(50);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
+/// The first delay between two attempts to subscribe. It doubles after each failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The time limit for the server to confirm a subscription that seems dead.
-const CONFIRM: Duration = Duration::from_secs(2);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A subscription to the client's channel. It begins when the first waiter has to wait, and
-/// lasts as long as the client.
+/// A subscription to the client's channel. It begins when the first waiter is queued, and lasts as
+/// long as the client.
 ///
-/// It sends no pings, so an idle client costs the server no commands. Instead, the kernel probes
-/// the connection. If a look finds a grant without the message about it, fencelock subscribes
-/// again. This tests the whole way to the server and back. Until then, a lost message delays a
-/// waiter by one look period.
+/// It sends no pings, so an idle client costs the server no commands. Instead, TCP keepalive probes
+/// the connection. If a poll finds a grant whose message is missing, fencelock subscribes again,
+/// which tests the connection. Until then, a lost message delays a waiter by one poll interval.
 pub(crate) struct Subscription {
-    shared: Arc<Shared>,
+    inner: Arc<SubscriptionInner>,
     task: Mutex<Option<AbortHandle>>,
 }
 
-struct Shared {
+struct SubscriptionInner {
     endpoint: Endpoint,
-    dialer: Dialer,
-    server: Server,
+    connector: Connector,
+    server: ServerName,
     channel: String,
     listener: Arc<dyn Listener>,
     running: AtomicBool,
-    ended: AtomicBool,
-    doubted: Notify,
+    is_closed: AtomicBool,
+    check_requested: Notify,
 }
 
 /// The meaning of a pushed grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
-    /// The push is a grant.
-    Grants,
-    /// The push says that a look may find a grant. The releasing client can't know that the
-    /// replicas have the new holder. Only the new holder's own look asks them.
-    Hints,
+pub(crate) enum PushMode {
+    /// The waiter holds the lock as soon as the message arrives.
+    Grant,
+    /// The message only makes the waiter poll. The releasing client doesn't wait until the replicas
+    /// have the new holder, so the new holder's poll must do that.
+    Hint,
 }
 
 impl Subscription {
     pub(crate) fn new(
         endpoint: Endpoint,
-        dialer: Dialer,
-        server: Server,
+        connector: Connector,
+        server: ServerName,
         channel: String,
         listener: Arc<dyn Listener>,
     ) -> Self {
-        let shared = Shared {
+        let inner = SubscriptionInner {
             endpoint,
-            dialer,
+            connector,
             server,
             channel,
             listener,
             running: AtomicBool::new(false),
-            ended: AtomicBool::new(false),
-            doubted: Notify::new(),
+            is_closed: AtomicBool::new(false),
+            check_requested: Notify::new(),
         };
-        Subscription { shared: Arc::new(shared), task: Mutex::default() }
+        Subscription { inner: Arc::new(inner), task: Mutex::default() }
     }
 
     /// Starts listening, unless the subscription already runs.
     pub(crate) fn start(&self) {
-        if self.shared.running.swap(true, Ordering::AcqRel) {
+        if self.inner.running.swap(true, Ordering::AcqRel) {
             return;
         }
         let mut task = self.task();
-        if !self.shared.ended.load(Ordering::Acquire) {
-            let running = Running(self.shared.clone());
+        if !self.inner.is_closed.load(Ordering::Acquire) {
+            let running = RunningGuard(self.inner.clone());
             *task = Some(tokio::spawn(async move { running.0.run().await }).abort_handle());
         }
     }
 
-    /// Reports that a look found an earlier grant. If the message about it is missing, the
-    /// subscription may be dead, so it is tested.
-    pub(crate) fn found_a_grant(&self) {
-        if self.shared.listener.misses_a_message() {
-            self.shared.doubted.notify_one();
+    /// Tests the subscription after a poll has found an earlier grant, if the message about that
+    /// grant is missing.
+    pub(crate) fn check_after_polled_grant(&self) {
+        if self.inner.listener.is_message_missing() {
+            self.inner.check_requested.notify_one();
         }
     }
 
     /// Stops listening permanently.
-    pub(crate) fn end(&self) {
+    pub(crate) fn close(&self) {
         let mut task = self.task();
-        self.shared.ended.store(true, Ordering::Release);
+        self.inner.is_closed.store(true, Ordering::Release);
         if let Some(task) = task.take() {
             task.abort();
         }
@@ -127,28 +127,28 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.end();
+        self.close();
     }
 }
 
-/// A running subscription task. If the task ends, for example with its runtime, the next waiting
-/// waiter starts it again.
-struct Running(Arc<Shared>);
+/// Clears `running` when the subscription's task ends, for example with its runtime. The next
+/// queued waiter then starts a new task.
+struct RunningGuard(Arc<SubscriptionInner>);
 
-impl Drop for Running {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.running.store(false, Ordering::Release);
     }
 }
 
-impl Shared {
+impl SubscriptionInner {
     async fn run(&self) {
-        let mut backoff = BACKOFF;
+        let mut backoff = MIN_BACKOFF;
         loop {
-            match timeout(self.dialer.limit(), self.subscribe()).await {
+            match timeout(self.connector.limit(), self.subscribe()).await {
                 Ok(Ok((connection, address))) => {
-                    backoff = BACKOFF;
-                    self.listener.subscribed();
+                    backoff = MIN_BACKOFF;
+                    self.listener.on_subscribed();
                     tokio::select! {
                         // A grant from a replaced primary must not count.
                         biased;
@@ -157,27 +157,28 @@ impl Shared {
                     }
                     tracing::debug!("the wake-up subscription broke; subscribing again");
                 }
-                Ok(Err(fault)) => self.report(&fault),
+                Ok(Err(error)) => self.log_failure(&error),
                 Err(_) => tracing::debug!("no wake-up subscription within the connect timeout"),
             }
             sleep(backoff).await;
-            backoff = (backoff * 2).min(LONGEST_BACKOFF);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
-    async fn subscribe(&self) -> Result<(PubSub, ConnectionAddr), Fault> {
+    async fn subscribe(&self) -> Result<(PubSub, ConnectionAddr), RequestError> {
         let address = self.endpoint.address().await?;
-        let socket = self.dialer.open(&address).await?;
-        let mut connection = PubSub::new(self.dialer.settings(), socket).await?;
+        let socket = self.connector.open(&address).await?;
+        let mut connection = PubSub::new(self.connector.settings(), socket).await?;
         connection.subscribe(&self.channel).await?;
         Ok((connection, address))
     }
 
-    /// Logs the fault. Without a subscription, waiters still get the lock, but only when they
-    /// look.
-    fn report(&self, fault: &Fault) {
-        let error = self.server.explain(fault);
-        if fault.is_refusal() {
+    /// Logs a failure to subscribe. Without a subscription, waiters still get the lock, but only
+    /// when they poll.
+    fn log_failure(&self, error: &RequestError) {
+        let is_denied = error.is_permission_denied();
+        let error = self.server.explain(error);
+        if is_denied {
             tracing::warn!(%error, channel = self.channel, "cannot subscribe; handovers are slow");
         } else {
             tracing::debug!(%error, "cannot subscribe");
@@ -190,10 +191,10 @@ impl Shared {
         loop {
             tokio::select! {
                 message = messages.next() => match message {
-                    Some(message) => self.listener.heard(message.get_payload_bytes()),
+                    Some(message) => self.listener.on_message(message.get_payload_bytes()),
                     None => return,
                 },
-                () = self.doubted.notified() => if !self.is_confirmed(&mut commands).await {
+                () = self.check_requested.notified() => if !self.is_confirmed(&mut commands).await {
                     return;
                 },
             }
@@ -203,35 +204,35 @@ impl Shared {
     /// Subscribes again, and returns true if the server confirms it. This changes nothing, and
     /// needs no further permission.
     async fn is_confirmed(&self, commands: &mut PubSubSink) -> bool {
-        matches!(timeout(CONFIRM, commands.subscribe(&self.channel)).await, Ok(Ok(())))
+        matches!(timeout(CONFIRMATION_TIMEOUT, commands.subscribe(&self.channel)).await, Ok(Ok(())))
     }
 }
 
 /// Passes the messages of one server, or of a cluster, to the waiters of a client.
-pub(crate) struct Wakeups {
+pub(crate) struct WaiterNotifier {
     events: Arc<dyn EventSink>,
-    trust: Trust,
-    /// A message has come since the last check for a missing one.
-    has_heard: AtomicBool,
+    push_mode: PushMode,
+    /// A grant's message has arrived since the last call of `is_message_missing`.
+    has_received: AtomicBool,
 }
 
-impl Wakeups {
-    pub(crate) fn new(events: Arc<dyn EventSink>, trust: Trust) -> Self {
-        Wakeups { events, trust, has_heard: AtomicBool::new(false) }
+impl WaiterNotifier {
+    pub(crate) fn new(events: Arc<dyn EventSink>, push_mode: PushMode) -> Self {
+        WaiterNotifier { events, push_mode, has_received: AtomicBool::new(false) }
     }
 }
 
-impl Listener for Wakeups {
-    fn subscribed(&self) {
+impl Listener for WaiterNotifier {
+    fn on_subscribed(&self) {
         self.events.all_changed();
     }
 
-    fn heard(&self, message: &[u8]) {
+    fn on_message(&self, message: &[u8]) {
         match Message::parse(message) {
-            Some(Message::Granted(owner, token)) => match self.trust {
-                Trust::Grants => self.events.granted(owner, token),
-                Trust::Hints => {
-                    self.has_heard.store(true, Ordering::Release);
+            Some(Message::Granted(owner, token)) => match self.push_mode {
+                PushMode::Grant => self.events.granted(owner, token),
+                PushMode::Hint => {
+                    self.has_received.store(true, Ordering::Release);
                     self.events.changed(owner);
                 }
             },
@@ -242,10 +243,10 @@ impl Listener for Wakeups {
         }
     }
 
-    /// Returns false if the subscription works. With [`Trust::Hints`], each message leads to a
-    /// look. So any message since the last check proves that it works.
-    fn misses_a_message(&self) -> bool {
-        self.trust == Trust::Grants || !self.has_heard.swap(false, Ordering::AcqRel)
+    /// With [`PushMode::Hint`], every grant is found by a poll. There, any message since the last
+    /// check proves that the subscription works.
+    fn is_message_missing(&self) -> bool {
+        self.push_mode == PushMode::Grant || !self.has_received.swap(false, Ordering::AcqRel)
     }
 }
 
@@ -261,20 +262,20 @@ enum Message {
 impl Message {
     fn parse(message: &[u8]) -> Option<Self> {
         if let Some(value) = message.strip_prefix(b"lost ") {
-            return Some(Message::Lost(owner(value)?));
+            return Some(Message::Lost(owner_id_of(value)?));
         }
         // The text in an owner value may contain spaces, but the token doesn't.
         let space = message.iter().rposition(|&b| b == b' ')?;
         let token = std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?;
-        Some(Message::Granted(owner(&message[..space])?, token))
+        Some(Message::Granted(owner_id_of(&message[..space])?, token))
     }
 }
 
 /// Returns the owner id in an owner value.
-pub(crate) fn owner(value: &[u8]) -> Option<OwnerId> {
-    match Value::of(value) {
-        Value::Ours { owner, .. } => Some(owner),
-        Value::Group | Value::Newer | Value::Foreign => None,
+pub(crate) fn owner_id_of(value: &[u8]) -> Option<OwnerId> {
+    match LockValue::parse(value) {
+        LockValue::Lease { owner, .. } => Some(owner),
+        LockValue::Group | LockValue::Newer | LockValue::Foreign => None,
     }
 }
 
@@ -283,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g4_messages_are_grants_and_notices_and_nothing_else() {
+    fn g4_only_grants_and_losses_parse_as_messages() {
         let id = OwnerId::random();
         let value = format!("fl1:{id}:0123456789abcdef:30000:a b 7");
         let parse = |text: &str| Message::parse(text.as_bytes());

@@ -13,8 +13,8 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, RootCertStore};
 
-use super::unix::shared_socket::End;
-use crate::backend::redis::error::Fault;
+use super::unix::shared_socket::SocketIo;
+use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
@@ -29,19 +29,22 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Creates the settings, if the URL asks for TLS.
-    pub(crate) fn of(deployment: &Deployment, files: &TlsFiles) -> Result<Option<Self>> {
+    pub(crate) fn for_deployment(
+        deployment: &Deployment,
+        files: &TlsFiles,
+    ) -> Result<Option<Self>> {
         match (deployment.tls, files.is_empty()) {
             (true, _) => Self::new(files).map(Some),
             (false, true) => Ok(None),
             (false, false) => Err(Error::invalid(
-                "TLS options are given, but the URL does not ask for TLS; it begins with rediss then",
+                "TLS options are given, but the URL does not ask for TLS; begin it with rediss",
             )),
         }
     }
 
     /// Reads the certificate files. It does no network I/O.
     pub(crate) fn new(files: &TlsFiles) -> Result<Self> {
-        let broken = |error: TlsError| Error::invalid(format!("TLS cannot be set up: {error}"));
+        let invalid = |error: TlsError| Error::invalid(format!("TLS cannot be set up: {error}"));
         // Uses the crypto provider of the host application, if there is one. fencelock never
         // installs one for the application.
         let provider = CryptoProvider::get_default()
@@ -49,17 +52,17 @@ impl Tls {
             .unwrap_or_else(|| Arc::new(aws_lc_rs::default_provider()));
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(broken)?
+            .map_err(invalid)?
             .with_root_certificates(roots(files.ca.as_deref())?);
         let config = match (&files.cert, &files.key) {
             (None, None) => config.with_no_client_auth(),
             (Some(cert), Some(key)) => {
                 let chain = certificates("tls_cert", cert)?;
-                let key_of = PrivateKeyDer::from_pem_file(key)
+                let private_key = PrivateKeyDer::from_pem_file(key)
                     .map_err(|error| unreadable("tls_key", key, "private key", &error))?;
-                config.with_client_auth_cert(chain, key_of).map_err(|error| {
+                config.with_client_auth_cert(chain, private_key).map_err(|error| {
                     Error::invalid(format!(
-                        "tls_cert {cert:?} and tls_key {key:?} do not fit together: {error}"
+                        "tls_cert {cert:?} and tls_key {key:?} do not match: {error}"
                     ))
                 })?
             }
@@ -74,20 +77,19 @@ impl Tls {
     pub(crate) async fn connect(
         &self,
         host: &str,
-        stream: End,
+        stream: SocketIo,
         limit: Duration,
-    ) -> Result<Box<TlsStream<End>>, Fault> {
+    ) -> Result<Box<TlsStream<SocketIo>>, RequestError> {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-            Fault::Certificate("the host is no name that a certificate can have".into())
+            RequestError::Certificate("the host is not a valid name for a certificate".into())
         })?;
         let connecting = TlsConnector::from(self.config.clone()).connect(name, stream);
         match timeout(limit, connecting).await {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
-            Ok(Err(error)) => {
-                Err(refusal(&error).unwrap_or_else(|| Fault::NoTls(error.to_string().into())))
-            }
-            Err(_) => Err(Fault::NoTls(
-                format!("the handshake was not answered within {} ms", limit.as_millis()).into(),
+            Ok(Err(error)) => Err(certificate_error(&error)
+                .unwrap_or_else(|| RequestError::TlsHandshake(error.to_string().into()))),
+            Err(_) => Err(RequestError::TlsHandshake(
+                format!("no reply to the handshake within {} ms", limit.as_millis()).into(),
             )),
         }
     }
@@ -107,22 +109,22 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore> {
         return Ok(roots);
     }
     // Cached, because reading them takes about ten milliseconds.
-    static SYSTEM: ForkSafeLazy<RootCertStore> = ForkSafeLazy::new(|| {
-        let found = rustls_native_certs::load_native_certs();
-        for error in &found.errors {
+    static SYSTEM_ROOTS: ForkSafeLazy<RootCertStore> = ForkSafeLazy::new(|| {
+        let loaded = rustls_native_certs::load_native_certs();
+        for error in &loaded.errors {
             tracing::debug!(%error, "a certificate of the system cannot be read");
         }
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(found.certs);
+        roots.add_parsable_certificates(loaded.certs);
         roots
     });
-    Ok(SYSTEM.clone())
+    Ok(SYSTEM_ROOTS.clone())
 }
 
 fn certificates(option: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
+    let loaded: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+    match loaded {
+        Ok(loaded) if !loaded.is_empty() => Ok(loaded),
         Ok(_) => Err(Error::invalid(format!("{option} {file:?} has no certificate in PEM form"))),
         Err(error) => Err(unreadable(option, file, "certificate", &error)),
     }
@@ -132,11 +134,11 @@ fn unreadable(option: &str, file: &Path, what: &str, error: &dyn std::fmt::Displ
     Error::invalid(format!("{option} {file:?} cannot be read as a {what} in PEM form: {error}"))
 }
 
-/// Returns the fault if one side rejected the other's certificate. It also applies to later reads,
+/// Returns the error if one side rejected the other's certificate. It also applies to later reads,
 /// because a server rejects a client certificate only after the handshake.
-pub(crate) fn refusal(error: &io::Error) -> Option<Fault> {
+pub(crate) fn certificate_error(error: &io::Error) -> Option<RequestError> {
     let error = error.get_ref()?.downcast_ref::<TlsError>()?;
-    let ours_refused = |alert: &AlertDescription| {
+    let is_client_rejected = |alert: &AlertDescription| {
         matches!(
             alert,
             AlertDescription::CertificateRequired
@@ -151,13 +153,17 @@ pub(crate) fn refusal(error: &io::Error) -> Option<Fault> {
         )
     };
     match error {
-        TlsError::InvalidCertificate(_) | TlsError::NoCertificatesPresented => {
-            Some(Fault::Certificate(format!("its certificate is not accepted: {error}").into()))
-        }
-        TlsError::AlertReceived(alert) if ours_refused(alert) => Some(Fault::Certificate(
-            format!("it asks for a client certificate that it trusts (tls_cert, tls_key): {error}")
+        TlsError::InvalidCertificate(_) | TlsError::NoCertificatesPresented => Some(
+            RequestError::Certificate(format!("its certificate is not accepted: {error}").into()),
+        ),
+        TlsError::AlertReceived(alert) if is_client_rejected(alert) => {
+            Some(RequestError::Certificate(
+                format!(
+                    "it asks for a client certificate that it trusts (tls_cert, tls_key): {error}"
+                )
                 .into(),
-        )),
+            ))
+        }
         _ => None,
     }
 }

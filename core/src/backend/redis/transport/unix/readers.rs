@@ -1,9 +1,9 @@
-//! The readers of a connection.
+//! Decides which thread or task reads the replies of a connection.
 //!
 //! One blocked thread reads for itself. Each runtime with waiting callers has one task that reads,
-//! because it wakes them faster than the engine's thread could. An event loop of a host reads for its
-//! own calls. The engine reads for all others: renewals, background releases, and further blocked
-//! threads.
+//! because it wakes them faster than the engine's thread could. An event loop of Node or Python
+//! reads for its own calls. The engine reads for all others: renewals, background releases, and
+//! further blocked threads.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,136 +15,142 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::shared_socket::UNWATCHED;
+use super::shared_socket::FALLBACK_POLL_INTERVAL;
 use crate::backend::redis::transport::connection::Connection;
 use crate::runtime::engine::{Executor, ExecutorId, caller_executor};
 use crate::runtime::unix::blocked::{DirectRead, ReadSource};
 use crate::runtime::unix::event_loop::SocketRegistration;
 
-/// A reader ends after this many wake-ups in a row that only brought answers for others.
-const NEEDLESS: u32 = 16;
+/// A reader stops after this many wake-ups in a row without a waiting caller of its own.
+const MAX_IDLE_WAKEUPS: u32 = 16;
 
 /// The readers of one connection.
 #[derive(Default)]
 pub(crate) struct Readers {
-    places: Mutex<Vec<Reader>>,
-    /// A blocked thread reads. Only one may do so, because otherwise each answer would wake all of
-    /// them.
-    has_thread: AtomicBool,
+    readers: Mutex<Vec<Reader>>,
+    /// A blocked thread is reading. Only one may do so, because otherwise each reply would wake all
+    /// of them.
+    has_reading_thread: AtomicBool,
 }
 
 struct Reader {
-    /// The place of the callers that this reader serves.
-    place: ExecutorId,
-    /// The number of callers that wait for an answer.
-    waiting: usize,
-    /// The number of wake-ups in a row that only brought answers for others.
-    needless: u32,
-    work: Work,
+    /// The executor whose callers this reader serves.
+    executor: ExecutorId,
+    /// The number of callers that wait for a reply.
+    callers: usize,
+    /// The number of wake-ups in a row without a waiting caller.
+    idle_wakeups: u32,
+    handle: ReaderHandle,
 }
 
-enum Work {
+enum ReaderHandle {
     Task(AbortHandle),
-    Watched(SocketRegistration),
+    EventLoop(SocketRegistration),
 }
 
-impl Work {
+impl ReaderHandle {
     fn has_ended(&self) -> bool {
         match self {
-            Work::Task(task) => task.is_finished(),
-            Work::Watched(watching) => watching.has_ended(),
+            ReaderHandle::Task(task) => task.is_finished(),
+            ReaderHandle::EventLoop(socket_registration) => socket_registration.has_ended(),
         }
     }
 }
 
-impl Drop for Work {
+impl Drop for ReaderHandle {
     fn drop(&mut self) {
-        // The task would keep the socket open.
-        if let Work::Task(task) = self {
+        // Aborts the task, because it would keep the socket open.
+        if let ReaderHandle::Task(task) = self {
             task.abort();
         }
     }
 }
 
-/// A caller that waits for an answer.
-pub(crate) struct Waiting<'a> {
+/// Keeps a reader active while a caller waits for a reply.
+pub(crate) struct ReaderRegistration<'a> {
     readers: &'a Readers,
-    by: By,
+    read_by: ReadBy,
 }
 
-enum By {
+enum ReadBy {
     Executor(ExecutorId),
     Thread(DirectRead),
 }
 
 impl Readers {
     /// Makes sure that a thread or a task reads for the caller.
-    pub(crate) fn wait<'a>(
+    pub(crate) fn register<'a>(
         &'a self,
         connection: &Arc<Connection>,
-        waiting: &mut Option<Waiting<'a>>,
+        registration: &mut Option<ReaderRegistration<'a>>,
     ) {
-        if let Some(Waiting { by: By::Thread(reading), .. }) = waiting {
-            if reading.is_here() {
+        if let Some(ReaderRegistration { read_by: ReadBy::Thread(direct_read), .. }) = registration
+        {
+            if direct_read.is_here() {
                 return;
             }
-            // The call continues on another thread.
-            *waiting = None;
+            // The caller has moved to another thread, so it must register again.
+            *registration = None;
         }
-        if waiting.is_none()
-            && !self.has_thread.load(Ordering::Relaxed)
-            && let Some(reading) = DirectRead::begin(|| connection.clone())
-            && !self.has_thread.swap(true, Ordering::AcqRel)
+        if registration.is_none()
+            && !self.has_reading_thread.load(Ordering::Relaxed)
+            && let Some(direct_read) = DirectRead::begin(|| connection.clone())
+            && !self.has_reading_thread.swap(true, Ordering::AcqRel)
         {
-            *waiting = Some(Waiting { readers: self, by: By::Thread(reading) });
+            *registration =
+                Some(ReaderRegistration { readers: self, read_by: ReadBy::Thread(direct_read) });
             return;
         }
-        let place = caller_executor();
-        let id = place.id();
-        if matches!(waiting, Some(Waiting { by: By::Executor(known), .. }) if *known == id) {
+        let executor = caller_executor();
+        let id = executor.id();
+        if let Some(ReaderRegistration { read_by: ReadBy::Executor(current), .. }) = registration
+            && *current == id
+        {
             return;
         }
         let mut readers = self.lock();
-        readers.retain(|reader| !reader.work.has_ended());
-        match readers.iter_mut().find(|reader| reader.place == id) {
-            Some(reader) => reader.waiting += 1,
+        readers.retain(|reader| !reader.handle.has_ended());
+        match readers.iter_mut().find(|reader| reader.executor == id) {
+            Some(reader) => reader.callers += 1,
             None => {
-                let work = start(place, connection);
-                readers.push(Reader { place: id, waiting: 1, needless: 0, work });
+                let handle = start_reader(executor, connection);
+                readers.push(Reader { executor: id, callers: 1, idle_wakeups: 0, handle });
             }
         }
         drop(readers);
-        *waiting = Some(Waiting { readers: self, by: By::Executor(id) });
+        *registration = Some(ReaderRegistration { readers: self, read_by: ReadBy::Executor(id) });
     }
 
-    /// Returns true if the reader is still needed. If not, this removes it.
-    fn needs(&self, place: ExecutorId) -> bool {
+    /// Removes the executor's reader if it has been idle for too long. Returns true if the reader
+    /// stays.
+    fn retain_if_needed(&self, executor: ExecutorId) -> bool {
         let mut readers = self.lock();
-        let Some(at) = readers.iter().position(|reader| reader.place == place) else {
+        let Some(index) = readers.iter().position(|reader| reader.executor == executor) else {
             return false;
         };
-        let reader = &mut readers[at];
-        reader.needless = if reader.waiting > 0 { 0 } else { reader.needless + 1 };
-        let needed = reader.needless < NEEDLESS;
+        let reader = &mut readers[index];
+        reader.idle_wakeups = if reader.callers > 0 { 0 } else { reader.idle_wakeups + 1 };
+        let needed = reader.idle_wakeups < MAX_IDLE_WAKEUPS;
         if !needed {
-            readers.swap_remove(at);
+            readers.swap_remove(index);
         }
         needed
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Reader>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for ReaderRegistration<'_> {
     fn drop(&mut self) {
-        match &self.by {
-            By::Thread(_) => self.readers.has_thread.store(false, Ordering::Release),
-            By::Executor(place) => {
+        match &self.read_by {
+            ReadBy::Thread(_) => self.readers.has_reading_thread.store(false, Ordering::Release),
+            ReadBy::Executor(executor) => {
                 let mut readers = self.readers.lock();
-                if let Some(reader) = readers.iter_mut().find(|reader| reader.place == *place) {
-                    reader.waiting = reader.waiting.saturating_sub(1);
+                if let Some(reader) = readers.iter_mut().find(|reader| reader.executor == *executor)
+                {
+                    reader.callers = reader.callers.saturating_sub(1);
                 }
             }
         }
@@ -153,7 +159,7 @@ impl Drop for Waiting<'_> {
 
 impl ReadSource for Connection {
     fn socket(&self) -> BorrowedFd<'_> {
-        self.wire().socket()
+        self.shared_socket().fd()
     }
 
     fn read(self: Arc<Self>) {
@@ -161,35 +167,36 @@ impl ReadSource for Connection {
     }
 }
 
-fn start(place: Executor, connection: &Arc<Connection>) -> Work {
-    let id = place.id();
-    let runtime = match place {
+fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandle {
+    let id = executor.id();
+    let runtime = match executor {
         Executor::Runtime(runtime) => runtime,
         Executor::Loop(event_loop) => {
-            let connection_of = Arc::downgrade(connection);
-            let read =
-                move || connection_of.upgrade().is_some_and(|connection| read(&connection, id));
-            match event_loop.watch(connection.wire().socket(), Arc::new(read)) {
-                Ok(watching) => return Work::Watched(watching),
+            let weak = Arc::downgrade(connection);
+            let read = move || weak.upgrade().is_some_and(|connection| read(&connection, id));
+            match event_loop.watch(connection.shared_socket().fd(), Arc::new(read)) {
+                Ok(socket_registration) => return ReaderHandle::EventLoop(socket_registration),
                 Err(_) => Handle::current(),
             }
         }
     };
-    let watched = |runtime: &Handle| {
-        let _inside = runtime.enter();
-        connection.wire().watched()
+    let register = |runtime: &Handle| {
+        let _guard = runtime.enter();
+        connection.shared_socket().register()
     };
     // tokio panics if the caller's runtime was built without I/O. Then the engine reads.
-    let (runtime, socket) = match catch_unwind(AssertUnwindSafe(|| watched(&runtime))) {
+    let (runtime, socket) = match catch_unwind(AssertUnwindSafe(|| register(&runtime))) {
         Ok(Ok(socket)) => (runtime, Some(socket)),
-        _ => (Handle::current(), watched(&Handle::current()).ok()),
+        _ => (Handle::current(), register(&Handle::current()).ok()),
     };
-    Work::Task(runtime.spawn(keep_reading(socket, Arc::downgrade(connection), id)).abort_handle())
+    ReaderHandle::Task(
+        runtime.spawn(keep_reading(socket, Arc::downgrade(connection), id)).abort_handle(),
+    )
 }
 
-/// Reads the answers that have arrived. Returns false if this place has no more use for a reader.
-fn read(connection: &Arc<Connection>, place: ExecutorId) -> bool {
-    connection.drive(true) && connection.readers.needs(place)
+/// Reads the replies that have arrived. Returns false if this executor no longer needs a reader.
+fn read(connection: &Arc<Connection>, executor: ExecutorId) -> bool {
+    connection.drive(true) && connection.readers.retain_if_needed(executor)
 }
 
 /// Reads for the callers of a runtime. `socket` is `None` if the process has no free descriptor.
@@ -197,7 +204,7 @@ fn read(connection: &Arc<Connection>, place: ExecutorId) -> bool {
 async fn keep_reading(
     socket: Option<AsyncFd<OwnedFd>>,
     connection: Weak<Connection>,
-    place: ExecutorId,
+    executor: ExecutorId,
 ) {
     loop {
         match &socket {
@@ -206,10 +213,10 @@ async fn keep_reading(
                 Ok(mut ready) => ready.clear_ready(),
                 Err(_) => return,
             },
-            None => sleep(UNWATCHED).await,
+            None => sleep(FALLBACK_POLL_INTERVAL).await,
         }
         let Some(connection) = connection.upgrade() else { return };
-        if !read(&connection, place) {
+        if !read(&connection, executor) {
             return;
         }
     }

@@ -14,18 +14,17 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
-/// The maximum size of one read. Most answers have less than a hundred bytes.
-const CHUNK: usize = 4096;
-/// The interval between attempts on a socket that can't be watched, because the process has no free
+/// The maximum size of one read. Most replies have less than a hundred bytes.
+const MAX_READ_BYTES: usize = 4096;
+/// The poll interval for a socket that no runtime can watch, because the process has no free
 /// descriptor.
-pub(crate) const UNWATCHED: Duration = Duration::from_millis(5);
+pub(crate) const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A socket in non-blocking mode.
-pub(crate) struct Wire {
+/// A non-blocking socket that any thread can read and write.
+pub(crate) struct SharedSocket {
     stream: Stream,
-    /// The users of the connection watch the socket themselves. They drive the connection when
-    /// something happens.
-    shared: AtomicBool,
+    /// The connection's readers watch the socket, so [`SocketIo`] no longer does.
+    is_shared: AtomicBool,
     /// Something may have arrived since the last read.
     readable: AtomicBool,
     /// Some bytes could not be written yet.
@@ -38,7 +37,7 @@ enum Stream {
     Unix(UnixStream),
 }
 
-impl Wire {
+impl SharedSocket {
     pub(crate) fn tcp(stream: TcpStream) -> Arc<Self> {
         Self::new(Stream::Tcp(stream))
     }
@@ -52,21 +51,21 @@ impl Wire {
     }
 
     fn new(stream: Stream) -> Arc<Self> {
-        Arc::new(Wire {
+        Arc::new(SharedSocket {
             stream,
-            shared: AtomicBool::new(false),
+            is_shared: AtomicBool::new(false),
             readable: AtomicBool::new(true),
             congested: AtomicBool::new(false),
             arrivals: AtomicU64::new(0),
         })
     }
 
-    /// Leaves it to the users of the connection to watch the socket from now on.
-    pub(crate) fn share(&self) {
-        self.shared.store(true, Ordering::Release);
+    /// Leaves it to the connection's readers to watch the socket from now on.
+    pub(crate) fn start_sharing(&self) {
+        self.is_shared.store(true, Ordering::Release);
     }
 
-    pub(crate) fn may_be_readable(&self) {
+    pub(crate) fn mark_readable(&self) {
         self.readable.store(true, Ordering::Relaxed);
     }
 
@@ -74,32 +73,32 @@ impl Wire {
         self.congested.swap(false, Ordering::Relaxed)
     }
 
-    /// Returns a number that grows with each arrival.
+    /// Returns a counter that grows each time a read returns data or an error.
     pub(crate) fn arrivals(&self) -> u64 {
         self.arrivals.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn socket(&self) -> BorrowedFd<'_> {
+    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         match &self.stream {
             Stream::Tcp(stream) => stream.as_fd(),
             Stream::Unix(stream) => stream.as_fd(),
         }
     }
 
-    /// Returns the socket, watched by the current runtime. It has its own descriptor, because a
+    /// Registers the socket with the current runtime. This duplicates the descriptor, because a
     /// runtime can watch each descriptor only once.
-    pub(crate) fn watched(&self) -> io::Result<AsyncFd<OwnedFd>> {
-        // This is deprecated for types with a descriptor that can change. The descriptor of an
-        // `OwnedFd` can't change. The replacement needs unsafe code, which this crate forbids.
+    pub(crate) fn register(&self) -> io::Result<AsyncFd<OwnedFd>> {
+        // `AsyncFd::new` is deprecated because some types can change their descriptor, but an
+        // `OwnedFd` can't. The replacement needs unsafe code, which this crate forbids.
         #[expect(deprecated)]
-        AsyncFd::new(self.socket().try_clone_to_owned()?)
+        AsyncFd::new(self.fd().try_clone_to_owned()?)
     }
 
     /// Waits until the socket accepts more bytes.
     pub(crate) async fn writable(&self) {
-        match self.watched() {
+        match self.register() {
             Ok(socket) => drop(socket.writable().await),
-            Err(_) => sleep(UNWATCHED).await,
+            Err(_) => sleep(FALLBACK_POLL_INTERVAL).await,
         }
     }
 
@@ -118,60 +117,60 @@ impl Wire {
     }
 }
 
-/// One end of a [`Wire`], as drivers need it. The runtime that opened the wire watches it until the
-/// wire is shared.
-pub(crate) struct End {
-    wire: Arc<Wire>,
-    watched: Option<AsyncFd<OwnedFd>>,
+/// Implements `AsyncRead` and `AsyncWrite` for a [`SharedSocket`]. The runtime that opened the
+/// socket watches it until [`SharedSocket::start_sharing`].
+pub(crate) struct SocketIo {
+    shared_socket: Arc<SharedSocket>,
+    registered: Option<AsyncFd<OwnedFd>>,
 }
 
-impl End {
-    pub(crate) fn new(wire: Arc<Wire>) -> io::Result<Self> {
-        Ok(End { watched: Some(wire.watched()?), wire })
+impl SocketIo {
+    pub(crate) fn new(shared_socket: Arc<SharedSocket>) -> io::Result<Self> {
+        Ok(SocketIo { registered: Some(shared_socket.register()?), shared_socket })
     }
 
-    /// Returns the watched socket, or `None` once the users watch it themselves.
-    fn watched(&mut self) -> Option<&AsyncFd<OwnedFd>> {
-        if self.wire.shared.load(Ordering::Acquire) {
-            self.watched = None;
+    /// Returns the registered socket, or `None` once the connection's readers watch it.
+    fn registered(&mut self) -> Option<&AsyncFd<OwnedFd>> {
+        if self.shared_socket.is_shared.load(Ordering::Acquire) {
+            self.registered = None;
         }
-        self.watched.as_ref()
+        self.registered.as_ref()
     }
 }
 
-impl AsyncRead for End {
+impl AsyncRead for SocketIo {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let wire = this.wire.clone();
-        let room = buffer.remaining().min(CHUNK);
+        let shared_socket = this.shared_socket.clone();
+        let capacity = buffer.remaining().min(MAX_READ_BYTES);
         loop {
-            let watched = this.watched();
-            if watched.is_none() && !wire.readable.load(Ordering::Relaxed) {
+            let registered = this.registered();
+            if registered.is_none() && !shared_socket.readable.load(Ordering::Relaxed) {
                 return Poll::Pending;
             }
-            match wire.read(buffer.initialize_unfilled_to(room)) {
+            match shared_socket.read(buffer.initialize_unfilled_to(capacity)) {
                 Ok(count) => {
-                    // A read that leaves room has taken everything. Only the end of the stream
-                    // stays readable, so that the next read finds it again.
-                    if count > 0 && count < room {
-                        wire.readable.store(false, Ordering::Relaxed);
+                    // A short read has drained the socket. The end of the stream stays readable, so
+                    // that the next read finds it again.
+                    if count > 0 && count < capacity {
+                        shared_socket.readable.store(false, Ordering::Relaxed);
                     }
                     buffer.advance(count);
-                    wire.arrivals.fetch_add(1, Ordering::Relaxed);
+                    shared_socket.arrivals.fetch_add(1, Ordering::Relaxed);
                     return Poll::Ready(Ok(()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    wire.readable.store(false, Ordering::Relaxed);
-                    let Some(watched) = watched else { return Poll::Pending };
-                    ready!(watched.poll_read_ready(cx))?.clear_ready();
+                    shared_socket.readable.store(false, Ordering::Relaxed);
+                    let Some(registered) = registered else { return Poll::Pending };
+                    ready!(registered.poll_read_ready(cx))?.clear_ready();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    wire.arrivals.fetch_add(1, Ordering::Relaxed);
+                    shared_socket.arrivals.fetch_add(1, Ordering::Relaxed);
                     return Poll::Ready(Err(error));
                 }
             }
@@ -179,7 +178,7 @@ impl AsyncRead for End {
     }
 }
 
-impl AsyncWrite for End {
+impl AsyncWrite for SocketIo {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -187,14 +186,16 @@ impl AsyncWrite for End {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         loop {
-            match this.wire.write(bytes) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => match this.watched() {
-                    Some(watched) => ready!(watched.poll_write_ready(cx))?.clear_ready(),
-                    None => {
-                        this.wire.congested.store(true, Ordering::Relaxed);
-                        return Poll::Pending;
+            match this.shared_socket.write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    match this.registered() {
+                        Some(registered) => ready!(registered.poll_write_ready(cx))?.clear_ready(),
+                        None => {
+                            this.shared_socket.congested.store(true, Ordering::Relaxed);
+                            return Poll::Pending;
+                        }
                     }
-                },
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 written => return Poll::Ready(written),
             }
