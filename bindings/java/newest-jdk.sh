@@ -23,4 +23,4 @@ if [[ $newest == java ]]; then
 fi
 echo "once more, on JDK $(version "$newest")"
 exec "$@" -Djvm="$newest" -Dsurefire.reportNameSuffix="jdk$(version "$newest")" \
-    -Dtest='!ConformanceTest,!StressTest#g1*,!StressTest#g7Cancelled*,!StressTest#memory*' -Dsurefire.failIfNoSpecifiedTests=false
+    -Dtest='!ConformanceTest,!StressTest#g1*,!StressTest#g7Random*,!StressTest#memory*' -Dsurefire.failIfNoSpecifiedTests=false

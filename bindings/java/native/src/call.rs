@@ -1,6 +1,6 @@
-//! Runs operations of the core. The calling thread waits for the result, but only for a moment. If
+//! Runs operations of the core. The calling thread waits for the result, but only briefly. If
 //! the operation takes longer, it continues in the runtime. Its result is then queued for Java
-//! under the call's ticket.
+//! under the call's id.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -21,29 +21,29 @@ use jni::{Env, EnvUnowned};
 
 use crate::completions;
 
-/// The status of a call, which is the first of the two numbers of an answer.
-const LATER: jlong = -1;
-const DONE: jlong = 0;
+/// The status of a call, which is the first of the two numbers of a reply.
+const PENDING: jlong = -1;
+const SUCCEEDED: jlong = 0;
 const FAILED: jlong = 1;
 
 /// Completes when Java does not want the result any more.
 pub(crate) type Cancelled = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The result of an operation, in a form that Java can read.
-pub(crate) struct Done {
+pub(crate) struct Reply {
     pub(crate) status: jlong,
     pub(crate) number: jlong,
     pub(crate) details: Option<Vec<u8>>,
 }
 
-impl From<Result<Value>> for Done {
+impl From<Result<Value>> for Reply {
     fn from(outcome: Result<Value>) -> Self {
-        outcome.and_then(Done::of).unwrap_or_else(Done::failed)
+        outcome.and_then(Reply::of).unwrap_or_else(Reply::failed)
     }
 }
 
-impl Done {
-    fn of(value: Value) -> Result<Done> {
+impl Reply {
+    fn of(value: Value) -> Result<Reply> {
         let (number, details) = match value {
             Value::Nothing => (0, None),
             Value::Flag(flag) => (flag.into(), None),
@@ -51,11 +51,11 @@ impl Done {
             Value::Lease(lease) => (handle(Arc::new(lease))?, None),
             Value::Json(json) => (0, Some(json.into_bytes())),
         };
-        Ok(Done { status: DONE, number, details })
+        Ok(Reply { status: SUCCEEDED, number, details })
     }
 
-    fn failed(error: Error) -> Done {
-        Done { status: FAILED, number: 0, details: Some(error.to_json().into_bytes()) }
+    fn failed(error: Error) -> Reply {
+        Reply { status: FAILED, number: 0, details: Some(error.to_json().into_bytes()) }
     }
 }
 
@@ -69,14 +69,14 @@ pub(crate) fn get<T: Handled>(handle: jlong) -> Result<Arc<T>> {
     handles::get(handle as u64)
 }
 
-static UNDER_WAY: Mutex<BTreeMap<jlong, Cancel>> = Mutex::new(BTreeMap::new());
+static PENDING_CALLS: Mutex<BTreeMap<jlong, Cancel>> = Mutex::new(BTreeMap::new());
 
 /// Begins an operation. When the future that `work` gets completes, the operation must end soon by
 /// itself. `out` has the nanoseconds for which the calling thread may block.
 pub(crate) fn begin<'l, F, W, T>(
     env: &mut EnvUnowned<'l>,
     out: &JLongArray<'l>,
-    ticket: jlong,
+    call_id: jlong,
     work: F,
 ) -> JByteArray<'l>
 where
@@ -85,54 +85,56 @@ where
     T: Into<Value>,
 {
     env.with_env(|env| {
-        let mut moment = [0];
-        out.get_region(env, 0, &mut moment)?;
-        let moment = Duration::from_nanos(moment[0].try_into().unwrap_or(0));
+        let mut max_wait = [0];
+        out.get_region(env, 0, &mut max_wait)?;
+        let max_wait = Duration::from_nanos(max_wait[0].try_into().unwrap_or(0));
         let cancel = Cancel::default();
         let cancelled = Box::pin(cancel.cancelled());
-        let done = match panic::catch(|| work(env, cancelled)) {
-            Ok(work) => start(ticket, cancel, moment, operation::work(work)),
-            Err(error) => Some(Done::failed(error)),
+        let reply = match panic::catch(|| work(env, cancelled)) {
+            Ok(work) => start(call_id, cancel, max_wait, operation::work(work)),
+            Err(error) => Some(Reply::failed(error)),
         };
-        answer(env, out, done)
+        write_reply(env, out, reply)
     })
     .resolve::<ThrowRuntimeExAndDefault>()
 }
 
-/// Answers a call with a number that needs no waiting.
-pub(crate) fn at_once<'l>(
+/// Runs a call that never waits, and returns a number to Java.
+pub(crate) fn run_sync<'l>(
     env: &mut EnvUnowned<'l>,
     out: &JLongArray<'l>,
     work: impl FnOnce(&mut Env<'l>) -> Result<jlong>,
 ) -> JByteArray<'l> {
-    known(env, out, |env| Ok(Done { status: DONE, number: work(env)?, details: None }))
+    run_sync_reply(env, out, |env| {
+        Ok(Reply { status: SUCCEEDED, number: work(env)?, details: None })
+    })
 }
 
-/// Answers a call with a text that needs no waiting.
-pub(crate) fn text_at_once<'l>(
+/// Runs a call that never waits, and returns a text to Java.
+pub(crate) fn run_sync_text<'l>(
     env: &mut EnvUnowned<'l>,
     out: &JLongArray<'l>,
     work: impl FnOnce(&mut Env<'l>) -> Result<String>,
 ) -> JByteArray<'l> {
-    known(env, out, |env| {
-        Ok(Done { status: DONE, number: 0, details: Some(work(env)?.into_bytes()) })
+    run_sync_reply(env, out, |env| {
+        Ok(Reply { status: SUCCEEDED, number: 0, details: Some(work(env)?.into_bytes()) })
     })
 }
 
-fn known<'l>(
+fn run_sync_reply<'l>(
     env: &mut EnvUnowned<'l>,
     out: &JLongArray<'l>,
-    work: impl FnOnce(&mut Env<'l>) -> Result<Done>,
+    work: impl FnOnce(&mut Env<'l>) -> Result<Reply>,
 ) -> JByteArray<'l> {
     env.with_env(|env| {
-        let done = panic::catch(|| work(env)).unwrap_or_else(Done::failed);
-        answer(env, out, Some(done))
+        let reply = panic::catch(|| work(env)).unwrap_or_else(Reply::failed);
+        write_reply(env, out, Some(reply))
     })
     .resolve::<ThrowRuntimeExAndDefault>()
 }
 
 /// Runs an operation, and drops it when Java no longer wants its result.
-pub(crate) async fn unless<T>(
+pub(crate) async fn cancellable<T>(
     cancelled: Cancelled,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
@@ -142,40 +144,40 @@ pub(crate) async fn unless<T>(
     }
 }
 
-fn start(ticket: jlong, cancel: Cancel, moment: Duration, mut work: Work) -> Option<Done> {
+fn start(call_id: jlong, cancel: Cancel, max_wait: Duration, mut work: Work) -> Option<Reply> {
     let runtime = match Runtime::current() {
         Ok(runtime) => runtime,
-        Err(closed) => return Some(Done::failed(closed)),
+        Err(closed) => return Some(Reply::failed(closed)),
     };
     // An uncontended acquire or release ends here. It then doesn't need the engine's thread or the
     // Java thread that fetches results.
-    if let Some(outcome) = runtime.block_on_for(moment, work.as_mut()) {
+    if let Some(outcome) = runtime.block_on_for(max_wait, work.as_mut()) {
         return Some(outcome.into());
     }
-    under_way(|calls| calls.insert(ticket, cancel));
+    with_pending_calls(|calls| calls.insert(call_id, cancel));
     let ended = move |outcome: Result<Value>| {
-        under_way(|calls| calls.remove(&ticket));
-        completions::push(ticket, outcome.into());
+        with_pending_calls(|calls| calls.remove(&call_id));
+        completions::push(call_id, outcome.into());
     };
-    operation::start(work, ended).err().map(Done::failed)
+    operation::start(work, ended).err().map(Reply::failed)
 }
 
-fn under_way<T>(change: impl FnOnce(&mut BTreeMap<jlong, Cancel>) -> T) -> T {
-    change(&mut UNDER_WAY.lock().unwrap_or_else(PoisonError::into_inner))
+fn with_pending_calls<T>(change: impl FnOnce(&mut BTreeMap<jlong, Cancel>) -> T) -> T {
+    change(&mut PENDING_CALLS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Writes the status and the number into `out`, and returns the details.
-fn answer<'l>(
+fn write_reply<'l>(
     env: &mut Env<'l>,
     out: &JLongArray<'l>,
-    done: Option<Done>,
+    reply: Option<Reply>,
 ) -> jni::errors::Result<JByteArray<'l>> {
-    let Some(done) = done else {
-        out.set_region(env, 0, &[LATER, 0])?;
+    let Some(reply) = reply else {
+        out.set_region(env, 0, &[PENDING, 0])?;
         return Ok(JByteArray::default());
     };
-    out.set_region(env, 0, &[done.status, done.number])?;
-    match done.details {
+    out.set_region(env, 0, &[reply.status, reply.number])?;
+    match reply.details {
         Some(details) => env.byte_array_from_slice(&details),
         None => Ok(JByteArray::default()),
     }
@@ -186,9 +188,9 @@ fn answer<'l>(
 extern "system" fn Java_dev_fencelock_Native_cancel(
     _: EnvUnowned<'_>,
     _: JClass<'_>,
-    ticket: jlong,
+    call_id: jlong,
 ) {
-    if let Some(cancel) = under_way(|calls| calls.get(&ticket).cloned()) {
+    if let Some(cancel) = with_pending_calls(|calls| calls.get(&call_id).cloned()) {
         cancel.cancel();
     }
 }

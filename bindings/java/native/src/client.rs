@@ -1,4 +1,4 @@
-//! A client.
+//! The native methods of `Fencelock`.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use jni::objects::{JByteArray, JClass, JLongArray, JObjectArray};
 use jni::sys::{jint, jlong};
 
 use crate::bytes;
-use crate::call::{at_once, begin, get, handle, unless};
+use crate::call::{begin, cancellable, get, handle, run_sync};
 
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_connect<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     url: JByteArray<'l>,
     times: JLongArray<'l>,
     texts: JObjectArray<'l, JByteArray<'l>>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |env, cancelled| {
+    begin(&mut env, &out, call_id, |env, cancelled| {
         let url = bytes::maybe_text(env, &url)?;
         let mut options = ClientOptions::new().language("java");
         let names = [("connect_timeout", CLIENT_TIMEOUT), ("request_timeout", CLIENT_TIMEOUT)];
@@ -38,7 +38,7 @@ extern "system" fn Java_dev_fencelock_Native_connect<'l>(
         for option in bytes::texts(env, &texts)?.chunks(2) {
             options = options.set(&option[0], &option[1])?;
         }
-        Ok(unless(cancelled, OpenClient::connect(url, options)))
+        Ok(cancellable(cancelled, OpenClient::connect(url, options)))
     })
 }
 
@@ -56,7 +56,7 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
     group: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    at_once(&mut env, &out, |env| {
+    run_sync(&mut env, &out, |env| {
         let names = bytes::texts(env, &names)?;
         let allowed = [
             ("timeout", WAIT),
@@ -91,14 +91,14 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
 extern "system" fn Java_dev_fencelock_Native_inspect<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     name: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |env, cancelled| {
+    begin(&mut env, &out, call_id, |env, cancelled| {
         let name = bytes::text(env, &name, "name")?;
-        Ok(unless(cancelled, get::<OpenClient>(handle)?.inspect(name)))
+        Ok(cancellable(cancelled, get::<OpenClient>(handle)?.inspect(name)))
     })
 }
 
@@ -106,12 +106,12 @@ extern "system" fn Java_dev_fencelock_Native_inspect<'l>(
 extern "system" fn Java_dev_fencelock_Native_list<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |_, cancelled| {
-        Ok(unless(cancelled, get::<OpenClient>(handle)?.list()))
+    begin(&mut env, &out, call_id, |_, cancelled| {
+        Ok(cancellable(cancelled, get::<OpenClient>(handle)?.list()))
     })
 }
 
@@ -119,12 +119,12 @@ extern "system" fn Java_dev_fencelock_Native_list<'l>(
 extern "system" fn Java_dev_fencelock_Native_guarantees<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |_, cancelled| {
-        Ok(unless(cancelled, get::<OpenClient>(handle)?.guarantees()))
+    begin(&mut env, &out, call_id, |_, cancelled| {
+        Ok(cancellable(cancelled, get::<OpenClient>(handle)?.guarantees()))
     })
 }
 
@@ -145,14 +145,14 @@ extern "system" fn Java_dev_fencelock_Native_stats<'l>(
 extern "system" fn Java_dev_fencelock_Native_forceRelease<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     name: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |env, cancelled| {
+    begin(&mut env, &out, call_id, |env, cancelled| {
         let name = bytes::text(env, &name, "name")?;
-        Ok(unless(cancelled, get::<OpenClient>(handle)?.force_release(name)))
+        Ok(cancellable(cancelled, get::<OpenClient>(handle)?.force_release(name)))
     })
 }
 
@@ -160,11 +160,11 @@ extern "system" fn Java_dev_fencelock_Native_forceRelease<'l>(
 extern "system" fn Java_dev_fencelock_Native_close<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |_, _| Ok(get::<OpenClient>(handle)?.close()))
+    begin(&mut env, &out, call_id, |_, _| Ok(get::<OpenClient>(handle)?.close()))
 }
 
 /// Frees the handle when Java no longer refers to the client. The client's leases keep it alive.

@@ -9,19 +9,19 @@ use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray, JObjectArray};
 use jni::sys::{jint, jlong};
 
-use crate::call::Done;
+use crate::call::Reply;
 
-/// The ticket of a log message. The status of such an entry is the severity.
-const LOG: jlong = 0;
+/// The call id that marks a log message. The status of such an entry is the severity.
+const LOG_CALL_ID: jlong = 0;
 
-static QUEUE: Mutex<VecDeque<(jlong, Done)>> = Mutex::new(VecDeque::new());
-static FILLED: Condvar = Condvar::new();
+static QUEUE: Mutex<VecDeque<(jlong, Reply)>> = Mutex::new(VecDeque::new());
+static NOT_EMPTY: Condvar = Condvar::new();
 
-pub(crate) fn push(ticket: jlong, done: Done) {
+pub(crate) fn push(call_id: jlong, reply: Reply) {
     let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
-    queue.push_back((ticket, done));
+    queue.push_back((call_id, reply));
     drop(queue);
-    FILLED.notify_one();
+    NOT_EMPTY.notify_one();
 }
 
 /// Queues a log message. This runs on the log's own thread.
@@ -30,7 +30,7 @@ pub(crate) fn log(severity: Severity, message: &str) {
         Severity::Warning => 0,
         Severity::Error => 1,
     };
-    push(LOG, Done { status, number: 0, details: Some(message.as_bytes().to_vec()) });
+    push(LOG_CALL_ID, Reply { status, number: 0, details: Some(message.as_bytes().to_vec()) });
 }
 
 /// Waits for results and writes as many as fit. Each one has three numbers in `numbers`, and its
@@ -43,17 +43,17 @@ extern "system" fn Java_dev_fencelock_Native_take<'l>(
     details: JObjectArray<'l, JByteArray<'l>>,
 ) -> jint {
     env.with_env(|env| {
-        let room = details.len(env)?;
+        let capacity = details.len(env)?;
         let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
         while queue.is_empty() {
-            queue = FILLED.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            queue = NOT_EMPTY.wait(queue).unwrap_or_else(PoisonError::into_inner);
         }
-        let count = queue.len().min(room);
+        let count = queue.len().min(capacity);
         let taken: Vec<_> = queue.drain(..count).collect();
         drop(queue);
-        for (index, (ticket, done)) in taken.into_iter().enumerate() {
-            numbers.set_region(env, index as i32 * 3, &[ticket, done.status, done.number])?;
-            if let Some(bytes) = done.details {
+        for (index, (call_id, reply)) in taken.into_iter().enumerate() {
+            numbers.set_region(env, index as i32 * 3, &[call_id, reply.status, reply.number])?;
+            if let Some(bytes) = reply.details {
                 let bytes = env.byte_array_from_slice(&bytes)?;
                 details.set_element(env, index, &bytes)?;
                 // The JVM only guarantees room for a few local references in one call, and there

@@ -8,10 +8,10 @@ use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::{jint, jlong};
 
 use crate::bytes;
-use crate::call::text_at_once;
+use crate::call::run_sync_text;
 
 #[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_fenceRefused<'l>(
+extern "system" fn Java_dev_fencelock_Native_fenceConstraint<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
 ) -> JByteArray<'l> {
@@ -26,7 +26,7 @@ extern "system" fn Java_dev_fencelock_Native_fenceTable<'l>(
     database: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    text_at_once(&mut env, &out, |env| {
+    run_sync_text(&mut env, &out, |env| {
         let database = bytes::text(env, &database, "database")?.parse::<Dialect>()?;
         Ok(database.create_table().to_owned())
     })
@@ -41,7 +41,7 @@ extern "system" fn Java_dev_fencelock_Native_fenceSql<'l>(
     nanos: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    text_at_once(&mut env, &out, |env| {
+    run_sync_text(&mut env, &out, |env| {
         let database = bytes::text(env, &database, "database")?.parse::<Dialect>()?;
         Ok(database.fence_sql(bytes::time(seconds, nanos, "timeout", WAIT)?))
     })

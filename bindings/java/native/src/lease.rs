@@ -1,4 +1,4 @@
-//! A lease.
+//! The native methods of `NativeLease`.
 
 use fencelock::{Error, ErrorKind};
 use fencelock_shared::handles::{self, Handled};
@@ -9,7 +9,7 @@ use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::jlong;
 
-use crate::call::{at_once, begin, get, unless};
+use crate::call::{begin, cancellable, get, run_sync};
 
 /// Writes the token of each name, in the order of the names.
 #[unsafe(no_mangle)]
@@ -93,7 +93,7 @@ extern "system" fn Java_dev_fencelock_Native_check<'l>(
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    at_once(&mut env, &out, |_| {
+    run_sync(&mut env, &out, |_| {
         get::<Lease>(handle)?.check()?;
         Ok(0)
     })
@@ -107,7 +107,7 @@ extern "system" fn Java_dev_fencelock_Native_checkLeaseForTransaction<'l>(
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    at_once(&mut env, &out, |_| {
+    run_sync(&mut env, &out, |_| {
         get::<Lease>(handle)?.check_transaction()?;
         Ok(0)
     })
@@ -117,12 +117,12 @@ extern "system" fn Java_dev_fencelock_Native_checkLeaseForTransaction<'l>(
 extern "system" fn Java_dev_fencelock_Native_renew<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |_, cancelled| {
-        Ok(unless(cancelled, get::<Lease>(handle)?.renew(None)))
+    begin(&mut env, &out, call_id, |_, cancelled| {
+        Ok(cancellable(cancelled, get::<Lease>(handle)?.renew(None)))
     })
 }
 
@@ -131,11 +131,11 @@ extern "system" fn Java_dev_fencelock_Native_renew<'l>(
 extern "system" fn Java_dev_fencelock_Native_release<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |_, _| Ok(get::<Lease>(handle)?.release()))
+    begin(&mut env, &out, call_id, |_, _| Ok(get::<Lease>(handle)?.release()))
 }
 
 /// Waits for the end of the lease. The call succeeds if the lease was lost, and is cancelled if it
@@ -144,13 +144,13 @@ extern "system" fn Java_dev_fencelock_Native_release<'l>(
 extern "system" fn Java_dev_fencelock_Native_watch<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |_, cancelled| {
+    begin(&mut env, &out, call_id, |_, cancelled| {
         let watch = get::<Lease>(handle)?.watch();
-        Ok(unless(cancelled, async move {
+        Ok(cancellable(cancelled, async move {
             if lost_within(watch, None).await? {
                 return Ok(());
             }

@@ -1,5 +1,5 @@
 //! The native library of the Java package. It translates types, errors and cancellation between
-//! Java and the core, and makes no decisions. The public classes are written in Java (`java/`).
+//! Java and the core, and makes no decisions. The public classes are written in Java (`../fencelock`).
 //!
 //! It looks up no class and calls no method of Java, because class loaders in fat jars are
 //! unpredictable. None of its threads is ever attached to the JVM, because an attached thread would
@@ -74,11 +74,11 @@ extern "system" fn Java_dev_fencelock_Native_openHandles(
 extern "system" fn Java_dev_fencelock_Native_panicForTest<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     later: bool,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin::<_, _, ()>(&mut env, &out, ticket, |_, cancelled| {
+    begin::<_, _, ()>(&mut env, &out, call_id, |_, cancelled| {
         if !later {
             panic!("asked for by a test");
         }

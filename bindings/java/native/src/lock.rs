@@ -1,4 +1,4 @@
-//! A lock.
+//! The native methods of `NamedLock`.
 
 use fencelock::{Caller, Result};
 use fencelock_shared::duration::WAIT;
@@ -8,7 +8,7 @@ use jni::sys::{jint, jlong};
 use jni::{Env, EnvUnowned};
 
 use crate::bytes;
-use crate::call::{at_once, begin, get, unless};
+use crate::call::{begin, cancellable, get, run_sync};
 
 /// Fails if the time is not allowed as a timeout.
 #[unsafe(no_mangle)]
@@ -19,7 +19,7 @@ extern "system" fn Java_dev_fencelock_Native_checkTimeout<'l>(
     nanos: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    at_once(&mut env, &out, |_| {
+    run_sync(&mut env, &out, |_| {
         fencelock::check_timeout(bytes::time(seconds, nanos, "timeout", WAIT)?)?;
         Ok(0)
     })
@@ -29,7 +29,7 @@ extern "system" fn Java_dev_fencelock_Native_checkTimeout<'l>(
 extern "system" fn Java_dev_fencelock_Native_acquire<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     thread: jlong,
     trace: JByteArray<'l>,
@@ -37,7 +37,7 @@ extern "system" fn Java_dev_fencelock_Native_acquire<'l>(
     nanos: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |env, cancelled| {
+    begin(&mut env, &out, call_id, |env, cancelled| {
         let caller = caller(env, thread, &trace)?;
         let lock = get::<Lock>(handle)?;
         let timeout = bytes::time(seconds, nanos, "timeout", WAIT)?;
@@ -50,15 +50,15 @@ extern "system" fn Java_dev_fencelock_Native_acquire<'l>(
 extern "system" fn Java_dev_fencelock_Native_tryAcquire<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
-    ticket: jlong,
+    call_id: jlong,
     handle: jlong,
     thread: jlong,
     trace: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, ticket, |env, cancelled| {
+    begin(&mut env, &out, call_id, |env, cancelled| {
         let caller = caller(env, thread, &trace)?;
-        Ok(unless(cancelled, get::<Lock>(handle)?.try_acquire(caller)))
+        Ok(cancellable(cancelled, get::<Lock>(handle)?.try_acquire(caller)))
     })
 }
 
@@ -76,7 +76,7 @@ extern "system" fn Java_dev_fencelock_Native_checkLockForTransaction<'l>(
     handle: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    at_once(&mut env, &out, |_| {
+    run_sync(&mut env, &out, |_| {
         get::<Lock>(handle)?.check_transaction()?;
         Ok(0)
     })

@@ -16,8 +16,8 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 
 /**
- * Runs native operations. They start on the calling thread, which waits in native code only for a
- * moment, and then in Java.
+ * Runs native operations. They start on the calling thread, which waits in native code for up to
+ * a millisecond, and then in Java.
  *
  * <p>A wait inside native code would ignore {@link Thread#interrupt}, and would pin the carrier of
  * a virtual thread. No thread of the library is ever attached to the JVM. Instead, one daemon
@@ -31,16 +31,16 @@ final class Call {
      */
     @FunctionalInterface
     interface Start {
-        byte[] start(long ticket, long[] out);
+        byte[] start(long callId, long[] out);
     }
 
     /**
      * An operation and its result. The object is allocated before the operation starts, so the end
      * needs no memory. Otherwise an acquired lock might never reach its caller.
      */
-    static class Answer {
-        private final Long ticket = TICKETS.incrementAndGet();
-        private volatile long status = LATER;
+    static class Reply {
+        private final Long callId = CALL_IDS.incrementAndGet();
+        private volatile long status = PENDING;
         private long value;
         private byte[] details;
 
@@ -52,18 +52,18 @@ final class Call {
             return details;
         }
 
-        boolean hasEnded() {
-            return status != LATER;
+        boolean isDone() {
+            return status != PENDING;
         }
 
         boolean hasFailed() {
             return status == FAILED;
         }
 
-        /** Returns this answer, unless the operation failed. */
-        Answer orThrow() {
+        /** Returns this reply, unless the operation failed. */
+        Reply orThrow() {
             if (status == FAILED && details == null) {
-                throw noRoom();
+                throw outOfMemory();
             }
             if (status == FAILED) {
                 throw Errors.from(details);
@@ -71,68 +71,68 @@ final class Call {
             return this;
         }
 
-        private void fill(long how, long number, byte[] text) {
-            value = number;
-            details = text;
-            status = how;
+        private void complete(long newStatus, long newValue, byte[] bytes) {
+            value = newValue;
+            details = bytes;
+            status = newStatus;
         }
 
         void cancel() {
-            Native.cancel(ticket);
+            Native.cancel(callId);
         }
 
         /** Wakes the caller, if the operation did not end at once. Calling this twice is fine. */
-        void arrived() {}
+        void onReply() {}
 
         /** Starts the operation, and returns true if it ended at once. */
-        final boolean begin(Start start, long moment) {
-            long[] out = {moment, 0};
-            // The operation may end before `start` returns, so the answer must be in the map
+        final boolean begin(Start start, long nativeWaitNanos) {
+            long[] out = {nativeWaitNanos, 0};
+            // The operation may end before `start` returns, so the reply must be in the map
             // already.
-            WAITING.put(ticket, this);
-            byte[] text;
+            PENDING_CALLS.put(callId, this);
+            byte[] bytes;
             try {
-                text = start.start(ticket, out);
+                bytes = start.start(callId, out);
             } catch (RuntimeException | OutOfMemoryError e) {
                 // Native code throws only if it can't allocate the details.
-                forget(ticket);
-                throw noRoom();
+                unregister(callId);
+                throw outOfMemory();
             }
-            if (out[0] == LATER) {
+            if (out[0] == PENDING) {
                 return false;
             }
-            forget(ticket);
-            fill(out[0], out[1], text);
+            unregister(callId);
+            complete(out[0], out[1], bytes);
             return true;
         }
     }
 
-    private static final long LATER = -1;
+    private static final long PENDING = -1;
     private static final long FAILED = 1;
 
-    /** The ticket of a log message. */
-    private static final long LOG = 0;
+    /** The call id that marks a log message. */
+    private static final long LOG_CALL_ID = 0;
 
-    private static final long NO_TICKET = -1;
+    private static final long NO_CALL_ID = -1;
 
     /**
-     * The nanoseconds for which a thread waits in native code. A nearby server answers within this
-     * time, and its answer then needs no other thread. An interrupt is noticed up to this much
+     * The nanoseconds for which a thread waits in native code. A nearby server replies within this
+     * time, and its reply then needs no other thread. An interrupt is noticed up to this much
      * later.
      */
-    private static final long MOMENT = 1_000_000;
+    private static final long MAX_NATIVE_WAIT_NANOS = 1_000_000;
 
     /** {@code Thread.isVirtual}; null before Java 21. */
     private static final MethodHandle IS_VIRTUAL = isVirtual();
 
-    private static final ConcurrentHashMap<Long, Answer> WAITING = new ConcurrentHashMap<>();
-    private static final AtomicLong TICKETS = new AtomicLong();
+    private static final ConcurrentHashMap<Long, Reply> PENDING_CALLS = new ConcurrentHashMap<>();
+    private static final AtomicLong CALL_IDS = new AtomicLong();
 
     /**
      * Completes the users' futures. Their callbacks may block or take long, and would delay all
      * other results on the thread that fetches them.
      */
-    private static final ThreadPoolExecutor CALLBACKS =
+    private static final ThreadPoolExecutor CALLBACK_POOL =
             new ThreadPoolExecutor(
                     0,
                     Integer.MAX_VALUE,
@@ -153,37 +153,38 @@ final class Call {
         try {
             return MethodHandles.publicLookup()
                     .findVirtual(Thread.class, "isVirtual", MethodType.methodType(boolean.class));
-        } catch (ReflectiveOperationException older) {
+        } catch (ReflectiveOperationException beforeJava21) {
             return null;
         }
     }
 
     /** Returns the nanoseconds for which this thread may wait in native code. */
-    static long moment() {
+    static long nativeWaitNanos() {
         try {
-            Thread us = Thread.currentThread();
-            return IS_VIRTUAL != null && (boolean) IS_VIRTUAL.invokeExact(us) ? 0 : MOMENT;
+            Thread current = Thread.currentThread();
+            boolean virtual = IS_VIRTUAL != null && (boolean) IS_VIRTUAL.invokeExact(current);
+            return virtual ? 0 : MAX_NATIVE_WAIT_NANOS;
         } catch (Throwable e) {
-            // A method handle allocates at some calls, which can fail. Every thread may wait in Java.
+            // A method handle allocates at some calls, which can fail. Waiting in Java always works.
             return 0;
         }
     }
 
     /** Makes a call that never waits. */
-    static Answer now(Start start) {
+    static Reply now(Start start) {
         long[] out = new long[2];
-        Answer answer = new Answer();
+        Reply reply = new Reply();
         byte[] details = start.start(0, out);
-        answer.fill(out[0], out[1], details);
-        return answer.orThrow();
+        reply.complete(out[0], out[1], details);
+        return reply.orThrow();
     }
 
     /**
      * Makes the call and waits for its end. An interrupt doesn't end the wait, but this sets the
      * interrupt flag afterwards.
      */
-    static Answer await(Start start) {
-        Blocked call = new Blocked();
+    static Reply await(Start start) {
+        BlockingCall call = new BlockingCall();
         call.run(start, false);
         if (call.interrupted) {
             call.thread.interrupt();
@@ -195,11 +196,11 @@ final class Call {
      * Makes the call and waits for its end. An interrupt cancels the call. If the call succeeds
      * anyway, this returns its result and sets the interrupt flag.
      */
-    static Answer awaitInterruptibly(Start start) throws InterruptedException {
+    static Reply awaitInterruptibly(Start start) throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        Blocked call = new Blocked();
+        BlockingCall call = new BlockingCall();
         call.run(start, true);
         if (call.interrupted) {
             if (call.hasFailed() && Errors.from(call.details()) instanceof CancelledException) {
@@ -213,7 +214,7 @@ final class Call {
     /**
      * Does the same as {@link #awaitInterruptibly}, for methods that declare no checked exception.
      */
-    static Answer awaitOrCancel(Start start) {
+    static Reply awaitOrCancel(Start start) {
         try {
             return awaitInterruptibly(start);
         } catch (InterruptedException e) {
@@ -226,11 +227,11 @@ final class Call {
 
     /**
      * Makes the call in the background. If the future is cancelled or reaches a timeout of its own,
-     * the call is cancelled. If the call returns a value anyway, {@code unwanted} gets the value.
+     * the call is cancelled. If the call returns a value anyway, {@code discard} gets the value.
      */
     static <T> CompletableFuture<T> async(
-            Start start, Function<Answer, T> decode, Consumer<T> unwanted) {
-        Background<T> call = new Background<>(decode, unwanted);
+            Start start, Function<Reply, T> decode, Consumer<T> discard) {
+        AsyncCall<T> call = new AsyncCall<>(decode, discard);
         if (call.begin(start, 0)) {
             call.run();
         }
@@ -238,23 +239,23 @@ final class Call {
     }
 
     /** A call that completes a future. */
-    private static final class Background<T> extends Answer implements Runnable {
+    private static final class AsyncCall<T> extends Reply implements Runnable {
         private final CompletableFuture<T> future = new CompletableFuture<>();
-        private final Function<Answer, T> decode;
-        private final Consumer<T> unwanted;
-        private boolean arrived;
+        private final Function<Reply, T> decode;
+        private final Consumer<T> discard;
+        private boolean scheduled;
 
-        Background(Function<Answer, T> decode, Consumer<T> unwanted) {
+        AsyncCall(Function<Reply, T> decode, Consumer<T> discard) {
             this.decode = decode;
-            this.unwanted = unwanted;
+            this.discard = discard;
             future.whenComplete((value, error) -> cancel());
         }
 
         @Override
-        void arrived() {
-            if (!arrived) {
-                arrived = true;
-                Call.run(this);
+        void onReply() {
+            if (!scheduled) {
+                scheduled = true;
+                Call.runCallback(this);
             }
         }
 
@@ -268,7 +269,7 @@ final class Call {
                 return;
             }
             if (!future.complete(value)) {
-                unwanted.accept(value);
+                discard.accept(value);
             }
         }
 
@@ -277,21 +278,21 @@ final class Call {
                 try {
                     future.completeExceptionally(error);
                     return;
-                } catch (OutOfMemoryError passing) {
-                    pause();
+                } catch (OutOfMemoryError temporary) {
+                    waitForMemory();
                 }
             }
         }
     }
 
-    /** A thread that waits. */
-    private static final class Blocked extends Answer {
+    /** A call that blocks its thread. */
+    private static final class BlockingCall extends Reply {
         private final Thread thread = Thread.currentThread();
         private boolean interrupted;
 
         void run(Start start, boolean cancelOnInterrupt) {
-            begin(start, moment());
-            while (!hasEnded()) {
+            begin(start, nativeWaitNanos());
+            while (!isDone()) {
                 LockSupport.park(this);
                 if (Thread.interrupted()) {
                     interrupted = true;
@@ -303,78 +304,78 @@ final class Call {
         }
 
         @Override
-        void arrived() {
+        void onReply() {
             LockSupport.unpark(thread);
         }
     }
 
-    static void startDelivery() {
-        daemon(Call::deliver, "fencelock").start();
+    static void startDispatcher() {
+        daemon(Call::dispatchReplies, "fencelock").start();
     }
 
     /**
      * Delivers the results of calls, one after the other. If memory runs out, this thread waits and
      * then continues.
      */
-    private static void deliver() {
+    private static void dispatchReplies() {
         // Takes one result at a time. If memory ran out for the details of one result, native code
         // would lose the others.
         long[] numbers = new long[3];
         byte[][] details = new byte[1][];
         while (true) {
-            numbers[0] = NO_TICKET;
+            numbers[0] = NO_CALL_ID;
             details[0] = null;
             try {
                 Native.take(numbers, details);
             } catch (Throwable e) {
                 // If native code has taken a result, its numbers have been written.
                 numbers[1] = FAILED;
-                pause();
+                waitForMemory();
             }
-            while (numbers[0] != NO_TICKET) {
+            while (numbers[0] != NO_CALL_ID) {
                 try {
-                    handOver(numbers, details[0]);
-                    numbers[0] = NO_TICKET;
-                } catch (OutOfMemoryError passing) {
-                    pause();
+                    dispatch(numbers, details[0]);
+                    numbers[0] = NO_CALL_ID;
+                } catch (OutOfMemoryError temporary) {
+                    waitForMemory();
                 } catch (Throwable e) {
                     // The user's logger may throw an exception.
-                    numbers[0] = NO_TICKET;
+                    numbers[0] = NO_CALL_ID;
                 }
             }
         }
     }
 
-    private static void handOver(long[] numbers, byte[] details) {
+    private static void dispatch(long[] numbers, byte[] details) {
         long status = numbers[1];
-        if (numbers[0] == LOG) {
+        if (numbers[0] == LOG_CALL_ID) {
             if (details != null) {
-                run(() -> log(status, details));
+                runCallback(() -> log(status, details));
             }
             return;
         }
-        Answer answer = WAITING.get(numbers[0]);
-        if (answer != null) {
-            answer.fill(status, numbers[2], details);
-            answer.arrived();
-            forget(answer.ticket);
+        Reply reply = PENDING_CALLS.get(numbers[0]);
+        if (reply != null) {
+            reply.complete(status, numbers[2], details);
+            reply.onReply();
+            unregister(reply.callId);
         }
     }
 
-    private static OutOfMemoryError noRoom() {
+    private static OutOfMemoryError outOfMemory() {
         return new OutOfMemoryError("no memory for the result of a fencelock call");
     }
 
-    private static void forget(Long ticket) {
+    private static void unregister(Long callId) {
         try {
-            WAITING.remove(ticket);
+            PENDING_CALLS.remove(callId);
         } catch (OutOfMemoryError e) {
             // The entry has been removed. Only the map's counter ran out of memory.
         }
     }
 
-    /** Waits a moment for a lack of memory to pass. */
-    static void pause() {
+    /** Waits a millisecond, in which the JVM may free memory. */
+    static void waitForMemory() {
         LockSupport.parkNanos(1_000_000);
     }
 
@@ -384,9 +385,9 @@ final class Call {
         Native.LOG.log(level, new String(line, StandardCharsets.UTF_8));
     }
 
-    private static void run(Runnable work) {
+    private static void runCallback(Runnable work) {
         try {
-            CALLBACKS.execute(work);
+            CALLBACK_POOL.execute(work);
         } catch (OutOfMemoryError noThread) {
             // There is no memory for another thread. This thread does the work, which delays other
             // results but loses none.

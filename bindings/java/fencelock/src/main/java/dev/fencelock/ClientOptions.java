@@ -18,17 +18,17 @@ public final class ClientOptions {
     final Duration requestTimeout;
 
     /** The other options, by their names in URLs. */
-    final Map<String, String> texts;
+    final Map<String, String> textOptions;
 
     private ClientOptions(
-            Duration connectTimeout, Duration requestTimeout, Map<String, String> texts) {
+            Duration connectTimeout, Duration requestTimeout, Map<String, String> textOptions) {
         this.connectTimeout = connectTimeout;
         this.requestTimeout = requestTimeout;
-        this.texts = texts;
+        this.textOptions = textOptions;
     }
 
     private ClientOptions with(String name, String value) {
-        Map<String, String> changed = new TreeMap<>(texts);
+        Map<String, String> changed = new TreeMap<>(textOptions);
         changed.put(name, Objects.requireNonNull(value, name));
         return new ClientOptions(connectTimeout, requestTimeout, changed);
     }
@@ -43,14 +43,14 @@ public final class ClientOptions {
     }
 
     /**
-     * Sets the limit for the first connection, and for an acquire that never gets an answer.
+     * Sets the limit for the first connection, and for an acquire that never gets a reply.
      *
      * @param limit 1 ms to 1 h; 5 s by default
      * @return these options with this limit
      */
     public ClientOptions connectTimeout(Duration limit) {
         Objects.requireNonNull(limit, "connectTimeout");
-        return new ClientOptions(limit, requestTimeout, texts);
+        return new ClientOptions(limit, requestTimeout, textOptions);
     }
 
     /**
@@ -61,7 +61,7 @@ public final class ClientOptions {
      */
     public ClientOptions requestTimeout(Duration limit) {
         Objects.requireNonNull(limit, "requestTimeout");
-        return new ClientOptions(connectTimeout, limit, texts);
+        return new ClientOptions(connectTimeout, limit, textOptions);
     }
 
     /**

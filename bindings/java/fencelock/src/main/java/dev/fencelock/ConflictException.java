@@ -1,6 +1,6 @@
 package dev.fencelock;
 
-/** The backend has other data in the lock's place. fencelock left that data untouched. */
+/** The backend has other data under the lock's key. fencelock left that data untouched. */
 public final class ConflictException extends FencelockException {
     private static final long serialVersionUID = 1L;
 

@@ -37,7 +37,7 @@ public final class Fence {
 
     /** Provides a held lock for each attempt. */
     @FunctionalInterface
-    private interface Attempts {
+    private interface AttemptSource {
         Fence next();
     }
 
@@ -52,36 +52,36 @@ public final class Fence {
      * The time limit for the lock and for the wait at the row, and the number of leases that the
      * row rejected.
      */
-    private record Limit(long start, Duration timeout, AtomicInteger rejected) {
+    private record TimeLimit(long start, Duration timeout, AtomicInteger rejected) {
         /**
          * The time for which to retry a fence that rejects every new lease, if the lock has no time
          * limit.
          */
-        private static final Duration PATIENCE = Duration.ofSeconds(5);
+        private static final Duration RETRY_BUDGET = Duration.ofSeconds(5);
 
-        Limit(Duration timeout) {
+        TimeLimit(Duration timeout) {
             this(System.nanoTime(), timeout, new AtomicInteger());
         }
 
-        private Duration spent() {
+        private Duration elapsed() {
             return Duration.ofNanos(System.nanoTime() - start);
         }
 
-        Duration left() {
-            Duration left = timeout == null ? null : timeout.minus(spent());
-            return left != null && left.isNegative() ? Duration.ZERO : left;
+        Duration remaining() {
+            Duration remaining = timeout == null ? null : timeout.minus(elapsed());
+            return remaining != null && remaining.isNegative() ? Duration.ZERO : remaining;
         }
 
-        boolean isOver() {
-            return spent().compareTo(timeout == null ? PATIENCE : timeout) > 0;
+        boolean isExceeded() {
+            return elapsed().compareTo(timeout == null ? RETRY_BUDGET : timeout) > 0;
         }
     }
 
-    private static final long FIRST_PAUSE = 10_000_000;
-    private static final long LONGEST_PAUSE = 500_000_000;
+    private static final long MIN_RETRY_DELAY_NANOS = 10_000_000;
+    private static final long MAX_RETRY_DELAY_NANOS = 500_000_000;
 
     private final RustLock lock;
-    private final Limit limit;
+    private final TimeLimit limit;
 
     /** True if the lock was acquired for this work. */
     private final boolean ownsLock;
@@ -89,23 +89,27 @@ public final class Fence {
     /**
      * True if another attempt gets a newer lease. It doesn't if this thread had the lock before.
      */
-    private final boolean getsNewer;
+    private final boolean retryGetsNewLease;
 
     /** True if the work has done nothing yet, so that it can begin again. */
     private boolean repeatable;
 
-    /** True if a transaction was under the fence. */
+    /** True if a transaction has raised the fence. */
     private boolean wasRaised;
 
-    /** The reason to begin the work again. */
-    private Exception obstacle;
+    /** The error that calls for a retry of the work, or null. */
+    private Exception retryCause;
 
     private Fence(
-            RustLock lock, Limit limit, boolean ownsLock, boolean getsNewer, boolean repeatable) {
+            RustLock lock,
+            TimeLimit limit,
+            boolean ownsLock,
+            boolean retryGetsNewLease,
+            boolean repeatable) {
         this.lock = lock;
         this.limit = limit;
         this.ownsLock = ownsLock;
-        this.getsNewer = getsNewer;
+        this.retryGetsNewLease = retryGetsNewLease;
         this.repeatable = repeatable;
     }
 
@@ -129,11 +133,11 @@ public final class Fence {
             NamedLock lock, Duration timeout, boolean repeatable, Body<T, E> body)
             throws E, SQLException {
         lock.checkTransaction();
-        Limit limit = new Limit(timeout == null ? lock.timeout : timeout);
+        TimeLimit limit = new TimeLimit(timeout == null ? lock.timeout : timeout);
         return run(
                 () -> {
-                    Duration left = limit.left();
-                    RustLock held = left == null ? lock.acquire() : lock.acquire(left);
+                    Duration remaining = limit.remaining();
+                    RustLock held = remaining == null ? lock.acquire() : lock.acquire(remaining);
                     return new Fence(held, limit, true, lock.holdCount() == 1, repeatable);
                 },
                 body);
@@ -141,7 +145,7 @@ public final class Fence {
 
     /** Does the work of one transaction under a lock that its owner releases. */
     static <T, E extends Throwable> T run(RustLock held, Body<T, E> body) throws E, SQLException {
-        Limit limit = new Limit(null);
+        TimeLimit limit = new TimeLimit(null);
         return run(
                 () -> {
                     held.checkTransaction();
@@ -150,20 +154,20 @@ public final class Fence {
                 body);
     }
 
-    private static <T, E extends Throwable> T run(Attempts attempts, Body<T, E> body)
+    private static <T, E extends Throwable> T run(AttemptSource attempts, Body<T, E> body)
             throws E, SQLException {
-        long pause = FIRST_PAUSE;
+        long delay = MIN_RETRY_DELAY_NANOS;
         while (true) {
             Fence fence = attempts.next();
-            try (Release end = fence::release) {
+            try (Release release = fence::release) {
                 return body.run(fence);
             } catch (Throwable error) {
-                if (!fence.wasStopped(error)) {
+                if (!fence.shouldRetry(error)) {
                     throw error;
                 }
             }
-            LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(pause));
-            pause = Math.min(2 * pause, LONGEST_PAUSE);
+            LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(delay));
+            delay = Math.min(2 * delay, MAX_RETRY_DELAY_NANOS);
         }
     }
 
@@ -177,12 +181,10 @@ public final class Fence {
         }
     }
 
-    /**
-     * Returns true if this error or one of its causes only means that the work must begin again.
-     */
-    private boolean wasStopped(Throwable error) {
+    /** Returns true if this error or one of its causes calls for a retry of the work. */
+    private boolean shouldRetry(Throwable error) {
         Throwable cause = error;
-        while (cause != null && cause != obstacle) {
+        while (cause != null && cause != retryCause) {
             cause = cause.getCause();
         }
         return cause != null;
@@ -217,15 +219,15 @@ public final class Fence {
         }
         FenceTable table = new FenceTable(connection);
         try {
-            table.raise(lock.name(), lock.token(), rounded(limit.left()));
-            table.mark();
+            table.raise(lock.name(), lock.token(), rounded(limit.remaining()));
+            table.setSavepoint();
         } catch (SQLException error) {
-            FencelockException explained = explain(error, connection, table);
-            if (explained == null) {
+            FencelockException translated = translate(error, connection, table);
+            if (translated == null) {
                 throw error;
             }
-            explained.initCause(error);
-            throw explained;
+            translated.initCause(error);
+            throw translated;
         }
         repeatable = false;
         wasRaised = true;
@@ -235,23 +237,23 @@ public final class Fence {
      * Rounds up to tenths of a second. The limit is part of the statement's text, and drivers cache
      * statements by their text.
      */
-    private static Duration rounded(Duration left) {
-        return left == null ? null : Duration.ofMillis((left.toMillis() / 100 + 1) * 100);
+    private static Duration rounded(Duration remaining) {
+        return remaining == null ? null : Duration.ofMillis((remaining.toMillis() / 100 + 1) * 100);
     }
 
     /** Returns the meaning of an error for the lock, or null if the error isn't about the lock. */
-    private FencelockException explain(SQLException error, Connection connection, FenceTable table)
+    private FencelockException translate(SQLException error, Connection connection, FenceTable table)
             throws SQLException {
-        String at = "lock \"" + lock.name() + "\": ";
-        switch (FenceTable.Failure.of(error)) {
-            case REFUSED -> {
-                boolean mayGetNewer = repeatable && getsNewer;
+        String prefix = "lock \"" + lock.name() + "\": ";
+        switch (FenceTable.ErrorKind.of(error)) {
+            case REJECTED -> {
+                boolean canRetry = repeatable && retryGetsNewLease;
                 // The first time, another holder may just have been faster.
-                boolean again = mayGetNewer && limit.rejected.getAndIncrement() > 0;
-                if (again && lock.isHeld() && limit.isOver()) {
+                boolean rejectedBefore = canRetry && limit.rejected.getAndIncrement() > 0;
+                if (rejectedBefore && lock.isHeld() && limit.isExceeded()) {
                     connection.rollback();
                     return new ConflictException(
-                            at + "the database has seen the token " + table.seen(lock.name())
+                            prefix + "the database has seen the token " + table.highestToken(lock.name())
                                     + ", and a new lease has only "
                                     + Long.toUnsignedString(lock.token())
                                     + ". If the locks or the database were moved, stop all holders and"
@@ -259,26 +261,27 @@ public final class Fence {
                 }
                 FencelockException lost =
                         new LockLostException(
-                                at + "another holder has been in the database since this lease began;"
-                                        + " the transaction was rolled back");
-                obstacle = mayGetNewer ? lost : null;
+                                prefix + "another holder has been in the database since this lease"
+                                        + " began; the transaction was rolled back");
+                retryCause = canRetry ? lost : null;
                 return lost;
             }
             case BUSY -> {
                 // The database may have a shorter limit of its own.
-                if (repeatable && !Duration.ZERO.equals(limit.left())) {
-                    obstacle = error;
+                if (repeatable && !Duration.ZERO.equals(limit.remaining())) {
+                    retryCause = error;
                     return null;
                 }
                 return new LockTimeoutException(
-                        at + "not acquired in time; the transaction of an earlier holder is still open"
-                                + " in the database");
+                        prefix + "not acquired in time; the transaction of an earlier holder is"
+                                + " still open in the database");
             }
-            case MISSING -> {
+            case TABLE_MISSING -> {
                 return new UnsupportedException(
-                        at + "its database has no table for the fence. Create it: " + table.create());
+                        prefix + "its database has no table for the fence. Create it: "
+                                + table.create());
             }
-            case RESTART -> obstacle = repeatable && !limit.isOver() ? error : null;
+            case RETRYABLE -> retryCause = repeatable && !limit.isExceeded() ? error : null;
             case OTHER -> {}
         }
         return null;
@@ -291,13 +294,13 @@ public final class Fence {
      * @param connection a transaction that has just begun
      * @throws SQLException if the database fails
      */
-    public static void mark(Connection connection) throws SQLException {
-        new FenceTable(connection).mark();
+    public static void prepareCommitCheck(Connection connection) throws SQLException {
+        new FenceTable(connection).setSavepoint();
     }
 
     /**
-     * Fails if the commit would lose writes. After a failed statement, PostgreSQL answers a commit
-     * with a rollback, without an error. After a deadlock, MySQL and MariaDB have already rolled
+     * Fails if the commit would lose writes. After a failed statement, PostgreSQL turns a commit
+     * into a rollback, without an error. After a deadlock, MySQL and MariaDB have already rolled
      * back, and would commit only the later writes. Call this before each commit.
      *
      * @param connection an open transaction

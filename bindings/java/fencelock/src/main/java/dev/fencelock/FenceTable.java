@@ -18,39 +18,39 @@ import org.postgresql.core.TransactionState;
 /** The table of the fences in one database, over JDBC. Its SQL comes from the core. */
 final class FenceTable {
     /** The meaning of a failed statement for the lock. */
-    enum Failure {
+    enum ErrorKind {
         /** A newer holder has raised the fence. */
-        REFUSED,
+        REJECTED,
         /** An earlier holder's transaction is still open. */
         BUSY,
         /** The table is missing. */
-        MISSING,
+        TABLE_MISSING,
         /** A deadlock or a failed serialization. The same transaction can succeed next time. */
-        RESTART,
+        RETRYABLE,
         OTHER;
 
-        private static final String CONSTRAINT =
-                new String(Native.fenceRefused(), StandardCharsets.UTF_8);
+        private static final String CONSTRAINT_NAME =
+                new String(Native.fenceConstraint(), StandardCharsets.UTF_8);
 
-        static Failure of(SQLException error) {
+        static ErrorKind of(SQLException error) {
             // Connector/J gives 1205 the state 40001, so the codes come first.
-            Set<Object> signs = Set.of(error.getErrorCode(), String.valueOf(error.getSQLState()));
-            if (String.valueOf(error.getMessage()).contains(CONSTRAINT)) {
-                return REFUSED;
-            } else if (signs.contains(1205) || signs.contains("55P03")) {
+            Set<Object> codes = Set.of(error.getErrorCode(), String.valueOf(error.getSQLState()));
+            if (String.valueOf(error.getMessage()).contains(CONSTRAINT_NAME)) {
+                return REJECTED;
+            } else if (codes.contains(1205) || codes.contains("55P03")) {
                 return BUSY;
-            } else if (signs.contains(1146) || signs.contains("42P01")) {
-                return MISSING;
+            } else if (codes.contains(1146) || codes.contains("42P01")) {
+                return TABLE_MISSING;
             }
-            boolean again = signs.contains("40001") || signs.contains("40P01");
-            return again || signs.contains(1213) || signs.contains(1020) ? RESTART : OTHER;
+            boolean retryable = codes.contains("40001") || codes.contains("40P01");
+            return retryable || codes.contains(1213) || codes.contains(1020) ? RETRYABLE : OTHER;
         }
     }
 
     private static final Pattern PARAMETER = Pattern.compile(":(name|token)\\b");
 
     /** MySQL's code for a savepoint that isn't there. */
-    private static final int NO_SAVEPOINT = 1305;
+    private static final int UNKNOWN_SAVEPOINT_CODE = 1305;
 
     private final Connection connection;
     private final String database;
@@ -84,7 +84,7 @@ final class FenceTable {
     }
 
     /** Returns the highest token that the database has seen. */
-    String seen(String name) throws SQLException {
+    String highestToken(String name) throws SQLException {
         String sql = "SELECT token FROM fencelock_fence WHERE name = :name";
         try (PreparedStatement statement = prepare(sql, name, 0);
                 ResultSet row = statement.executeQuery()) {
@@ -93,7 +93,7 @@ final class FenceTable {
     }
 
     /** Sets a savepoint, by which {@link #checkCommit} recognizes the transaction. */
-    void mark() throws SQLException {
+    void setSavepoint() throws SQLException {
         if (isMysql()) {
             run("SAVEPOINT fencelock");
         }
@@ -102,7 +102,7 @@ final class FenceTable {
     /** Fails if a statement has failed and the commit would silently lose earlier writes. */
     void checkCommit() throws SQLException {
         if (isMysql()) {
-            checkMark();
+            checkSavepoint();
         } else if (database.equals("postgresql") && mayHaveFailed()) {
             run("SELECT 1");
         }
@@ -112,11 +112,11 @@ final class FenceTable {
      * Fails if the savepoint is gone. After a deadlock, MySQL rolls back everything, and the next
      * statement begins a new transaction.
      */
-    private void checkMark() throws SQLException {
+    private void checkSavepoint() throws SQLException {
         try {
             run("RELEASE SAVEPOINT fencelock");
         } catch (SQLException error) {
-            if (error.getErrorCode() != NO_SAVEPOINT) {
+            if (error.getErrorCode() != UNKNOWN_SAVEPOINT_CODE) {
                 throw error;
             }
             LockLostException lost =
@@ -169,6 +169,6 @@ final class FenceTable {
 
     private static String text(Function<long[], byte[]> call) {
         return new String(
-                Call.now((ticket, out) -> call.apply(out)).details(), StandardCharsets.UTF_8);
+                Call.now((callId, out) -> call.apply(out)).details(), StandardCharsets.UTF_8);
     }
 }

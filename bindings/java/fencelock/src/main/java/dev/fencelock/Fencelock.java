@@ -29,7 +29,7 @@ import java.util.concurrent.locks.ReadWriteLock;
  */
 public final class Fencelock implements AutoCloseable {
     final long handle;
-    final Holdings holdings = new Holdings();
+    final HoldRegistry holdRegistry = new HoldRegistry();
     private volatile boolean closed;
 
     private Fencelock(long handle) {
@@ -43,11 +43,11 @@ public final class Fencelock implements AutoCloseable {
      * @return the client
      * @throws InvalidArgumentException if the variable is not set. There is no default, because a
      *     forgotten setting would give each host its own locks
-     * @throws UnavailableException if the backend doesn't answer within the connect timeout
+     * @throws UnavailableException if the backend doesn't reply within the connect timeout
      * @throws CancelledException if the thread is interrupted
      */
     public static Fencelock connect() {
-        return connected(null, ClientOptions.defaults());
+        return connectBlocking(null, ClientOptions.defaults());
     }
 
     /**
@@ -57,7 +57,7 @@ public final class Fencelock implements AutoCloseable {
      * @return the client
      */
     public static Fencelock connect(ClientOptions options) {
-        return connected(null, options);
+        return connectBlocking(null, options);
     }
 
     /**
@@ -69,7 +69,7 @@ public final class Fencelock implements AutoCloseable {
      * @throws InvalidArgumentException if something in the URL is not allowed
      * @throws UnsupportedException if this version can't use that kind of server
      * @throws AuthFailedException if the backend rejects the credentials
-     * @throws UnavailableException if the backend doesn't answer within the connect timeout
+     * @throws UnavailableException if the backend doesn't reply within the connect timeout
      * @throws CancelledException if the thread is interrupted
      */
     public static Fencelock connect(String url) {
@@ -84,7 +84,7 @@ public final class Fencelock implements AutoCloseable {
      * @return the client
      */
     public static Fencelock connect(String url, ClientOptions options) {
-        return connected(Objects.requireNonNull(url, "url"), options);
+        return connectBlocking(Objects.requireNonNull(url, "url"), options);
     }
 
     /**
@@ -96,25 +96,25 @@ public final class Fencelock implements AutoCloseable {
      */
     public static CompletableFuture<Fencelock> connectAsync(String url, ClientOptions options) {
         return Call.async(
-                start(Objects.requireNonNull(url, "url"), options),
-                answer -> new Fencelock(answer.value()),
+                startConnect(Objects.requireNonNull(url, "url"), options),
+                reply -> new Fencelock(reply.value()),
                 Fencelock::close);
     }
 
-    private static Fencelock connected(String url, ClientOptions options) {
-        return new Fencelock(Call.awaitOrCancel(start(url, options)).value());
+    private static Fencelock connectBlocking(String url, ClientOptions options) {
+        return new Fencelock(Call.awaitOrCancel(startConnect(url, options)).value());
     }
 
-    private static Call.Start start(String url, ClientOptions options) {
+    private static Call.Start startConnect(String url, ClientOptions options) {
         byte[] text = Arguments.utf8(url, "url");
         long[] times = Arguments.times(options.connectTimeout, options.requestTimeout);
-        byte[][] texts = new byte[2 * options.texts.size()][];
+        byte[][] textOptions = new byte[2 * options.textOptions.size()][];
         int next = 0;
-        for (Map.Entry<String, String> option : options.texts.entrySet()) {
-            texts[next++] = Arguments.utf8(option.getKey(), "option");
-            texts[next++] = Arguments.utf8(option.getValue(), option.getKey());
+        for (Map.Entry<String, String> option : options.textOptions.entrySet()) {
+            textOptions[next++] = Arguments.utf8(option.getKey(), "option");
+            textOptions[next++] = Arguments.utf8(option.getValue(), option.getKey());
         }
-        return (ticket, out) -> Native.connect(ticket, text, times, texts, out);
+        return (callId, out) -> Native.connect(callId, text, times, textOptions, out);
     }
 
     /**
@@ -139,7 +139,7 @@ public final class Fencelock implements AutoCloseable {
      * @throws InvalidArgumentException for a name or an option that is not allowed
      */
     public NamedLock lock(String name, LockOptions options) {
-        return new NamedLock(this, new Claim(name, options), options);
+        return new NamedLock(this, new LockScope(name, options), options);
     }
 
     /**
@@ -164,7 +164,7 @@ public final class Fencelock implements AutoCloseable {
      * @throws InvalidArgumentException for a name or an option that is not allowed
      */
     public NamedLock lockAll(Collection<String> names, LockOptions options) {
-        return new NamedLock(this, new Claim(names, options), options);
+        return new NamedLock(this, new LockScope(names, options), options);
     }
 
     /**
@@ -187,7 +187,7 @@ public final class Fencelock implements AutoCloseable {
      * {@link NamedLock#acquire(Duration)} takes a timeout.
      *
      * @param name 1 to 1024 bytes of UTF-8 without NUL, not beginning with {@code ~fl}
-     * @return the lock that you hold; {@link RustLock#close} gives it back
+     * @return the lock that you hold; {@link RustLock#close} releases it
      * @throws InvalidArgumentException for other names
      * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
      *     behind
@@ -201,12 +201,12 @@ public final class Fencelock implements AutoCloseable {
      *
      * @param name the name of a lock
      * @return the state with the holders and the queue
-     * @throws UnavailableException if the backend does not answer
+     * @throws UnavailableException if the backend does not reply
      * @throws CancelledException if the thread is interrupted
      */
     public LockInfo inspect(String name) {
         byte[] text = Arguments.utf8(Objects.requireNonNull(name, "name"), "name");
-        byte[] json = await((ticket, out) -> Native.inspect(ticket, handle, text, out)).details();
+        byte[] json = await((callId, out) -> Native.inspect(callId, handle, text, out)).details();
         return Json.read(json, LockInfo.class);
     }
 
@@ -215,19 +215,19 @@ public final class Fencelock implements AutoCloseable {
      * tool for people and not for programs.
      *
      * @return the state of each name
-     * @throws UnavailableException if the backend does not answer
+     * @throws UnavailableException if the backend does not reply
      * @throws CancelledException if the thread is interrupted
      */
     public List<LockInfo> list() {
-        Call.Answer answer = await((ticket, out) -> Native.list(ticket, handle, out));
-        return new ArrayList<>(Json.readList(answer.details(), LockInfo.class));
+        Call.Reply reply = await((callId, out) -> Native.list(callId, handle, out));
+        return new ArrayList<>(Json.readList(reply.details(), LockInfo.class));
     }
 
     /**
-     * Returns the numbers of this client in this process, by group of locks. This needs no I/O.
+     * Returns the stats of this client in this process, by group of locks. This needs no I/O.
      * With Micrometer, {@link dev.fencelock.micrometer.FencelockMetrics} exports them.
      *
-     * @return the numbers of each group
+     * @return the stats of each group
      */
     public List<Stats> stats() {
         try {
@@ -243,12 +243,12 @@ public final class Fencelock implements AutoCloseable {
      * everything.
      *
      * @return the guarantee for each event
-     * @throws UnavailableException if the backend does not answer
+     * @throws UnavailableException if the backend does not reply
      * @throws CancelledException if the thread is interrupted
      */
     public List<Guarantee> guarantees() {
-        Call.Answer answer = await((ticket, out) -> Native.guarantees(ticket, handle, out));
-        return Json.readList(answer.details(), Guarantee.class);
+        Call.Reply reply = await((callId, out) -> Native.guarantees(callId, handle, out));
+        return Json.readList(reply.details(), Guarantee.class);
     }
 
     /**
@@ -258,19 +258,19 @@ public final class Fencelock implements AutoCloseable {
      *
      * @param name the name of a lock
      * @return false if there were none
-     * @throws UnavailableException if the backend does not answer
+     * @throws UnavailableException if the backend does not reply
      * @throws CancelledException if the thread is interrupted
      */
     public boolean forceRelease(String name) {
         byte[] text = Arguments.utf8(Objects.requireNonNull(name, "name"), "name");
-        return await((ticket, out) -> Native.forceRelease(ticket, handle, text, out)).value() != 0;
+        return await((callId, out) -> Native.forceRelease(callId, handle, text, out)).value() != 0;
     }
 
     /**
      * Makes a call, and keeps the garbage collector from freeing the client until the call has
      * ended.
      */
-    private Call.Answer await(Call.Start start) {
+    private Call.Reply await(Call.Start start) {
         try {
             return Call.awaitOrCancel(start);
         } finally {
@@ -285,8 +285,8 @@ public final class Fencelock implements AutoCloseable {
     @Override
     public void close() {
         closed = true;
-        Call.await((ticket, out) -> Native.close(ticket, handle, out));
-        holdings.sweep();
+        Call.await((callId, out) -> Native.close(callId, handle, out));
+        holdRegistry.sweep();
     }
 
     /**

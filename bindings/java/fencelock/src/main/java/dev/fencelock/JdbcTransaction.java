@@ -11,7 +11,7 @@ final class JdbcTransaction {
 
     private JdbcTransaction() {}
 
-    static void refuseIfOpen(String name) {
+    static void rejectIfOpen(String name) {
         if (OPEN.get() != null) {
             throw new InvalidArgumentException(
                     "lock \"" + name + "\": a transaction is open, so what it has read may be older than"
@@ -33,23 +33,23 @@ final class JdbcTransaction {
                 Fence.checkCommit(connection);
                 connection.commit();
             } catch (Throwable error) {
-                quietly(
+                logErrors(
                         () -> {
                             connection.rollback();
                             connection.setAutoCommit(autoCommit);
                         });
                 throw error;
             }
-            quietly(() -> connection.setAutoCommit(autoCommit));
+            logErrors(() -> connection.setAutoCommit(autoCommit));
             return result;
         } finally {
             OPEN.remove();
-            quietly(connection::close);
+            logErrors(connection::close);
         }
     }
 
     @FunctionalInterface
-    private interface Step {
+    private interface CleanupStep {
         void run() throws SQLException;
     }
 
@@ -57,7 +57,7 @@ final class JdbcTransaction {
      * Runs a step after the end of the transaction. An error can't change the outcome any more, so
      * it is only logged.
      */
-    private static void quietly(Step step) {
+    private static void logErrors(CleanupStep step) {
         try {
             step.run();
         } catch (SQLException | RuntimeException error) {

@@ -84,7 +84,7 @@ public final class LockOptions {
      *
      * @param renew false for a fixed lease, which ends after its ttl unless you call
      *     {@link RustLock#renew}
-     * @return these options with that
+     * @return these options with this choice
      */
     public LockOptions renew(boolean renew) {
         return new LockOptions(

@@ -22,7 +22,7 @@ public final class LockTimeoutException extends FencelockException {
     /**
      * Returns the holder of the lock at the end of the wait.
      *
-     * @return null if the lock was just free, or the backend didn't answer in time
+     * @return null if the lock was just free, or the backend didn't reply in time
      */
     public LockInfo.Holder holder() {
         return holder;
@@ -31,7 +31,7 @@ public final class LockTimeoutException extends FencelockException {
     /**
      * Returns the number of waiters ahead of this one in the queue.
      *
-     * @return null if the backend didn't answer in time
+     * @return null if the backend didn't reply in time
      */
     public Integer ahead() {
         return ahead;

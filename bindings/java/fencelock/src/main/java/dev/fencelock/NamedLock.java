@@ -38,23 +38,23 @@ import javax.sql.DataSource;
  * acquire it anew, even without {@link #unlock}.
  *
  * <p>All methods that acquire the lock can also throw these exceptions, and then leave nothing
- * behind: {@link UnavailableException} if the backend never answered within the connect timeout, or
+ * behind: {@link UnavailableException} if the backend never replied within the connect timeout, or
  * for 30 s while you waited in the queue; {@link AuthFailedException}, {@link ConflictException}
  * and {@link UnsupportedException} if the backend says so; {@link ClosedException} if the client is
  * closed.
  */
 public final class NamedLock implements Lock {
     /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */
-    private static final Duration LONGEST_WAIT = Duration.ofDays(3650);
+    private static final Duration MAX_TIMEOUT = Duration.ofDays(3650);
 
     /** The thread id for locks that belong to no thread. */
     private static final long NO_THREAD = -1;
 
     /** The value for a missing limit. */
-    private static final int NONE = Integer.MIN_VALUE;
+    private static final int LIMIT_NOT_SET = Integer.MIN_VALUE;
 
     private final Fencelock client;
-    private final Claim claim;
+    private final LockScope scope;
     private final String name;
     private final boolean fixed;
     private final long handle;
@@ -62,22 +62,22 @@ public final class NamedLock implements Lock {
     /** The lock's own timeout, or null. A transaction also applies it to its wait in the database. */
     final Duration timeout;
 
-    NamedLock(Fencelock client, Claim claim, LockOptions options) {
+    NamedLock(Fencelock client, LockScope scope, LockOptions options) {
         this.client = client;
-        this.claim = claim;
+        this.scope = scope;
         this.fixed = !options.renew;
         this.timeout = options.timeout;
-        byte[][] names = new byte[claim.names().size()][];
+        byte[][] names = new byte[scope.names().size()][];
         for (int i = 0; i < names.length; i++) {
-            names[i] = Arguments.utf8(claim.names().get(i), "name");
+            names[i] = Arguments.utf8(scope.names().get(i), "name");
         }
         byte[] metadata = Arguments.utf8(options.metadata, "metadata");
         byte[] group = Arguments.utf8(options.group, "group");
         long[] times = Arguments.times(timeout, options.ttl, options.maxHold, options.minHold);
-        int limit = options.limit == null ? NONE : options.limit;
-        long made =
+        int limit = options.limit == null ? LIMIT_NOT_SET : options.limit;
+        long lockHandle =
                 Call.now(
-                                (ticket, out) ->
+                                (callId, out) ->
                                         Native.lock(
                                                 client.handle,
                                                 names,
@@ -89,9 +89,9 @@ public final class NamedLock implements Lock {
                                                 group,
                                                 out))
                         .value();
-        this.handle = made;
-        this.name = claim.name();
-        Native.CLEANER.register(this, () -> Native.freeLock(made));
+        this.handle = lockHandle;
+        this.name = scope.name();
+        Native.CLEANER.register(this, () -> Native.freeLock(lockHandle));
     }
 
     /**
@@ -103,27 +103,27 @@ public final class NamedLock implements Lock {
         return name;
     }
 
-    // Blocks.
+    // Acquiring for a try-with-resources block.
 
     /**
      * Waits for the lock, up to its {@link LockOptions#timeout timeout}. The default is forever.
      *
-     * @return one hold, which its {@link RustLock#close} gives back
+     * @return one hold, which its {@link RustLock#close} releases
      * @throws LockTimeoutException if the lock has a timeout, and that time is over
      * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
      *     behind
      * @throws LockLostException if this thread holds the lock already, and has lost it
      */
     public RustLock acquire() {
-        return acquireWithin(null);
+        return acquireWithTimeout(null);
     }
 
     /**
      * Waits for the lock, for up to {@code timeout} + 50 ms.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
-     * @return one hold, which its {@link RustLock#close} gives back
-     * @throws LockTimeoutException if the time is over
+     * @return one hold, which its {@link RustLock#close} releases
+     * @throws LockTimeoutException if the timeout expires
      * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
      *     behind
      * @throws LockLostException if this thread holds the lock already, and has lost it
@@ -134,52 +134,55 @@ public final class NamedLock implements Lock {
         int nanos = Arguments.nanos(timeout);
         // An invalid timeout must also fail if this thread holds the lock already, so that the
         // backend isn't asked.
-        Call.now((ticket, out) -> Native.checkTimeout(seconds, nanos, out));
-        return acquireWithin(timeout);
+        Call.now((callId, out) -> Native.checkTimeout(seconds, nanos, out));
+        return acquireWithTimeout(timeout);
     }
 
-    private RustLock acquireWithin(Duration timeout) {
-        Holdings.Hold again = again(false);
-        return RustLock.of(
-                again != null ? again : first(Call.awaitOrCancel(waiting(timeout, thisThread())), true, false));
+    private RustLock acquireWithTimeout(Duration timeout) {
+        HoldRegistry.Hold hold = reenter(false);
+        if (hold == null) {
+            Call.Reply reply = Call.awaitOrCancel(startAcquire(timeout, currentThreadId()));
+            hold = register(reply, true, false);
+        }
+        return RustLock.of(hold);
     }
 
     /** Returns one more hold if this thread has the lock, or else null. */
-    private Holdings.Hold again(boolean forUnlock) {
-        if (client.holdings.excludes(claim)) {
+    private HoldRegistry.Hold reenter(boolean forUnlock) {
+        if (client.holdRegistry.wouldWaitForItself(scope)) {
             throw new InvalidArgumentException(
                     "lock \"" + name + "\": this thread would wait for itself, because it already holds a"
                             + " lock of this name that others can share, or only some of several names."
                             + " Release that first");
         }
-        return client.holdings.again(claim, forUnlock);
+        return client.holdRegistry.reenter(scope, forUnlock);
     }
 
     /**
      * Acquires the lock if it is free and has no queue, or if this thread holds it. One request; it
      * never waits in the queue.
      *
-     * @return one hold, which its {@link RustLock#close} gives back; or nothing
+     * @return one hold, which its {@link RustLock#close} releases; or nothing
      * @throws CancelledException if the thread is interrupted
      * @throws LockLostException if this thread holds the lock already, and has lost it
      */
     public Optional<RustLock> tryAcquire() {
-        if (client.holdings.excludes(claim)) {
+        if (client.holdRegistry.wouldWaitForItself(scope)) {
             return Optional.empty();
         }
-        Holdings.Hold hold = client.holdings.again(claim, false);
+        HoldRegistry.Hold hold = client.holdRegistry.reenter(scope, false);
         if (hold == null) {
-            Call.Answer answer = Call.awaitOrCancel(trying(thisThread()));
-            hold = answer.value() == 0 ? null : first(answer, true, false);
+            Call.Reply reply = Call.awaitOrCancel(startTryAcquire(currentThreadId()));
+            hold = reply.value() == 0 ? null : register(reply, true, false);
         }
-        return hold == null ? Optional.empty() : present(RustLock.of(hold));
+        return hold == null ? Optional.empty() : toOptional(RustLock.of(hold));
     }
 
     // Transactions.
 
     void checkTransaction() {
         try {
-            Call.now((ticket, out) -> Native.checkLockForTransaction(handle, out));
+            Call.now((callId, out) -> Native.checkLockForTransaction(handle, out));
         } finally {
             Reference.reachabilityFence(this);
         }
@@ -226,12 +229,12 @@ public final class NamedLock implements Lock {
      * @return the result of the body
      * @throws E if the body throws it
      * @throws SQLException if the database fails
-     * @throws LockTimeoutException if the time is over
+     * @throws LockTimeoutException if the timeout expires
      */
     public <T, E extends Exception> T inTransaction(
             DataSource dataSource, Duration timeout, TransactionBody<T, E> body)
             throws E, SQLException {
-        JdbcTransaction.refuseIfOpen(name);
+        JdbcTransaction.rejectIfOpen(name);
         return Fence.<T, E>run(
                 this, timeout, true, fence -> JdbcTransaction.run(fence, dataSource, body));
     }
@@ -262,7 +265,7 @@ public final class NamedLock implements Lock {
      * @param body the reads and writes
      * @throws E if the body throws it
      * @throws SQLException if the database fails
-     * @throws LockTimeoutException if the time is over
+     * @throws LockTimeoutException if the timeout expires
      */
     public <E extends Exception> void runInTransaction(
             DataSource dataSource, Duration timeout, TransactionBody.WithoutResult<E> body)
@@ -290,8 +293,8 @@ public final class NamedLock implements Lock {
      */
     @Override
     public void lock() {
-        if (again(true) == null) {
-            first(Call.await(waiting(null, thisThread())), true, true);
+        if (reenter(true) == null) {
+            register(Call.await(startAcquire(null, currentThreadId())), true, true);
         }
     }
 
@@ -305,7 +308,7 @@ public final class NamedLock implements Lock {
      */
     @Override
     public void lockInterruptibly() throws InterruptedException {
-        lockWithin(null);
+        lockWithTimeout(null);
     }
 
     /**
@@ -317,14 +320,14 @@ public final class NamedLock implements Lock {
      */
     @Override
     public boolean tryLock() {
-        if (client.holdings.excludes(claim)) {
+        if (client.holdRegistry.wouldWaitForItself(scope)) {
             return false;
         }
-        if (client.holdings.again(claim, true) != null) {
+        if (client.holdRegistry.reenter(scope, true) != null) {
             return true;
         }
-        Call.Answer answer = Call.await(trying(thisThread()));
-        return answer.value() != 0 && first(answer, true, true) != null;
+        Call.Reply reply = Call.await(startTryAcquire(currentThreadId()));
+        return reply.value() != 0 && register(reply, true, true) != null;
     }
 
     /**
@@ -340,44 +343,44 @@ public final class NamedLock implements Lock {
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
         try {
-            lockWithin(limit(time, unit));
+            lockWithTimeout(toTimeout(time, unit));
             return true;
         } catch (LockTimeoutException e) {
             return false;
         }
     }
 
-    private static Duration limit(long time, TimeUnit unit) {
+    private static Duration toTimeout(long time, TimeUnit unit) {
         if (time <= 0) {
             return Duration.ZERO;
         }
-        return unit.toDays(time) >= LONGEST_WAIT.toDays()
-                ? LONGEST_WAIT
+        return unit.toDays(time) >= MAX_TIMEOUT.toDays()
+                ? MAX_TIMEOUT
                 : Duration.of(time, unit.toChronoUnit());
     }
 
-    private void lockWithin(Duration timeout) throws InterruptedException {
+    private void lockWithTimeout(Duration timeout) throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        if (again(true) == null) {
-            first(Call.awaitInterruptibly(waiting(timeout, thisThread())), true, true);
+        if (reenter(true) == null) {
+            register(Call.awaitInterruptibly(startAcquire(timeout, currentThreadId())), true, true);
         }
     }
 
     /**
-     * Gives back one hold of this thread. The last one releases the lock and hands it to the next
+     * Releases one hold of this thread. The last one releases the lock and hands it to the next
      * waiter. A {@link RustLock} of this thread keeps its hold for {@link RustLock#close}, as
      * long as {@link #lock} has taken another one.
      *
      * @throws IllegalMonitorStateException if this thread does not hold the lock
      * @throws LockLostException if the lock was lost before
-     * @throws UnavailableException if the backend does not answer; the hold is given back all the
-     *     same, and the release continues in the background until the deadline
+     * @throws UnavailableException if the backend does not reply; the hold is released
+     *     anyway, and the release continues in the background until the deadline
      */
     @Override
     public void unlock() {
-        Holdings.Hold hold = client.holdings.toUnlock(claim);
+        HoldRegistry.Hold hold = client.holdRegistry.holdToUnlock(scope);
         if (hold == null) {
             throw notHeld();
         }
@@ -398,23 +401,23 @@ public final class NamedLock implements Lock {
     // The hold of the current thread.
 
     /**
-     * Returns true if this thread holds the lock now. The answer is computed from the clock,
+     * Returns true if this thread holds the lock now. This is computed from the clock,
      * without I/O.
      *
      * @return false also if the lock was lost
      */
     public boolean isHeldByCurrentThread() {
-        Holdings.Hold latest = client.holdings.latest(claim);
+        HoldRegistry.Hold latest = client.holdRegistry.latest(scope);
         return latest != null && latest.lease().isHeld();
     }
 
     /**
-     * Returns the number of holds that this thread has not given back yet.
+     * Returns the number of holds that this thread has not released yet.
      *
      * @return zero if it does not hold the lock
      */
     public int holdCount() {
-        return client.holdings.count(claim);
+        return client.holdRegistry.count(scope);
     }
 
     /**
@@ -441,7 +444,7 @@ public final class NamedLock implements Lock {
      * Extends this thread's lock to a full ttl from now; see {@link RustLock#renew}.
      *
      * @throws LockLostException if the lock was lost
-     * @throws UnavailableException if the backend does not answer
+     * @throws UnavailableException if the backend does not reply
      * @throws CancelledException if the thread is interrupted; the lock may have been extended
      * @throws IllegalMonitorStateException if this thread does not hold the lock
      */
@@ -460,7 +463,7 @@ public final class NamedLock implements Lock {
     }
 
     private NativeLease lease() {
-        Holdings.Hold latest = client.holdings.latest(claim);
+        HoldRegistry.Hold latest = client.holdRegistry.latest(scope);
         if (latest == null) {
             throw notHeld();
         }
@@ -482,19 +485,19 @@ public final class NamedLock implements Lock {
      *     run on a thread of their own, or on one that is waiting for this very future
      */
     public CompletableFuture<RustLock> acquireAsync() {
-        return Call.async(waiting(null, NO_THREAD), this::ofNoThread, RustLock::abandon);
+        return Call.async(startAcquire(null, NO_THREAD), this::toAsyncLock, RustLock::abandon);
     }
 
     /**
      * Does the same as {@link #acquireAsync()}, for up to {@code timeout} + 50 ms.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
-     * @return a future that fails with {@link LockTimeoutException} if the time is over; cancelling
+     * @return a future that fails with {@link LockTimeoutException} if the timeout expires; cancelling
      *     it cancels the wait, and nothing is left behind
      */
     public CompletableFuture<RustLock> acquireAsync(Duration timeout) {
         Objects.requireNonNull(timeout, "timeout");
-        return Call.async(waiting(timeout, NO_THREAD), this::ofNoThread, RustLock::abandon);
+        return Call.async(startAcquire(timeout, NO_THREAD), this::toAsyncLock, RustLock::abandon);
     }
 
     /**
@@ -505,12 +508,12 @@ public final class NamedLock implements Lock {
      */
     public CompletableFuture<Optional<RustLock>> tryAcquireAsync() {
         return Call.async(
-                trying(NO_THREAD),
-                answer -> answer.value() == 0 ? Optional.empty() : present(ofNoThread(answer)),
+                startTryAcquire(NO_THREAD),
+                reply -> reply.value() == 0 ? Optional.empty() : toOptional(toAsyncLock(reply)),
                 held -> held.ifPresent(RustLock::abandon));
     }
 
-    private static Optional<RustLock> present(RustLock lock) {
+    private static Optional<RustLock> toOptional(RustLock lock) {
         try {
             return Optional.of(lock);
         } catch (OutOfMemoryError e) {
@@ -519,8 +522,8 @@ public final class NamedLock implements Lock {
         }
     }
 
-    private RustLock ofNoThread(Call.Answer answer) {
-        return RustLock.of(first(answer, false, false));
+    private RustLock toAsyncLock(Call.Reply reply) {
+        return RustLock.of(register(reply, false, false));
     }
 
     // Operations. They keep this object reachable while they start, because the collector would
@@ -529,42 +532,42 @@ public final class NamedLock implements Lock {
     /**
      * Returns the id of this thread. For a virtual thread, native code would only see the carrier.
      */
-    private static long thisThread() {
+    private static long currentThreadId() {
         return Thread.currentThread().getId();
     }
 
-    private Call.Start waiting(Duration timeout, long thread) {
-        byte[] trace = Traces.active();
+    private Call.Start startAcquire(Duration timeout, long thread) {
+        byte[] trace = Tracing.active();
         long seconds = Arguments.seconds(timeout);
         int nanos = Arguments.nanos(timeout);
-        return (ticket, out) -> {
+        return (callId, out) -> {
             try {
-                return Native.acquire(ticket, handle, thread, trace, seconds, nanos, out);
+                return Native.acquire(callId, handle, thread, trace, seconds, nanos, out);
             } finally {
                 Reference.reachabilityFence(this);
             }
         };
     }
 
-    private Call.Start trying(long thread) {
-        byte[] trace = Traces.active();
-        return (ticket, out) -> {
+    private Call.Start startTryAcquire(long thread) {
+        byte[] trace = Tracing.active();
+        return (callId, out) -> {
             try {
-                return Native.tryAcquire(ticket, handle, thread, trace, out);
+                return Native.tryAcquire(callId, handle, thread, trace, out);
             } finally {
                 Reference.reachabilityFence(this);
             }
         };
     }
 
-    private Holdings.Hold first(Call.Answer answer, boolean ofThread, boolean forUnlock) {
+    private HoldRegistry.Hold register(Call.Reply reply, boolean ofThread, boolean forUnlock) {
         try {
-            Traces.link(answer.value());
-            NativeLease lease = new NativeLease(claim, answer.value(), fixed);
-            return client.holdings.first(lease, ofThread, forUnlock);
+            Tracing.link(reply.value());
+            NativeLease lease = new NativeLease(scope, reply.value(), fixed);
+            return client.holdRegistry.register(lease, ofThread, forUnlock);
         } catch (Error e) {
             // The program never gets this lock, so nothing else would release it.
-            Native.freeLease(answer.value());
+            Native.freeLease(reply.value());
             throw e;
         }
     }

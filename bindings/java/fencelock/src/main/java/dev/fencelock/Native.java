@@ -22,7 +22,7 @@ final class Native {
     static final Cleaner CLEANER = Cleaner.create();
 
     static {
-        Library.load();
+        NativeLoader.load();
         String found = new String(version(), java.nio.charset.StandardCharsets.UTF_8);
         if (!found.equals(VERSION)) {
             throw new UnsatisfiedLinkError(
@@ -30,13 +30,13 @@ final class Native {
         }
         prepare();
         linkCleanup();
-        Call.startDelivery();
+        Call.startDispatcher();
     }
 
     private Native() {}
 
     /**
-     * Links the code that must work without memory: waiting for a result, and giving a lock back.
+     * Links the code that must work without memory: waiting for a result, and releasing a lock.
      * The JVM allocates at the first use of a native method or a class, even a class of the JDK.
      */
     private static void linkCleanup() {
@@ -64,17 +64,17 @@ final class Native {
 
     static native long openHandles();
 
-    static native byte[] panicForTest(long ticket, boolean later, long[] out);
+    static native byte[] panicForTest(long callId, boolean later, long[] out);
 
     /**
-     * Waits until calls have ended. Writes three numbers for each of them (ticket, status, value),
+     * Waits until calls have completed. Writes three numbers for each of them (call id, status, value),
      * and its details.
      */
     static native int take(long[] numbers, byte[][] details);
 
-    static native void cancel(long ticket);
+    static native void cancel(long callId);
 
-    static native byte[] connect(long ticket, byte[] url, long[] times, byte[][] texts, long[] out);
+    static native byte[] connect(long callId, byte[] url, long[] times, byte[][] texts, long[] out);
 
     static native byte[] lock(
             long client,
@@ -87,17 +87,17 @@ final class Native {
             byte[] group,
             long[] out);
 
-    static native byte[] inspect(long ticket, long client, byte[] name, long[] out);
+    static native byte[] inspect(long callId, long client, byte[] name, long[] out);
 
-    static native byte[] list(long ticket, long client, long[] out);
+    static native byte[] list(long callId, long client, long[] out);
 
-    static native byte[] guarantees(long ticket, long client, long[] out);
+    static native byte[] guarantees(long callId, long client, long[] out);
 
     static native byte[] stats(long client);
 
-    static native byte[] forceRelease(long ticket, long client, byte[] name, long[] out);
+    static native byte[] forceRelease(long callId, long client, byte[] name, long[] out);
 
-    static native byte[] close(long ticket, long client, long[] out);
+    static native byte[] close(long callId, long client, long[] out);
 
     static native void freeClient(long client);
 
@@ -108,10 +108,10 @@ final class Native {
      * be null.
      */
     static native byte[] acquire(
-            long ticket, long lock, long thread, byte[] trace, long seconds, int nanos, long[] out);
+            long callId, long lock, long thread, byte[] trace, long seconds, int nanos, long[] out);
 
     static native byte[] tryAcquire(
-            long ticket, long lock, long thread, byte[] trace, long[] out);
+            long callId, long lock, long thread, byte[] trace, long[] out);
 
     static native byte[] checkLockForTransaction(long lock, long[] out);
 
@@ -135,15 +135,15 @@ final class Native {
 
     static native byte[] checkLeaseForTransaction(long lease, long[] out);
 
-    static native byte[] renew(long ticket, long lease, long[] out);
+    static native byte[] renew(long callId, long lease, long[] out);
 
-    static native byte[] release(long ticket, long lease, long[] out);
+    static native byte[] release(long callId, long lease, long[] out);
 
-    static native byte[] watch(long ticket, long lease, long[] out);
+    static native byte[] watch(long callId, long lease, long[] out);
 
     static native void freeLease(long lease);
 
-    static native byte[] fenceRefused();
+    static native byte[] fenceConstraint();
 
     static native byte[] fenceTable(byte[] database, long[] out);
 

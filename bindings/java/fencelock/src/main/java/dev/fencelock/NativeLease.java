@@ -8,9 +8,9 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 
-/** A lease of the core. {@link Holdings} counts the holds on it. */
+/** A lease of the core. {@link HoldRegistry} counts the holds on it. */
 final class NativeLease {
-    final Claim claim;
+    final LockScope scope;
     final String name;
     final long token;
 
@@ -21,33 +21,31 @@ final class NativeLease {
     private final long[] tokens;
 
     private final long handle;
-    private final State state;
+    private final Cleanup cleanup;
     private final Cleaner.Cleanable cleanable;
     private CompletableFuture<Void> lost;
 
-    NativeLease(Claim claim, long handle, boolean fixed) {
-        this.claim = claim;
-        this.name = claim.name();
+    NativeLease(LockScope scope, long handle, boolean fixed) {
+        this.scope = scope;
+        this.name = scope.name();
         this.handle = handle;
         this.fixed = fixed;
-        this.tokens = new long[claim.names().size()];
+        this.tokens = new long[scope.names().size()];
         Native.tokens(handle, tokens);
         this.token = tokens[0];
-        this.state = new State(handle, token, name);
-        this.cleanable = Native.CLEANER.register(this, state);
+        this.cleanup = new Cleanup(handle, token, name);
+        this.cleanable = Native.CLEANER.register(this, cleanup);
     }
 
-    /**
-     * The state for cleanup after the lease is unreachable. It must not refer to the lease itself.
-     */
-    private static final class State implements Runnable {
+    /** Runs when the lease is unreachable, so it must not refer to the lease itself. */
+    private static final class Cleanup implements Runnable {
         private final long handle;
         private final long token;
         private final String name;
         private volatile boolean released;
         private boolean warned;
 
-        State(long handle, long token, String name) {
+        Cleanup(long handle, long token, String name) {
             this.handle = handle;
             this.token = token;
             this.name = name;
@@ -82,7 +80,7 @@ final class NativeLease {
     Map<String, Long> tokens() {
         Map<String, Long> byName = new LinkedHashMap<>();
         for (int i = 0; i < tokens.length; i++) {
-            byName.put(claim.names().get(i), tokens[i]);
+            byName.put(scope.names().get(i), tokens[i]);
         }
         return Collections.unmodifiableMap(byName);
     }
@@ -92,24 +90,24 @@ final class NativeLease {
     }
 
     boolean isHeld() {
-        return !state.released && Native.isHeld(handle);
+        return !cleanup.released && Native.isHeld(handle);
     }
 
     boolean isLost() {
-        return !state.released && Native.isLost(handle);
+        return !cleanup.released && Native.isLost(handle);
     }
 
     Duration remaining() {
-        return state.released ? Duration.ZERO : Duration.ofNanos(Native.remaining(handle));
+        return cleanup.released ? Duration.ZERO : Duration.ofNanos(Native.remaining(handle));
     }
 
     void check() {
-        if (!state.released) {
+        if (!cleanup.released) {
             try {
-                Call.now((ticket, out) -> Native.check(handle, out));
+                Call.now((callId, out) -> Native.check(handle, out));
                 return;
             } catch (InvalidArgumentException freed) {
-                if (!state.released) {
+                if (!cleanup.released) {
                     throw freed;
                 }
             }
@@ -119,7 +117,7 @@ final class NativeLease {
 
     void checkTransaction() {
         check();
-        Call.now((ticket, out) -> Native.checkLeaseForTransaction(handle, out));
+        Call.now((callId, out) -> Native.checkLeaseForTransaction(handle, out));
     }
 
     synchronized CompletableFuture<Void> lost() {
@@ -131,13 +129,13 @@ final class NativeLease {
 
     private CompletableFuture<Void> watch() {
         CompletableFuture<Void> future = new CompletableFuture<>();
-        if (state.released) {
+        if (cleanup.released) {
             future.cancel(false);
             return future;
         }
         CompletableFuture<Void> ended =
                 Call.async(
-                        (ticket, out) -> Native.watch(ticket, handle, out), end -> null, end -> {});
+                        (callId, out) -> Native.watch(callId, handle, out), reply -> null, reply -> {});
         ended.whenComplete(
                 (nothing, error) -> {
                     if (error == null) {
@@ -151,10 +149,10 @@ final class NativeLease {
     }
 
     void renew() {
-        if (state.released) {
+        if (cleanup.released) {
             check();
         }
-        Call.awaitOrCancel((ticket, out) -> Native.renew(ticket, handle, out));
+        Call.awaitOrCancel((callId, out) -> Native.renew(callId, handle, out));
     }
 
     /**
@@ -162,13 +160,13 @@ final class NativeLease {
      * again.
      */
     void release() {
-        if (state.released) {
+        if (cleanup.released) {
             return;
         }
         try {
-            Call.await((ticket, out) -> Native.release(ticket, handle, out));
+            Call.await((callId, out) -> Native.release(callId, handle, out));
         } catch (InvalidArgumentException freed) {
-            if (!state.released) {
+            if (!cleanup.released) {
                 throw freed;
             }
         } catch (Error e) {
@@ -181,18 +179,18 @@ final class NativeLease {
     }
 
     CompletableFuture<Void> releaseAsync() {
-        if (state.released) {
+        if (cleanup.released) {
             return CompletableFuture.completedFuture(null);
         }
         // The callback keeps this object reachable until the release has ended. Otherwise a warning
         // could call the lease forgotten.
         return Call.async(
-                (ticket, out) -> Native.release(ticket, handle, out),
-                end -> {
+                (callId, out) -> Native.release(callId, handle, out),
+                reply -> {
                     abandon();
                     return null;
                 },
-                end -> {});
+                reply -> {});
     }
 
     /**
@@ -200,7 +198,7 @@ final class NativeLease {
      * memory.
      */
     void abandon() {
-        state.released = true;
+        cleanup.released = true;
         cleanable.clean();
     }
 
@@ -209,6 +207,6 @@ final class NativeLease {
      * release it.
      */
     void warnOfLeak() {
-        state.warn();
+        cleanup.warn();
     }
 }

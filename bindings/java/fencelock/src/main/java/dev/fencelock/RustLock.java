@@ -8,8 +8,8 @@ import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 
 /**
- * A lock that you hold, from {@link NamedLock#acquire()} and its variants. {@link #close} gives it
- * back.
+ * A lock that you hold, from {@link NamedLock#acquire()} and its variants. {@link #close} releases
+ * it.
  *
  * <pre>{@code
  * try (RustLock held = client.lock("orders/42").acquire(Duration.ofSeconds(5))) {
@@ -25,17 +25,17 @@ import javax.sql.DataSource;
  * until its {@code maxHold} has passed.
  */
 public final class RustLock implements AutoCloseable {
-    private final Holdings.Hold hold;
+    private final HoldRegistry.Hold hold;
     private final NativeLease lease;
     private final Cleaner.Cleanable cleanable;
 
-    private RustLock(Holdings.Hold hold) {
+    private RustLock(HoldRegistry.Hold hold) {
         this.hold = hold;
         this.lease = hold.lease();
         this.cleanable = Native.CLEANER.register(this, hold);
     }
 
-    static RustLock of(Holdings.Hold hold) {
+    static RustLock of(HoldRegistry.Hold hold) {
         try {
             return new RustLock(hold);
         } catch (OutOfMemoryError e) {
@@ -45,7 +45,7 @@ public final class RustLock implements AutoCloseable {
     }
 
     void checkTransaction() {
-        if (hold.isGivenBack()) {
+        if (hold.isReleased()) {
             check();
         }
         lease.checkTransaction();
@@ -102,13 +102,13 @@ public final class RustLock implements AutoCloseable {
     }
 
     /**
-     * Returns true if you hold the lock now. The answer is computed from the clock, without I/O. It
+     * Returns true if you hold the lock now. This is computed from the clock, without I/O. It
      * is correct even if your process was paused.
      *
-     * @return false once the lock is lost or given back
+     * @return false once the lock is lost or released
      */
     public boolean isHeld() {
-        return !hold.isGivenBack() && lease.isHeld();
+        return !hold.isReleased() && lease.isHeld();
     }
 
     /**
@@ -126,17 +126,17 @@ public final class RustLock implements AutoCloseable {
      * @return zero when you don't hold the lock
      */
     public Duration remaining() {
-        return hold.isGivenBack() ? Duration.ZERO : lease.remaining();
+        return hold.isReleased() ? Duration.ZERO : lease.remaining();
     }
 
     /**
      * Throws an exception unless you hold the lock. Call it between two steps of your work; it
      * costs no I/O.
      *
-     * @throws LockLostException if the lock was lost or given back
+     * @throws LockLostException if the lock was lost or released
      */
     public void check() {
-        if (hold.isGivenBack()) {
+        if (hold.isReleased()) {
             throw new LockLostException("lock \"" + name() + "\": you have released it");
         }
         lease.check();
@@ -146,13 +146,13 @@ public final class RustLock implements AutoCloseable {
      * Extends the lock to a full ttl from now. You only need this with {@link LockOptions#renew
      * renew(false)}.
      *
-     * @throws LockLostException if the lock was lost or given back
-     * @throws UnavailableException if the backend does not answer; you then hold the lock until its
+     * @throws LockLostException if the lock was lost or released
+     * @throws UnavailableException if the backend does not reply; you then hold the lock until its
      *     deadline
      * @throws CancelledException if the thread is interrupted; the lock may have been extended
      */
     public void renew() {
-        if (hold.isGivenBack()) {
+        if (hold.isReleased()) {
             check();
         }
         lease.renew();
@@ -187,7 +187,7 @@ public final class RustLock implements AutoCloseable {
      */
     public <T, E extends Exception> T inTransaction(
             DataSource dataSource, TransactionBody<T, E> body) throws E, SQLException {
-        JdbcTransaction.refuseIfOpen(name());
+        JdbcTransaction.rejectIfOpen(name());
         return Fence.<T, E>run(this, fence -> JdbcTransaction.run(fence, dataSource, body));
     }
 
@@ -214,12 +214,12 @@ public final class RustLock implements AutoCloseable {
     }
 
     /**
-     * Gives the lock back, and hands it to the next waiter unless this thread holds it more than
+     * Releases the lock, and hands it to the next waiter unless this thread holds it more than
      * once. {@link #isHeld} is false from the call on. After a success, another call does nothing.
      * After an error, it tries again. An interrupt does not stop the release.
      *
      * @throws LockLostException if the lock was lost before
-     * @throws UnavailableException if the backend does not answer; the release continues in the
+     * @throws UnavailableException if the backend does not reply; the release continues in the
      *     background until the deadline
      */
     public void release() {
@@ -238,8 +238,8 @@ public final class RustLock implements AutoCloseable {
     }
 
     /**
-     * Gives the lock back at the end of a {@code try} block. It does no I/O if the lock is lost. If
-     * the backend does not answer, the release continues in the background until the deadline, and
+     * Releases the lock at the end of a {@code try} block. It does no I/O if the lock is lost. If
+     * the backend does not reply, the release continues in the background until the deadline, and
      * a warning is logged. Closing twice is fine.
      *
      * @throws LockLostException if the lock was lost; if the body threw an exception, the loss is
@@ -247,7 +247,7 @@ public final class RustLock implements AutoCloseable {
      */
     @Override
     public void close() {
-        if (hold.isGivenBack()) {
+        if (hold.isReleased()) {
             return;
         }
         try {

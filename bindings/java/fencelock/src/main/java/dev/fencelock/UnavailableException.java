@@ -1,6 +1,6 @@
 package dev.fencelock;
 
-/** The backend did not answer, or cannot serve locks now. */
+/** The backend did not reply, or cannot serve locks now. */
 public final class UnavailableException extends FencelockException {
     private static final long serialVersionUID = 1L;
 

@@ -31,7 +31,7 @@ class ClientTest {
     @TempDir static Path directory;
 
     @Test
-    void everyKindOfErrorHasAClassOfItsOwn() {
+    void eachErrorKindHasItsOwnClass() {
         String[] codes = new String(Native.errorCodes(), StandardCharsets.UTF_8).split(" ");
         assertTrue(codes.length >= 11);
         for (String code : codes) {
@@ -56,16 +56,16 @@ class ClientTest {
         InternalException error =
                 assertThrows(
                         InternalException.class,
-                        () -> Call.await((ticket, out) -> Native.panicForTest(ticket, false, out)));
+                        () -> Call.await((callId, out) -> Native.panicForTest(callId, false, out)));
         assertTrue(error.getMessage().contains("asked for by a test"), error.getMessage());
         CompletableFuture<Object> later =
                 Call.async(
-                        (ticket, out) -> {
-                            byte[] details = Native.panicForTest(ticket, true, out);
-                            Native.cancel(ticket);
+                        (callId, out) -> {
+                            byte[] details = Native.panicForTest(callId, true, out);
+                            Native.cancel(callId);
                             return details;
                         },
-                        answer -> null,
+                        reply -> null,
                         unwanted -> {});
         ExecutionException failed =
                 assertThrows(ExecutionException.class, () -> later.get(20, TimeUnit.SECONDS));
@@ -73,23 +73,23 @@ class ClientTest {
     }
 
     @Test
-    void madeUpHandlesAreErrors() {
+    void invalidHandlesAreErrors() {
         assertThrows(
                 InvalidArgumentException.class,
-                () -> Call.await((ticket, out) -> Native.close(ticket, 12345, out)));
+                () -> Call.await((callId, out) -> Native.close(callId, 12345, out)));
         assertThrows(
                 InvalidArgumentException.class,
-                () -> Call.await((ticket, out) -> Native.acquire(ticket, 12345, 1, null, 0, -1, out)));
+                () -> Call.await((callId, out) -> Native.acquire(callId, 12345, 1, null, 0, -1, out)));
         assertThrows(
                 FencelockException.class,
-                () -> Call.await((ticket, out) -> Native.release(ticket, -1, out)));
+                () -> Call.await((callId, out) -> Native.release(callId, -1, out)));
         Native.freeLease(77);
         Native.cancel(Long.MIN_VALUE);
         assertFalse(Native.isHeld(0));
     }
 
     @Test
-    void wrongArgumentsAreRefusedBeforeAnything() {
+    void invalidArgumentsAreRejectedBeforeAnyIo() {
         try (Fencelock client = Fencelock.connect("memory:")) {
             assertThrows(NullPointerException.class, () -> client.lock(null));
             assertThrows(NullPointerException.class, () -> client.inspect(null));
@@ -106,7 +106,7 @@ class ClientTest {
     }
 
     @Test
-    void optionsOfAnotherBackendAreRefusedAndALazyClientNeedsNoServer() {
+    void optionsOfAnotherBackendAreRejectedAndALazyClientNeedsNoServer() {
         ClientOptions none = ClientOptions.defaults();
         for (ClientOptions ofServers :
                 List.of(
@@ -128,7 +128,7 @@ class ClientTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void locksThatBelongToNoThread(String backend) throws Exception {
+    void asyncLocksBelongToNoThread(String backend) throws Exception {
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
             NamedLock lock = client.lock("a");
             RustLock held = lock.tryAcquireAsync().get(20, TimeUnit.SECONDS).orElseThrow();
@@ -150,14 +150,14 @@ class ClientTest {
             assertThrows(LockLostException.class, held::check);
             assertThrows(LockLostException.class, held::renew);
             assertTrue(held.lost().isCancelled());
-            Support.untilFree(client, "a");
+            Support.awaitFree(client, "a");
             client.acquire("a").close();
-            Support.untilFree(client, "a");
+            Support.awaitFree(client, "a");
         }
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#slowOnRedis")
+    @MethodSource("dev.fencelock.Support#promptBackends")
     void closingEndsWaitsAndReleases(String backend) throws Exception {
         String url = Support.url(backend, directory);
         try (Fencelock other = Fencelock.connect(url)) {
@@ -168,21 +168,21 @@ class ClientTest {
             for (int i = 0; i < 3; i++) {
                 threads.start(() -> assertThrows(ClosedException.class, lock::lock));
             }
-            Support.untilQueued(other, "a", 3);
+            Support.awaitQueued(other, "a", 3);
             long start = System.nanoTime();
             client.close();
             Support.assertWithin(Duration.ofMillis(500), Support.since(start));
             client.close();
             assertTrue(client.isClosed());
-            threads.join(Support.LIMIT);
-            Support.untilFree(other, "a");
+            threads.join(Support.HANG_TIMEOUT);
+            Support.awaitFree(other, "a");
             assertThrows(ClosedException.class, () -> client.lock("b").lock());
         }
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#slowOnRedis")
-    void closedDuringCallsFromTwentyThreads(String backend) throws Exception {
+    @MethodSource("dev.fencelock.Support#promptBackends")
+    void closingIsSafeDuringCallsFromTwentyThreads(String backend) throws Exception {
         String url = Support.url(backend, directory);
         for (int round = 0; round < 5; round++) {
             Fencelock client = Fencelock.connect(url);
@@ -203,15 +203,15 @@ class ClientTest {
                             }
                         });
             }
-            Support.until(() -> calls.get() > 20);
+            Support.awaitTrue(() -> calls.get() > 20);
             client.close();
-            threads.join(Support.LIMIT);
+            threads.join(Support.HANG_TIMEOUT);
         }
     }
 
     @Test
     @Tag("slow")
-    void oneLockReleasedByTwentyThreads() throws Exception {
+    void twentyThreadsCanReleaseOneLock() throws Exception {
         try (Fencelock client = Fencelock.connect("memory:")) {
             for (int round = 0; round < 200; round++) {
                 RustLock lease = client.lock("a").acquire(Duration.ZERO);
@@ -219,7 +219,7 @@ class ClientTest {
                 for (int number = 0; number < 20; number++) {
                     threads.start(lease::release);
                 }
-                threads.join(Support.LIMIT);
+                threads.join(Support.HANG_TIMEOUT);
             }
         }
     }
@@ -227,9 +227,9 @@ class ClientTest {
     @Test
     @Tag("slow")
     void g2BlockedCallbacksDoNotStopRenewals() throws Exception {
-        LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(1500));
+        LockOptions shortTtl = LockOptions.defaults().ttl(Duration.ofMillis(1500));
         try (Fencelock client = Fencelock.connect(Support.url("redis", directory))) {
-            RustLock lease = client.lock("a", shortly).acquire();
+            RustLock lease = client.lock("a", shortTtl).acquire();
             for (int i = 0; i < 50; i++) {
                 client.lock("b" + i)
                         .acquireAsync()
@@ -249,7 +249,7 @@ class ClientTest {
 
     @Test
     @Tag("slow")
-    void g10ABlackHoleDoesNotHoldUpTryLock() throws Exception {
+    void g10AnUnresponsiveServerDoesNotBlockTryLock() throws Exception {
         try (RedisServer server = new RedisServer();
                 Fencelock client = Fencelock.connect(server.url)) {
             NamedLock lock = client.lock("a");
@@ -270,17 +270,17 @@ class ClientTest {
             assertThrows(UnavailableException.class, lock::tryLock);
             Support.assertWithin(Duration.ofMillis(2050), Support.since(start));
             server.thaw();
-            Support.untilFree(client, "a");
+            Support.awaitFree(client, "a");
         }
     }
 
     @Test
     @Tag("slow")
     void g2AFrozenServerMeansLostByTheDeadline() throws Exception {
-        LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(500));
+        LockOptions shortTtl = LockOptions.defaults().ttl(Duration.ofMillis(500));
         try (RedisServer server = new RedisServer();
                 Fencelock client = Fencelock.connect(server.url)) {
-            RustLock lease = client.lock("a", shortly).acquire();
+            RustLock lease = client.lock("a", shortTtl).acquire();
             server.freeze();
             long start = System.nanoTime();
             lease.lost().get(20, TimeUnit.SECONDS);
@@ -334,15 +334,15 @@ class ClientTest {
             Support.Threads threads = new Support.Threads();
             NamedLock lock = client.lock(name);
             threads.start(ofThread ? lock::acquire : () -> lock.acquireAsync().get());
-            threads.join(Support.LIMIT);
-            Support.until(
+            threads.join(Support.HANG_TIMEOUT);
+            Support.awaitTrue(
                     () -> {
                         System.gc();
                         return log.text.indexOf("lock \"" + name + "\"") >= 0;
                     });
             assertEquals(LockInfo.State.HELD, other.inspect(name).state());
             client.close();
-            Support.untilFree(other, name);
+            Support.awaitFree(other, name);
         } finally {
             log.close();
         }
@@ -356,7 +356,7 @@ class ClientTest {
         try (Fencelock client = Fencelock.connect(url)) {
             RustLock lease = client.lock("lost/{0}", fixed).acquire();
             // Other tests lose leases at the same time.
-            Support.until(() -> log.text.indexOf("lease lost (lock=\"lost/{0}\"") >= 0);
+            Support.awaitTrue(() -> log.text.indexOf("lease lost (lock=\"lost/{0}\"") >= 0);
             assertTrue(lease.isLost());
         } finally {
             log.close();

@@ -39,30 +39,30 @@ class ConformanceTest {
         JsonNode cases = JSON.readTree(script.getInputStream());
         assertEquals(0, script.waitFor());
         List<DynamicTest> tests = new ArrayList<>();
-        for (JsonNode found : cases) {
-            String name = found.get("name").asText();
+        for (JsonNode testCase : cases) {
+            String name = testCase.get("name").asText();
             // `make test-java K=…` chooses tests by their names.
             if (name.contains(System.getProperty("cases", ""))) {
-                tests.add(DynamicTest.dynamicTest(name, () -> run(found)));
+                tests.add(DynamicTest.dynamicTest(name, () -> run(testCase)));
             }
         }
         return tests;
     }
 
-    private static void run(JsonNode found) throws Exception {
-        assumeTrue(found.get("skip").isNull(), found.get("skip").asText());
+    private static void run(JsonNode testCase) throws Exception {
+        assumeTrue(testCase.get("skip").isNull(), testCase.get("skip").asText());
         String set = System.getenv("FENCELOCK_URL");
         assertTrue(set == null || set.isEmpty(), "unset FENCELOCK_URL for these tests");
-        try (World world = new World(found.get("backend").asText(), directory)) {
+        try (CaseRunner runner = new CaseRunner(testCase.get("backend").asText(), directory)) {
             int number = 0;
-            for (JsonNode step : found.get("steps")) {
+            for (JsonNode step : testCase.get("steps")) {
                 number++;
                 // Each step has its own thread, because a thread can acquire its own lock again. If
                 // a step hangs, only its case must fail. Closing the clients then ends the step.
                 FutureTask<Void> task =
                         new FutureTask<>(
                                 () -> {
-                                    world.judged(step);
+                                    runner.runStep(step);
                                     return null;
                                 });
                 new Thread(task).start();

@@ -22,7 +22,7 @@ import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
-/** Tests the errors, numbers and traces of a lock. */
+/** Tests the errors, stats and traces of a lock. */
 class DiagnosticsTest {
     private final Fencelock client = Fencelock.connect("memory:");
 
@@ -58,7 +58,7 @@ class DiagnosticsTest {
     }
 
     @Test
-    void aTimeoutNamesTheHolderAndThePlaceInTheQueue() throws Exception {
+    void aTimeoutNamesTheHolderAndTheQueuePosition() throws Exception {
         NamedLock lock = client.lock("product/123", LockOptions.defaults().metadata("nightly report"));
         RustLock held = lock.acquire();
         Thread waiting = background(() -> lock.acquire().close());
@@ -79,7 +79,7 @@ class DiagnosticsTest {
     }
 
     @Test
-    void theNumbersReachMicrometer() throws Exception {
+    void statsReachMicrometer() throws Exception {
         SimpleMeterRegistry registry = new SimpleMeterRegistry();
         new FencelockMetrics(client).bindTo(registry);
         try (RustLock held = client.acquire("orders/42")) {
@@ -105,7 +105,7 @@ class DiagnosticsTest {
 
     @Test
     @Tag("slow")
-    void aLockCarriesItsTraceAndTheSpanOfAWaiterLinksToThatOfTheHolder() throws Exception {
+    void aWaitersSpanLinksToTheHoldersTrace() throws Exception {
         SdkTracerProviderBuilder builder = SdkTracerProvider.builder().addSpanProcessor(new Processor());
         try (SdkTracerProvider provider = builder.build()) {
             Tracer tracer = provider.get("test");
@@ -138,7 +138,7 @@ class DiagnosticsTest {
     }
 
     @Test
-    void whatADeploymentGivesIsTold() {
+    void guaranteesDescribeTheDeployment() {
         Guarantee reach = client.guarantees().get(0);
         assertEquals("reach safe", reach.subject() + " " + reach.safety());
         assertNull(reach.remedy());

@@ -25,7 +25,7 @@ class DocsTest {
     private static final Pattern URLS = Pattern.compile("\"(redis|mongodb|zookeeper)://[^\"]*\"");
 
     /** The code around an example. Variables of the example hide the variables here. */
-    private static final String AROUND =
+    private static final String TEMPLATE =
             """
             import dev.fencelock.*;
             import java.sql.Connection;
@@ -74,11 +74,11 @@ class DocsTest {
 
     @ParameterizedTest
     @MethodSource("code")
-    void itCompilesAndRuns(String code) throws Exception {
-        String body = code.replaceAll("(?m)^import .*;\n", ""); // AROUND has them
-        body = URLS.matcher(body).replaceAll(DocsTest::ofThisRun);
+    void eachBlockCompilesAndRuns(String code) throws Exception {
+        String body = code.replaceAll("(?m)^import .*;\n", ""); // TEMPLATE has them
+        body = URLS.matcher(body).replaceAll(DocsTest::testServerUrl);
         Path folder = Files.createTempDirectory(directory, "page");
-        Path source = Files.writeString(folder.resolve("Page.java"), AROUND.formatted(body));
+        Path source = Files.writeString(folder.resolve("Page.java"), TEMPLATE.formatted(body));
         String[] command = {
             "-Xlint:all,-try", "-Werror", "-proc:none",
             "-cp", System.getProperty("java.class.path"),
@@ -97,7 +97,7 @@ class DocsTest {
             assertEquals(null, page.getMethod("run").invoke(null));
             assertTrue(page.getField("worked").getInt(null) > 0 || !body.contains("update"));
             // A transaction releases its lock in the background.
-            client.lock("a").acquireAsync(Support.LIMIT).get().close();
+            client.lock("a").acquireAsync(Support.HANG_TIMEOUT).get().close();
         }
     }
 
@@ -106,8 +106,8 @@ class DocsTest {
      * instance at a time.
      */
     @Test
-    void withoutAPrefixItExcludesHandWrittenLocks() throws Exception {
-        String url = Support.patient(Support.server("redis"));
+    void aLockWithoutAPrefixExcludesHandWrittenLocks() throws Exception {
+        String url = Support.withLongTimeouts(Support.server("redis"));
         String name = "hand-written-" + UUID.randomUUID();
         String[] setIfAbsent = {"SET", name, "a uuid", "NX", "PX", "30000"};
         try (Fencelock client = Fencelock.connect(url, ClientOptions.defaults().prefix(""))) {
@@ -121,7 +121,7 @@ class DocsTest {
         }
     }
 
-    private static String ofThisRun(MatchResult url) {
+    private static String testServerUrl(MatchResult url) {
         return '"' + Support.url(url.group(1), directory) + '"';
     }
 }

@@ -50,13 +50,13 @@ class ExitTest {
             long took = ended - Long.parseLong(output.substring(output.lastIndexOf('\n') + 1));
             // This includes the time that the JVM itself needs.
             assertTrue(took < 1500, took + " ms");
-            Support.untilFree(client, "a");
-            Support.until(() -> client.list().isEmpty());
+            Support.awaitFree(client, "a");
+            Support.awaitTrue(() -> client.list().isEmpty());
         }
     }
 
     @Test
-    void g7AHookOfTheUserCanStillUnlock() throws Exception {
+    void g7AShutdownHookCanStillUnlock() throws Exception {
         String url = Support.url("redis", directory);
         try (Support.Program jvm = new Support.Program("hook", url, "a")) {
             assertTrue(jvm.end(0).endsWith("unlocked"));
@@ -71,41 +71,41 @@ class ExitTest {
             assertEquals("held", jvm.line());
             jvm.signal("TERM");
             jvm.end(128 + 15);
-            Support.untilFree(client, "a");
+            Support.awaitFree(client, "a");
         }
     }
 
     @Test
-    void aPassingLackOfMemoryLosesNoResultAndNoLock() throws Exception {
-        isServedWithASmallHeap("hungry");
+    void runningOutOfMemoryLosesNoResultAndNoLock() throws Exception {
+        assertWorksWithASmallHeap("out-of-memory");
     }
 
     @Test
     void g7TheFirstUnlockNeedsNoMemory() throws Exception {
-        isServedWithASmallHeap("cold");
+        assertWorksWithASmallHeap("out-of-memory-at-first-use");
     }
 
-    private void isServedWithASmallHeap(String name) throws Exception {
+    private void assertWorksWithASmallHeap(String name) throws Exception {
         String classPath = System.getProperty("java.class.path");
         String[] program = {name, Support.url("redis", directory), "a"};
         List<String> small = List.of("-Xmx16m", "-XX:-UseTLAB");
         try (Support.Program jvm =
                 new Support.Program(classPath, small, "dev.fencelock.Programs", program)) {
             // `end` comes first, because it shows the errors of the program.
-            assertEquals("served", jvm.end(0).split("\n")[0]);
+            assertEquals("recovered", jvm.end(0).split("\n")[0]);
         }
     }
 
     @Test
-    void whileConnectingToASilentServer() throws Exception {
+    void theJvmExitsWhileConnectingToASilentServer() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             // Neither an interrupt nor JUnit's timeout can end an accept.
-            silent.setSoTimeout((int) Support.LIMIT.toMillis());
+            silent.setSoTimeout((int) Support.HANG_TIMEOUT.toMillis());
             String url = "redis://127.0.0.1:" + silent.getLocalPort() + "/";
             try (Support.Program jvm = new Support.Program("connecting", url, "a");
                     Socket connection = silent.accept()) {
                 assertTrue(connection.isConnected());
-                jvm.say("now");
+                jvm.writeLine("now");
                 long took = -Long.parseLong(jvm.end(0)) + System.currentTimeMillis();
                 assertTrue(took < 1500, took + " ms");
             }
@@ -113,14 +113,14 @@ class ExitTest {
     }
 
     @Test
-    void g2AStoppedProcessSaysLostFirstThing() throws Exception {
+    void g2APausedProcessSeesTheLossAtItsFirstCheck() throws Exception {
         String url = Support.url("redis", directory);
         try (Fencelock client = Fencelock.connect(url);
                 Support.Program jvm = new Support.Program("stopped", url, "a")) {
             long token = Long.parseUnsignedLong(jvm.line());
             jvm.signal("STOP");
             long start = System.nanoTime();
-            RustLock lease = client.lock("a").acquire(Support.LIMIT);
+            RustLock lease = client.lock("a").acquire(Support.HANG_TIMEOUT);
             // G4: ttl + 1 s.
             Support.assertWithin(Duration.ofMillis(1500), Support.since(start));
             assertTrue(Long.compareUnsigned(lease.token(), token) > 0);
@@ -141,13 +141,13 @@ class ExitTest {
             jvm.line();
             jvm.signal("KILL");
             long start = System.nanoTime();
-            client.lock("a").acquire(Support.LIMIT).release();
+            client.lock("a").acquire(Support.HANG_TIMEOUT).release();
             Support.assertWithin(Duration.ofMillis(1500), Support.since(start));
         }
     }
 
     @Test
-    void onlyDaemonThreadsAreOurs() throws Exception {
+    void allThreadsOfTheLibraryAreDaemons() throws Exception {
         try (Fencelock client = Fencelock.connect("memory:")) {
             client.lock("a").acquire().lost().cancel(true);
             List<Thread> ours =

@@ -58,7 +58,7 @@ class JarTest {
     }
 
     /** Runs a program with its own folder for temporary files, which must be empty afterwards. */
-    private static void runs(String classPath, String main, String... arguments) throws Exception {
+    private static void assertRuns(String classPath, String main, String... arguments) throws Exception {
         Path temporary = Files.createTempDirectory(project, "tmp");
         List<String> options = List.of("-Djava.io.tmpdir=" + temporary);
         try (Support.Program jvm = new Support.Program(classPath, options, main, arguments)) {
@@ -70,12 +70,12 @@ class JarTest {
     }
 
     @Test
-    void onTheClassPath() throws Exception {
-        runs(project + File.pathSeparator + JAR, "Main");
+    void loadsFromTheClassPath() throws Exception {
+        assertRuns(project + File.pathSeparator + JAR, "Main");
     }
 
     @Test
-    void insideAFatJar() throws Exception {
+    void loadsFromAFatJar() throws Exception {
         Path fat = project.resolve("fat.jar");
         Manifest manifest = new Manifest();
         manifest.getMainAttributes().put(Attributes.Name.MANIFEST_VERSION, "1.0");
@@ -95,11 +95,11 @@ class JarTest {
             to.putNextEntry(new JarEntry("Main.class"));
             Files.copy(project.resolve("Main.class"), to);
         }
-        runs(null, null, "-jar", fat.toString());
+        assertRuns(null, null, "-jar", fat.toString());
     }
 
     @Test
-    void fromTheLibraryPath() throws Exception {
+    void loadsFromTheLibraryPath() throws Exception {
         Path folder = Files.createDirectories(project.resolve("libraries"));
         Path bare = project.resolve("bare.jar");
         try (OutputStream file = Files.newOutputStream(bare);
@@ -126,7 +126,7 @@ class JarTest {
 
     /** Each class loader has its own copy of the library. The copies only share the backend. */
     @Test
-    void twoClassLoadersInOneJvm() throws Exception {
+    void loadsInTwoClassLoadersOfOneJvm() throws Exception {
         List<Object> clients = new ArrayList<>();
         String url = Support.url("redis", project);
         for (int i = 0; i < 2; i++) {
@@ -148,7 +148,7 @@ class JarTest {
     }
 
     @Test
-    void itHasAModuleNameAndOneLibraryForEachPlatform() throws Exception {
+    void hasAModuleNameAndOneLibraryForEachPlatform() throws Exception {
         try (JarFile jar = new JarFile(JAR.toFile())) {
             Map<Object, Object> manifest = jar.getManifest().getMainAttributes();
             assertEquals(

@@ -25,7 +25,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /** Tests the contract of {@code java.util.concurrent.locks.Lock} on every backend. */
 class LockTest {
-    private static final Duration SHORT = Duration.ofMillis(100);
+    private static final Duration SHORT_TIME = Duration.ofMillis(100);
 
     @TempDir static Path directory;
     private Fencelock client;
@@ -45,14 +45,14 @@ class LockTest {
         client.close();
     }
 
-    private static Support.Threads thread(Support.Work work) {
+    private static Support.Threads thread(Support.ThrowingRunnable work) {
         Support.Threads threads = new Support.Threads();
         threads.start(work);
         return threads;
     }
 
     private void assertFree() throws Exception {
-        Support.untilFree(client, "a");
+        Support.awaitFree(client, "a");
     }
 
     @ParameterizedTest
@@ -72,7 +72,7 @@ class LockTest {
                             assertThrows(IllegalMonitorStateException.class, lock::lost);
                             assertThrows(IllegalMonitorStateException.class, lock::unlock);
                         })
-                .join(Support.LIMIT);
+                .join(Support.HANG_TIMEOUT);
         lock.unlock();
         assertFalse(lock.isHeldByCurrentThread());
         assertFree();
@@ -82,7 +82,7 @@ class LockTest {
     @Test
     void lockThrowsAfterTheTimeoutOfTheLock() throws Exception {
         open("memory").lock();
-        NamedLock limited = other.lock("a", LockOptions.defaults().timeout(SHORT));
+        NamedLock limited = other.lock("a", LockOptions.defaults().timeout(SHORT_TIME));
         assertThrows(LockTimeoutException.class, limited::lock);
         assertThrows(LockTimeoutException.class, limited::lockInterruptibly);
         assertFalse(limited.tryLock());
@@ -103,14 +103,14 @@ class LockTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void reentrantFiveDeepAcrossObjectsOfOneName(String backend) throws Exception {
+    void aThreadReentersThroughAnyObjectOfTheSameName(String backend) throws Exception {
         NamedLock lock = open(backend);
         NamedLock twin = client.lock("a", LockOptions.defaults().ttl(Duration.ofSeconds(5)));
         lock.lock();
         twin.lockInterruptibly();
         assertTrue(lock.tryLock());
         assertTrue(twin.tryLock(0, TimeUnit.SECONDS));
-        RustLock fifth = lock.acquire(SHORT);
+        RustLock fifth = lock.acquire(SHORT_TIME);
         assertEquals(5, twin.holdCount());
         assertEquals(lock.token(), twin.token());
         assertEquals(lock.token(), fifth.token());
@@ -139,13 +139,13 @@ class LockTest {
                             lock.unlock();
                             assertTrue(Thread.currentThread().isInterrupted());
                         });
-        Support.untilQueued(other, "a", 1);
+        Support.awaitQueued(other, "a", 1);
         waiter.interrupt();
         waiter.interrupt();
         // The thread is still in the queue, and gets the lock after the release.
         assertEquals(1, other.inspect("a").queue().size());
         lease.release();
-        threads.join(Support.LIMIT);
+        threads.join(Support.HANG_TIMEOUT);
         assertFree();
     }
 
@@ -154,8 +154,8 @@ class LockTest {
     void g7InterruptedWaitsEndAndLeaveNothing(String backend) throws Exception {
         NamedLock lock = open(backend);
         try (RustLock lease = other.lock("a").acquire()) {
-            for (Support.Work wait :
-                    new Support.Work[] {
+            for (Support.ThrowingRunnable wait :
+                    new Support.ThrowingRunnable[] {
                         lock::lockInterruptibly,
                         () -> lock.tryLock(1, TimeUnit.HOURS),
                         () -> {
@@ -172,12 +172,12 @@ class LockTest {
                                     assertFalse(Thread.currentThread().isInterrupted());
                                     assertEquals(0, lock.holdCount());
                                 });
-                Support.untilQueued(other, "a", 1);
+                Support.awaitQueued(other, "a", 1);
                 long start = System.nanoTime();
                 waiter.interrupt();
-                threads.join(Support.LIMIT);
+                threads.join(Support.HANG_TIMEOUT);
                 Support.assertWithin(Duration.ofMillis(50), Support.since(start));
-                Support.untilQueued(other, "a", 0);
+                Support.awaitQueued(other, "a", 0);
             }
             assertTrue(lease.isHeld());
         }
@@ -185,10 +185,10 @@ class LockTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void interruptedBeforeTheCall(String backend) throws Exception {
+    void anInterruptBeforeTheCallIsNoticed(String backend) throws Exception {
         NamedLock lock = open(backend);
-        for (Support.Work take :
-                new Support.Work[] {
+        for (Support.ThrowingRunnable take :
+                new Support.ThrowingRunnable[] {
                     lock::lockInterruptibly, () -> lock.tryLock(1, TimeUnit.SECONDS)
                 }) {
             Thread.currentThread().interrupt();
@@ -214,7 +214,7 @@ class LockTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void timedTryLockWaitsOnlyWhatItMay(String backend) throws Exception {
+    void timedTryLockRespectsItsTimeout(String backend) throws Exception {
         NamedLock lock = open(backend);
         assertTrue(lock.tryLock(Long.MIN_VALUE, TimeUnit.NANOSECONDS));
         lock.unlock();
@@ -225,15 +225,15 @@ class LockTest {
                             assertFalse(lock.tryLock(-5, TimeUnit.SECONDS));
                             long start = System.nanoTime();
                             assertFalse(lock.tryLock(100, TimeUnit.MILLISECONDS));
-                            assertTrue(Support.since(start).compareTo(SHORT) >= 0);
+                            assertTrue(Support.since(start).compareTo(SHORT_TIME) >= 0);
                             Support.assertWithin(Duration.ofMillis(150), Support.since(start));
-                            assertThrows(LockTimeoutException.class, () -> lock.acquire(SHORT));
+                            assertThrows(LockTimeoutException.class, () -> lock.acquire(SHORT_TIME));
                         })
-                .join(Support.LIMIT);
+                .join(Support.HANG_TIMEOUT);
         Support.Threads waiter = thread(() -> assertTrue(lock.tryLock(20, TimeUnit.SECONDS)));
-        Support.untilQueued(other, "a", 1);
+        Support.awaitQueued(other, "a", 1);
         lock.unlock();
-        waiter.join(Support.LIMIT);
+        waiter.join(Support.HANG_TIMEOUT);
     }
 
     @ParameterizedTest
@@ -245,7 +245,7 @@ class LockTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void closeGivesBackThatHoldOnce(String backend) throws Exception {
+    void closeReleasesItsOwnHoldOnce(String backend) throws Exception {
         NamedLock lock = open(backend);
         try (RustLock outer = lock.acquire()) {
             RustLock inner = lock.tryAcquire().orElseThrow();
@@ -256,7 +256,7 @@ class LockTest {
                                 inner.close();
                                 inner.release();
                             })
-                    .join(Support.LIMIT);
+                    .join(Support.HANG_TIMEOUT);
             assertEquals(1, lock.holdCount());
             assertFalse(inner.isHeld());
             assertFalse(inner.isLost());
@@ -280,7 +280,7 @@ class LockTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void unlockGivesBackWhatLockTookAndCloseWhatAcquireTook(String backend) throws Exception {
+    void unlockPairsWithLockAndCloseWithAcquire(String backend) throws Exception {
         NamedLock lock = open(backend);
         try (RustLock held = lock.acquire()) {
             lock.lock();
@@ -305,20 +305,20 @@ class LockTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#slowOnRedis")
-    void theCloseOfTheClientIsNoLoss(String backend) throws Exception {
+    @MethodSource("dev.fencelock.Support#promptBackends")
+    void closingTheClientIsNotALoss(String backend) throws Exception {
         NamedLock lock = open(backend);
         try (RustLock outer = lock.acquire();
                 RustLock inner = lock.acquire()) {
             assertEquals(outer.token(), inner.token());
             client.close();
         }
-        Support.untilFree(other, "a");
+        Support.awaitFree(other, "a");
     }
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
-    void g10ATimeoutIsCheckedAlsoWhereTheLockIsHeld(String backend) {
+    void g10ATimeoutIsValidatedOnReentryToo(String backend) {
         NamedLock lock = open(backend);
         lock.lock();
         Duration negative = Duration.ofMillis(-1);
@@ -328,8 +328,8 @@ class LockTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#slowOnRedis")
-    void aLostLock(String backend) throws Exception {
+    @MethodSource("dev.fencelock.Support#promptBackends")
+    void aLostLockThrowsLockLost(String backend) throws Exception {
         NamedLock lock = open(backend);
         lock.lock();
         RustLock again = lock.acquire();
@@ -356,18 +356,18 @@ class LockTest {
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
     @Tag("slow")
-    void aFixedLockThatRanOutDoesNotBarItsThread(String backend) throws Exception {
+    void aThreadCanReacquireAnExpiredFixedLock(String backend) throws Exception {
         open(backend);
         Duration ttl = Duration.ofMillis(300);
         NamedLock lock = client.lock("a", LockOptions.defaults().ttl(ttl).renew(false));
         long last = 0;
-        for (Support.Work attempt :
-                new Support.Work[] {
+        for (Support.ThrowingRunnable attempt :
+                new Support.ThrowingRunnable[] {
                     () -> assertTrue(lock.tryLock(20, TimeUnit.SECONDS)),
                     lock::lock,
-                    () -> Support.until(() -> answered(lock::tryLock)),
+                    () -> Support.awaitTrue(() -> retryUntilReply(lock::tryLock)),
                     lock::acquire,
-                    () -> Support.until(() -> answered(() -> lock.tryAcquire().isPresent()))
+                    () -> Support.awaitTrue(() -> retryUntilReply(() -> lock.tryAcquire().isPresent()))
                 }) {
             attempt.run();
             assertEquals(1, lock.holdCount());
@@ -382,7 +382,7 @@ class LockTest {
     }
 
     /** A single attempt waits no longer than its ttl, and a busy server may need more time. */
-    private static boolean answered(Callable<Boolean> attempt) throws Exception {
+    private static boolean retryUntilReply(Callable<Boolean> attempt) throws Exception {
         try {
             return attempt.call();
         } catch (UnavailableException late) {
@@ -392,7 +392,7 @@ class LockTest {
 
     /** ZooKeeper is left out, because its session also limits {@code remaining}. */
     static List<String> withoutSessions() {
-        return Support.slowOnRedis().stream().filter(name -> !name.equals("zookeeper")).toList();
+        return Support.promptBackends().stream().filter(name -> !name.equals("zookeeper")).toList();
     }
 
     @ParameterizedTest
@@ -403,7 +403,7 @@ class LockTest {
         NamedLock lock = client.lock("a", LockOptions.defaults().ttl(ttl).renew(false));
         assertThrows(IllegalMonitorStateException.class, lock::renew);
         try (RustLock held = lock.acquire()) {
-            for (Support.Work renew : new Support.Work[] {held::renew, lock::renew}) {
+            for (Support.ThrowingRunnable renew : new Support.ThrowingRunnable[] {held::renew, lock::renew}) {
                 Thread.sleep(200);
                 long before = System.nanoTime() + held.remaining().toNanos();
                 renew.run();
@@ -413,7 +413,7 @@ class LockTest {
     }
 
     @ParameterizedTest
-    @MethodSource("dev.fencelock.Support#slowOnRedis")
+    @MethodSource("dev.fencelock.Support#promptBackends")
     void aBodyThatFailsOnALostLockGetsTheLossAsSuppressed(String backend) {
         NamedLock lock = open(backend);
         IllegalStateException body =
@@ -454,19 +454,19 @@ class LockTest {
                 ignored -> {
                     throw new IllegalStateException("a callback that throws");
                 });
-        Support.untilQueued(other, "a", 3);
+        Support.awaitQueued(other, "a", 3);
         assertTrue(cancelled.cancel(true));
         timed.orTimeout(1, TimeUnit.MILLISECONDS);
-        Support.untilQueued(other, "a", 1);
+        Support.awaitQueued(other, "a", 1);
         assertTrue(timed.isCompletedExceptionally());
         lease.releaseAsync().get(20, TimeUnit.SECONDS);
         // Calling {@code get()} too early would run the callback on this thread.
-        Support.until(() -> ranOn.get() != null);
+        Support.awaitTrue(() -> ranOn.get() != null);
         RustLock next = behind.get();
         // The blocked callback doesn't delay other results.
         assertThrows(CancellationException.class, () -> lost.get(20, TimeUnit.SECONDS));
         next.release();
-        lock.acquire(Support.LIMIT).release();
+        lock.acquire(Support.HANG_TIMEOUT).release();
         never.countDown();
         assertFree();
     }

@@ -14,7 +14,7 @@ import java.util.concurrent.locks.LockSupport;
  */
 final class Programs {
     /** Keeps objects reachable, so that the garbage collector doesn't free them. */
-    private static final List<Object> KEPT = new ArrayList<>();
+    private static final List<Object> REACHABLE = new ArrayList<>();
 
     private Programs() {}
 
@@ -23,25 +23,25 @@ final class Programs {
         if (arguments[0].equals("connecting")) {
             Fencelock.connectAsync(arguments[1], ClientOptions.defaults());
             System.in.read();
-            ending();
+            printExitTime();
             return;
         }
         Fencelock client = Fencelock.connect(arguments[1]);
-        KEPT.add(client);
+        REACHABLE.add(client);
         LockOptions options = LockOptions.defaults().ttl(Duration.ofSeconds(10));
         NamedLock lock = client.lock(name, options);
         switch (arguments[0]) {
             case "held" -> lock.lock();
-            case "future" -> KEPT.add(lock.acquireAsync().get());
+            case "future" -> REACHABLE.add(lock.acquireAsync().get());
             case "forgotten" -> {
                 lock.acquire();
                 System.gc();
             }
             case "renewals" -> {
                 lock.lock();
-                LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(4500));
+                LockOptions shortTtl = LockOptions.defaults().ttl(Duration.ofMillis(4500));
                 for (int i = 0; i < 50; i++) {
-                    KEPT.add(client.lock(name + "/" + i, shortly).acquire());
+                    REACHABLE.add(client.lock(name + "/" + i, shortTtl).acquire());
                 }
                 Thread.sleep(1500); // a third of the ttl: the first renewal
             }
@@ -51,7 +51,7 @@ final class Programs {
                     daemon(lock::lock);
                 }
                 lock.acquireAsync();
-                Support.untilQueued(client, name, 4);
+                Support.awaitQueued(client, name, 4);
             }
             case "working" -> {
                 lock.lock();
@@ -67,8 +67,8 @@ final class Programs {
                 }
                 Thread.sleep(50);
             }
-            case "hungry" -> starve(lock);
-            case "cold" -> starveAtFirstUse(client, lock);
+            case "out-of-memory" -> exhaustMemory(lock);
+            case "out-of-memory-at-first-use" -> exhaustMemoryAtFirstUse(client, lock);
             case "lost" -> {
                 lock.lock();
                 lock.lost().thenRun(() -> System.out.println("lost"));
@@ -77,8 +77,8 @@ final class Programs {
                 lock.lock();
                 // System.exit doesn't wait for this thread, although it isn't a daemon.
                 new Thread(() -> client.lock(name).lock()).start();
-                Support.untilQueued(client, name, 1);
-                ending();
+                Support.awaitQueued(client, name, 1);
+                printExitTime();
                 System.exit(0);
             }
             case "hook" -> {
@@ -93,8 +93,8 @@ final class Programs {
                                         }));
             }
             case "stopped" -> {
-                LockOptions shortly = LockOptions.defaults().ttl(Duration.ofMillis(500));
-                RustLock lease = client.lock(name, shortly).acquire();
+                LockOptions shortTtl = LockOptions.defaults().ttl(Duration.ofMillis(500));
+                RustLock lease = client.lock(name, shortTtl).acquire();
                 long before = System.nanoTime();
                 System.out.println(Long.toUnsignedString(lease.token()));
                 while (true) {
@@ -114,11 +114,11 @@ final class Programs {
             }
             default -> throw new IllegalArgumentException(arguments[0]);
         }
-        ending();
+        printExitTime();
     }
 
     /** Uses up all memory several times, while threads contend for the lock. */
-    private static void starve(NamedLock lock) throws Exception {
+    private static void exhaustMemory(NamedLock lock) throws Exception {
         AtomicBoolean over = new AtomicBoolean();
         CountDownLatch acquired = new CountDownLatch(1);
         CountDownLatch timedOut = new CountDownLatch(1);
@@ -146,8 +146,8 @@ final class Programs {
         }
         // A class of the JDK or of OpenTelemetry stays unusable if it runs out of memory while it
         // initializes. So both outcomes must have happened once.
-        acquired.await(Support.LIMIT.toSeconds(), TimeUnit.SECONDS);
-        timedOut.await(Support.LIMIT.toSeconds(), TimeUnit.SECONDS);
+        acquired.await(Support.HANG_TIMEOUT.toSeconds(), TimeUnit.SECONDS);
+        timedOut.await(Support.HANG_TIMEOUT.toSeconds(), TimeUnit.SECONDS);
         List<Object> all = new ArrayList<>(100_000);
         for (int i = 0; i < 5; i++) {
             fillHeap(all);
@@ -156,15 +156,15 @@ final class Programs {
             Thread.sleep(20);
         }
         over.set(true);
-        threads.join(Support.LIMIT);
+        threads.join(Support.HANG_TIMEOUT);
         // No lock stayed held, and waits still end.
-        lock.acquireAsync(Support.LIMIT).get().release();
-        lock.acquire(Support.LIMIT).release();
-        System.out.println("served");
+        lock.acquireAsync(Support.HANG_TIMEOUT).get().release();
+        lock.acquire(Support.HANG_TIMEOUT).release();
+        System.out.println("recovered");
     }
 
     /** Has no memory for the first unlock of this JVM, nor for the first grant to a waiter. */
-    private static void starveAtFirstUse(Fencelock client, NamedLock lock) throws Exception {
+    private static void exhaustMemoryAtFirstUse(Fencelock client, NamedLock lock) throws Exception {
         Support.Threads threads = new Support.Threads();
         lock.lock();
         threads.start(
@@ -175,12 +175,12 @@ final class Programs {
                         // The lock must become free anyway.
                     }
                 });
-        Support.untilQueued(client, lock.name(), 1);
+        Support.awaitQueued(client, lock.name(), 1);
         List<Object> all = new ArrayList<>(100_000);
         fillHeap(all);
         // Each blocking call begins with this. The JVM recompiles its method handle after 127 calls.
         for (int i = 0; i < 200; i++) {
-            if (Call.moment() == 0) {
+            if (Call.nativeWaitNanos() == 0) {
                 break;
             }
         }
@@ -191,9 +191,9 @@ final class Programs {
         }
         LockSupport.parkNanos(300_000_000);
         all.clear();
-        threads.join(Support.LIMIT);
-        lock.acquireAsync(Support.LIMIT).get().release();
-        System.out.println("served");
+        threads.join(Support.HANG_TIMEOUT);
+        lock.acquireAsync(Support.HANG_TIMEOUT).get().release();
+        System.out.println("recovered");
     }
 
     /** Adds smaller and smaller objects, until no object at all fits. */
@@ -209,11 +209,11 @@ final class Programs {
         }
     }
 
-    private static void ending() {
+    private static void printExitTime() {
         System.out.println(System.currentTimeMillis());
     }
 
-    private static void daemon(Support.Work work) {
+    private static void daemon(Support.ThrowingRunnable work) {
         Thread thread =
                 new Thread(
                         () -> {

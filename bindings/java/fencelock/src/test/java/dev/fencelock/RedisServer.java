@@ -46,7 +46,7 @@ final class RedisServer implements AutoCloseable {
         testkit.waitFor();
     }
 
-    /** Sends one command, and returns the raw answer. */
+    /** Sends one command, and returns the raw reply. */
     static String command(String url, String... words) throws IOException {
         URI server = URI.create(url);
         int port = server.getPort() < 0 ? 6379 : server.getPort();
@@ -60,21 +60,21 @@ final class RedisServer implements AutoCloseable {
                 request.writeBytes("\r\n".getBytes(StandardCharsets.UTF_8));
             }
             socket.getOutputStream().write(request.toByteArray());
-            InputStream answer = new BufferedInputStream(socket.getInputStream());
-            String line = line(answer);
+            InputStream reply = new BufferedInputStream(socket.getInputStream());
+            String line = line(reply);
             assertTrue(!line.startsWith("-"), line);
             if (line.startsWith("$") && !line.startsWith("$-")) {
                 return new String(
-                        answer.readNBytes(Integer.parseInt(line.substring(1))),
+                        reply.readNBytes(Integer.parseInt(line.substring(1))),
                         StandardCharsets.UTF_8);
             }
             return line;
         }
     }
 
-    private static String line(InputStream answer) throws IOException {
+    private static String line(InputStream reply) throws IOException {
         StringBuilder line = new StringBuilder();
-        for (int read = answer.read(); read != '\n' && read >= 0; read = answer.read()) {
+        for (int read = reply.read(); read != '\n' && read >= 0; read = reply.read()) {
             line.append((char) read);
         }
         return line.toString().strip();

@@ -26,12 +26,12 @@ import org.junit.jupiter.params.provider.ValueSource;
 @Tag("slow")
 class StressTest {
     /** The options for a server that many tests use at once. */
-    private static final ClientOptions PATIENT =
+    private static final ClientOptions LONG_TIMEOUTS =
             ClientOptions.defaults()
-                    .connectTimeout(Support.LIMIT)
-                    .requestTimeout(Support.LIMIT);
+                    .connectTimeout(Support.HANG_TIMEOUT)
+                    .requestTimeout(Support.HANG_TIMEOUT);
 
-    private static final Duration LONG = Duration.ofMinutes(4);
+    private static final Duration STRESS_TIMEOUT = Duration.ofMinutes(4);
 
     @TempDir static Path directory;
 
@@ -43,7 +43,7 @@ class StressTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "redis"})
-    void g1TwoHundredThreadsOnOneLock(String backend) throws Exception {
+    void g1TwoHundredThreadsExcludeEachOther(String backend) throws Exception {
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
             NamedLock lock = client.lock("a");
             long handles = Native.openHandles();
@@ -61,17 +61,17 @@ class StressTest {
                             }
                         });
             }
-            threads.join(LONG);
+            threads.join(STRESS_TIMEOUT);
             assertEquals(4_000, counter);
-            Support.until(() -> Native.openHandles() <= handles);
-            Support.untilFree(client, "a");
+            Support.awaitTrue(() -> Native.openHandles() <= handles);
+            Support.awaitFree(client, "a");
         }
     }
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "file", "redis", "mongodb", "zookeeper"})
     void g7InterruptStormLeavesNothing(String backend) throws Exception {
-        try (Fencelock client = Fencelock.connect(Support.url(backend, directory), PATIENT)) {
+        try (Fencelock client = Fencelock.connect(Support.url(backend, directory), LONG_TIMEOUTS)) {
             NamedLock lock = client.lock("a");
             long handles = Native.openHandles();
             Support.Threads threads = new Support.Threads();
@@ -96,11 +96,11 @@ class StressTest {
                 workers.get(random.nextInt(workers.size())).interrupt();
                 Thread.sleep(0, 300_000);
             }
-            threads.join(LONG);
+            threads.join(STRESS_TIMEOUT);
             assertEquals(taken[0], counter);
             assertTrue(counter > 0);
-            Support.untilFree(client, "a");
-            Support.until(() -> Native.openHandles() <= handles);
+            Support.awaitFree(client, "a");
+            Support.awaitTrue(() -> Native.openHandles() <= handles);
         }
     }
 
@@ -132,7 +132,7 @@ class StressTest {
                                     }
                                 }));
             }
-            Support.untilQueued(client, "a", 200);
+            Support.awaitQueued(client, "a", 200);
             lock.unlock();
             for (Future<?> wait : waits) {
                 wait.get(60, TimeUnit.SECONDS);
@@ -160,7 +160,7 @@ class StressTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"memory", "file", "redis", "mongodb", "zookeeper"})
-    void g7CancelledAtRandomMoments(String backend) throws Exception {
+    void g7RandomCancellationsLeaveNothingBehind(String backend) throws Exception {
         // Some cancellations then meet an open request, and some come too late.
         int latest = backend.equals("mongodb") || backend.equals("zookeeper") ? 8_000_000 : 2_000_000;
         try (Fencelock client = Fencelock.connect(Support.url(backend, directory))) {
@@ -171,7 +171,7 @@ class StressTest {
             for (int i = 0; i < 300; i++) {
                 // Every second attempt joins the queue, so that its cancellation coincides with the
                 // handover.
-                RustLock holder = i % 2 == 0 ? null : lock.acquire(Support.LIMIT);
+                RustLock holder = i % 2 == 0 ? null : lock.acquire(Support.HANG_TIMEOUT);
                 CompletableFuture<RustLock> future = lock.acquireAsync();
                 spin(random.nextInt(latest));
                 CompletableFuture<Void> release = null;
@@ -189,9 +189,9 @@ class StressTest {
                 }
             }
             assertTrue(cancelled > 0);
-            Support.untilFree(client, "a");
-            lock.acquire(Support.LIMIT).release();
-            Support.until(() -> Native.openHandles() <= handles);
+            Support.awaitFree(client, "a");
+            lock.acquire(Support.HANG_TIMEOUT).release();
+            Support.awaitTrue(() -> Native.openHandles() <= handles);
         }
     }
 
@@ -203,7 +203,7 @@ class StressTest {
     }
 
     /** Returns the resident memory of this process in KiB. */
-    private static long resident() throws Exception {
+    private static long residentKib() throws Exception {
         for (String line : Files.readAllLines(Path.of("/proc/self/status"))) {
             if (line.startsWith("VmRSS:")) {
                 return Long.parseLong(line.replaceAll("\\D", ""));
@@ -226,12 +226,12 @@ class StressTest {
                     }
                 }
                 System.gc();
-                sizes.add(resident());
+                sizes.add(residentKib());
             } while (sizes.size() < 4
                     || sizes.get(sizes.size() - 1) - sizes.get(sizes.size() - 4) > 500);
             // The collector frees the handles of locks. The release of a lease frees the lease's
             // own handle.
-            Support.until(
+            Support.awaitTrue(
                     () -> {
                         System.gc();
                         return Native.openHandles() < 100;

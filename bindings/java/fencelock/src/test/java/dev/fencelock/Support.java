@@ -26,7 +26,7 @@ final class Support {
      * The time limit for things that should happen at once. It is long because test machines are
      * busy.
      */
-    static final Duration LIMIT = Duration.ofSeconds(20);
+    static final Duration HANG_TIMEOUT = Duration.ofSeconds(20);
 
     /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
     private static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
@@ -35,7 +35,7 @@ final class Support {
      * The delay that a busy machine may cause. A request to a silent server takes longer. The quick
      * tier only guards against hangs.
      */
-    static final Duration LATE = QUICK ? LIMIT : Duration.ofMillis(1900);
+    static final Duration MAX_LATENESS = QUICK ? HANG_TIMEOUT : Duration.ofMillis(1900);
 
     private Support() {}
 
@@ -44,7 +44,7 @@ final class Support {
     }
 
     /** Returns the backends of a test that needs a prompt server. The quick tier uses no server. */
-    static List<String> slowOnRedis() {
+    static List<String> promptBackends() {
         return QUICK ? List.of("memory") : backends();
     }
 
@@ -70,7 +70,7 @@ final class Support {
     }
 
     /** Adds long timeouts in the quick tier, where a stalled server must not fail a request. */
-    static String patient(String url) {
+    static String withLongTimeouts(String url) {
         return QUICK ? withQuery(url, "fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000") : url;
     }
 
@@ -80,7 +80,7 @@ final class Support {
         return switch (backend) {
             case "memory" -> "memory:" + id;
             case "file" -> "file://" + directory.resolve("locks-" + id);
-            case "redis" -> withQuery(patient(server(backend)), "fl.prefix=java-" + id + ":");
+            case "redis" -> withQuery(withLongTimeouts(server(backend)), "fl.prefix=java-" + id + ":");
             case "mongodb" -> withQuery(server(backend), "fl.collection=fencelock." + id);
             case "zookeeper" -> withQuery(server(backend), "fl.root=/java-" + id);
             default -> fail(backend);
@@ -88,20 +88,20 @@ final class Support {
     }
 
     /** Returns as soon as the condition is true. */
-    static void until(Callable<Boolean> condition) throws Exception {
-        long end = System.nanoTime() + LIMIT.toNanos();
+    static void awaitTrue(Callable<Boolean> condition) throws Exception {
+        long end = System.nanoTime() + HANG_TIMEOUT.toNanos();
         while (!condition.call()) {
             assertTrue(System.nanoTime() < end, "the expected state never came");
             Thread.sleep(2);
         }
     }
 
-    static void untilQueued(Fencelock client, String name, int count) throws Exception {
-        until(() -> client.inspect(name).queue().size() == count);
+    static void awaitQueued(Fencelock client, String name, int count) throws Exception {
+        awaitTrue(() -> client.inspect(name).queue().size() == count);
     }
 
-    static void untilFree(Fencelock client, String name) throws Exception {
-        until(
+    static void awaitFree(Fencelock client, String name) throws Exception {
+        awaitTrue(
                 () -> {
                     LockInfo info = client.inspect(name);
                     return info.state() == LockInfo.State.FREE && info.queue().isEmpty();
@@ -114,7 +114,7 @@ final class Support {
 
     /**
      * Sends a signal, and waits until a process has stopped. On a busy machine, a server could
-     * otherwise still answer.
+     * otherwise still reply.
      */
     static void signal(Process process, String name) throws Exception {
         assertEquals(0, run("kill", "-" + name, Long.toString(process.pid())));
@@ -136,12 +136,12 @@ final class Support {
     }
 
     static void assertWithin(Duration limit, Duration found) {
-        Duration most = limit.plus(LATE);
+        Duration most = limit.plus(MAX_LATENESS);
         assertTrue(found.compareTo(most) < 0, () -> found + " is more than " + limit);
     }
 
     @FunctionalInterface
-    interface Work {
+    interface ThrowingRunnable {
         void run() throws Exception;
     }
 
@@ -150,7 +150,7 @@ final class Support {
         private final List<Thread> threads = new ArrayList<>();
         private final List<Throwable> failed = Collections.synchronizedList(new ArrayList<>());
 
-        Thread start(Work work) {
+        Thread start(ThrowingRunnable work) {
             Thread thread =
                     new Thread(
                             () -> {
@@ -212,7 +212,7 @@ final class Support {
             return output.readLine();
         }
 
-        void say(String line) throws IOException {
+        void writeLine(String line) throws IOException {
             process.getOutputStream().write((line + "\n").getBytes(StandardCharsets.UTF_8));
             process.getOutputStream().flush();
         }
@@ -230,7 +230,7 @@ final class Support {
                             new BufferedReader(new InputStreamReader(process.getErrorStream()))
                                     .lines()
                                     .toList());
-            assertTrue(process.waitFor(LIMIT.toSeconds(), TimeUnit.SECONDS), "it hangs");
+            assertTrue(process.waitFor(HANG_TIMEOUT.toSeconds(), TimeUnit.SECONDS), "it hangs");
             assertEquals("", errors);
             assertEquals(code, process.exitValue());
             return rest;

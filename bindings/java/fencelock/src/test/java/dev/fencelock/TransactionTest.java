@@ -23,7 +23,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /** Tests that locks exclude each other until the commit, over JDBC. */
 class TransactionTest {
-    private static final Duration SHORT = Duration.ofMillis(300);
+    private static final Duration SHORT_TIME = Duration.ofMillis(300);
 
     private final String url = "memory:" + UUID.randomUUID();
     private final Fencelock client = Fencelock.connect(url);
@@ -37,8 +37,8 @@ class TransactionTest {
     }
 
     @AfterEach
-    void nothingIsLeft() throws Exception {
-        Support.untilFree(other, "product/1");
+    void assertNoLeaksAndClose() throws Exception {
+        Support.awaitFree(other, "product/1");
         client.close();
         other.close();
         if (shop != null) {
@@ -47,7 +47,7 @@ class TransactionTest {
     }
 
     /** Returns a data source that does some work before it lends a connection. */
-    private static DataSource before(DataSource source, Support.Work work) {
+    private static DataSource before(DataSource source, Support.ThrowingRunnable work) {
         return (DataSource)
                 Proxy.newProxyInstance(
                         DataSource.class.getClassLoader(),
@@ -114,10 +114,10 @@ class TransactionTest {
         try (RustLock held = other.lock("product/1").acquire()) {
             DataSource counting = before(source, lent::incrementAndGet);
             threads.start(() -> lock.runInTransaction(counting, Shop::sell));
-            Support.untilQueued(other, "product/1", 1);
+            Support.awaitQueued(other, "product/1", 1);
             assertEquals(0, lent.get());
         }
-        threads.join(Support.LIMIT);
+        threads.join(Support.HANG_TIMEOUT);
         assertEquals(1, lent.get());
     }
 
@@ -149,7 +149,7 @@ class TransactionTest {
                 };
         InvalidArgumentException error =
                 assertThrows(
-                        InvalidArgumentException.class, () -> Fence.run(lock, SHORT, true, body));
+                        InvalidArgumentException.class, () -> Fence.run(lock, SHORT_TIME, true, body));
         assertTrue(error.getMessage().contains("Turn auto-commit off"), error.getMessage());
     }
 
@@ -172,7 +172,7 @@ class TransactionTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#databases")
-    void aHolderThatWasOvertakenBeforeItsFirstStatementBeginsAgain(String kind) throws Exception {
+    void aHolderThatWasOvertakenBeforeItsFirstStatementRetries(String kind) throws Exception {
         DataSource source = open(kind);
         AtomicInteger attempts = new AtomicInteger();
         DataSource late =
@@ -202,7 +202,7 @@ class TransactionTest {
 
     /** If a newer holder was faster once, this is no conflict, even with a short time limit. */
     @Test
-    void withoutTimeAHolderThatWasOvertakenHasOneMoreAttempt() throws Exception {
+    void anOvertakenHolderRetriesOnceEvenWithAZeroTimeout() throws Exception {
         DataSource source = open("postgresql");
         AtomicInteger attempts = new AtomicInteger();
         DataSource late =
@@ -212,7 +212,7 @@ class TransactionTest {
                             if (attempts.incrementAndGet() == 1) {
                                 assertTrue(other.forceRelease("product/1"));
                                 other.lock("product/1").runInTransaction(source, Shop::sell);
-                                Support.untilFree(other, "product/1");
+                                Support.awaitFree(other, "product/1");
                             }
                         });
         lock.runInTransaction(late, Duration.ZERO, Shop::sell);
@@ -228,14 +228,14 @@ class TransactionTest {
             held.runInTransaction(source, Shop::sell);
             Shop.run(source, "UPDATE fencelock_fence SET token = token + 1");
             assertThrows(
-                    LockLostException.class, () -> lock.runInTransaction(source, SHORT, Shop::sell));
+                    LockLostException.class, () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
         }
         assertEquals(99, shop.stock());
     }
 
     /** REPEATABLE READ fails if an earlier holder commits while this one waits at the row. */
     @Test
-    void aFailedSerializationBeforeTheBodyBeginsAgain() throws Exception {
+    void aSerializationFailureBeforeTheBodyIsRetried() throws Exception {
         DataSource source = open("postgresql");
         Shop.run(source, "ALTER ROLE shop IN DATABASE " + database(source)
                 + " SET default_transaction_isolation = 'repeatable read'");
@@ -256,9 +256,9 @@ class TransactionTest {
                         commit.await();
                         earlier.commit();
                     });
-            Support.until(() -> waiting(source) == 1);
+            Support.awaitTrue(() -> waiting(source) == 1);
             commit.countDown();
-            threads.join(Support.LIMIT);
+            threads.join(Support.HANG_TIMEOUT);
         }
     }
 
@@ -287,14 +287,14 @@ class TransactionTest {
                 connection -> {
                     other.forceRelease("product/1");
                     Support.Threads threads = new Support.Threads();
-                    threads.start(() -> isTimeout(source));
+                    threads.start(() -> assertTimesOut(source));
                     join(threads);
                 });
     }
 
     @Test
     @Tag("slow")
-    void aShorterLimitOfTheDatabaseIsNoTimeout() throws Exception {
+    void aShorterLockTimeoutInTheDatabaseIsRetried() throws Exception {
         DataSource source = open("postgresql");
         Shop.run(source, "ALTER ROLE shop IN DATABASE " + database(source) + " SET lock_timeout = 50");
         Support.Threads threads = new Support.Threads();
@@ -303,27 +303,27 @@ class TransactionTest {
                 connection -> {
                     other.forceRelease("product/1");
                     threads.start(() -> other.lock("product/1").runInTransaction(source, Shop::sell));
-                    Support.until(() -> waiting(source) == 1);
-                    Thread.sleep(SHORT.toMillis());
+                    Support.awaitTrue(() -> waiting(source) == 1);
+                    Thread.sleep(SHORT_TIME.toMillis());
                 });
-        threads.join(Support.LIMIT);
+        threads.join(Support.HANG_TIMEOUT);
         assertEquals(99, shop.stock());
     }
 
-    private void isTimeout(DataSource source) {
+    private void assertTimesOut(DataSource source) {
         LockTimeoutException error =
                 assertThrows(
                         LockTimeoutException.class,
-                        () -> other.lock("product/1").runInTransaction(source, SHORT, Shop::sell));
+                        () -> other.lock("product/1").runInTransaction(source, SHORT_TIME, Shop::sell));
         assertTrue(error.getMessage().contains("still open in the database"), error.getMessage());
         assertInstanceOf(SQLException.class, error.getCause());
-        NamedLock limited = other.lock("product/1", LockOptions.defaults().timeout(SHORT));
+        NamedLock limited = other.lock("product/1", LockOptions.defaults().timeout(SHORT_TIME));
         assertThrows(LockTimeoutException.class, () -> limited.runInTransaction(source, Shop::sell));
     }
 
     private static void join(Support.Threads threads) {
         try {
-            threads.join(Support.LIMIT);
+            threads.join(Support.HANG_TIMEOUT);
         } catch (Exception e) {
             throw new AssertionError(e);
         }
@@ -334,12 +334,12 @@ class TransactionTest {
     void aDatabaseThatHasSeenHigherTokensIsAConflict(String kind) throws Exception {
         DataSource source = open(kind);
         lock.runInTransaction(source, connection -> {});
-        Support.untilFree(other, "product/1");
+        Support.awaitFree(other, "product/1");
         Shop.run(source, "UPDATE fencelock_fence SET token = 9000000000000000000");
         ConflictException error =
                 assertThrows(
                         ConflictException.class,
-                        () -> lock.runInTransaction(source, SHORT, Shop::sell));
+                        () -> lock.runInTransaction(source, SHORT_TIME, Shop::sell));
         assertTrue(error.getMessage().contains("seen the token 9000000000000000000"));
         assertEquals(100, shop.stock());
     }
@@ -349,11 +349,11 @@ class TransactionTest {
      */
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#databases")
-    void tokensThatLagForAMomentAreWaitedFor(String kind) throws Exception {
+    void tokensThatLagBrieflyAreRetried(String kind) throws Exception {
         DataSource source = open(kind);
         lock.runInTransaction(source, connection -> {});
         Shop.run(source, "UPDATE fencelock_fence SET token = token + 300000");
-        lock.runInTransaction(source, Support.LIMIT, Shop::sell);
+        lock.runInTransaction(source, Support.HANG_TIMEOUT, Shop::sell);
         assertEquals(99, shop.stock());
     }
 
@@ -396,7 +396,7 @@ class TransactionTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#databases")
-    void aMissingTableIsNamedWithItsStatement(String kind) throws Exception {
+    void theErrorForAMissingTableHasTheCreateStatement(String kind) throws Exception {
         DataSource source = open(kind);
         Shop.run(source, "DROP TABLE fencelock_fence");
         UnsupportedException error =
@@ -432,7 +432,7 @@ class TransactionTest {
      */
     @Test
     @Tag("slow")
-    void whatFollowsADeadlockIsNotCommitted() throws Exception {
+    void writesAfterADeadlockAreNotCommitted() throws Exception {
         DataSource source = open("mariadb");
         Shop.run(source, "INSERT INTO product VALUES (2, 100)");
         Support.Threads threads = new Support.Threads();
@@ -447,7 +447,7 @@ class TransactionTest {
                         Shop.run(connection, second);
                         threads.start(() -> Shop.run(rival, second));
                         assertThrows(SQLException.class, () -> Shop.sell(connection));
-                        threads.join(Support.LIMIT);
+                        threads.join(Support.HANG_TIMEOUT);
                         rival.rollback();
                         Shop.sell(connection);
                     };
@@ -473,7 +473,7 @@ class TransactionTest {
 
     @Test
     @Tag("slow")
-    void aLockServerThatHangsAfterTheCommitHoldsNobodyUp() throws Exception {
+    void aFrozenLockServerDoesNotBlockTheCallerAfterTheCommit() throws Exception {
         DataSource source = open("postgresql");
         try (RedisServer server = new RedisServer();
                 Fencelock redis = Fencelock.connect(server.url + "?fl.request_timeout_ms=20000")) {
@@ -492,7 +492,7 @@ class TransactionTest {
     }
 
     @Test
-    void anUnknownDatabaseIsNamed() {
+    void theErrorForAnUnknownDatabaseNamesIt() {
         UnsupportedException error =
                 assertThrows(UnsupportedException.class, () -> Fence.createTable("oracle"));
         assertTrue(error.getMessage().contains("oracle"), error.getMessage());

@@ -15,7 +15,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /** Tests that a block doesn't compile if it never acquires the lock. */
 @Tag("slow")
 class TypesTest {
-    private static final String AROUND =
+    private static final String TEMPLATE =
             """
             import dev.fencelock.*;
 
@@ -32,7 +32,7 @@ class TypesTest {
 
     /** Returns the compiler's errors for a block with this head. */
     private String errors(String head) throws Exception {
-        Path source = Files.writeString(directory.resolve("Block.java"), AROUND.formatted(head));
+        Path source = Files.writeString(directory.resolve("Block.java"), TEMPLATE.formatted(head));
         String[] command = {
             "-proc:none", "-cp", System.getProperty("java.class.path"),
             "-d", directory.toString(), source.toString()

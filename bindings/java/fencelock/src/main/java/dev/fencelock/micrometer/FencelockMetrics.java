@@ -16,7 +16,7 @@ import java.util.function.Function;
 import java.util.function.ToDoubleFunction;
 
 /**
- * Exports the numbers of a client to Micrometer, by group of locks:
+ * Exports the stats of a client to Micrometer, by group of locks:
  *
  * <pre>{@code
  * new FencelockMetrics(client).bindTo(registry);
@@ -29,7 +29,7 @@ public final class FencelockMetrics implements MeterBinder {
     private final Fencelock client;
 
     /**
-     * Prepares the numbers of a client.
+     * Creates a binder for the stats of a client.
      *
      * @param client the client
      */
@@ -39,24 +39,24 @@ public final class FencelockMetrics implements MeterBinder {
 
     @Override
     public void bindTo(MeterRegistry registry) {
-        Set<String> known = ConcurrentHashMap.newKeySet();
-        Gauge.builder("fencelock.groups", () -> add(known, registry))
+        Set<String> groups = ConcurrentHashMap.newKeySet();
+        Gauge.builder("fencelock.groups", () -> registerNewGroups(groups, registry))
                 .description("Groups of locks that were used")
                 .register(registry);
-        add(known, registry);
+        registerNewGroups(groups, registry);
     }
 
-    /** Registers the meters of new groups. */
-    private int add(Set<String> known, MeterRegistry registry) {
+    /** Registers the meters of new groups, and returns the number of all groups. */
+    private int registerNewGroups(Set<String> groups, MeterRegistry registry) {
         for (Stats stats : client.stats()) {
-            if (known.add(stats.group())) {
-                new Group(this, stats.group()).register(registry, stats.waitTime().keySet());
+            if (groups.add(stats.group())) {
+                new GroupMeters(this, stats.group()).register(registry, stats.waitTime().keySet());
             }
         }
-        return known.size();
+        return groups.size();
     }
 
-    private record Group(FencelockMetrics metrics, String name) {
+    private record GroupMeters(FencelockMetrics metrics, String name) {
         void register(MeterRegistry registry, Set<String> outcomes) {
             gauge("fencelock.pending_requests", Stats::waiting, registry);
             gauge("fencelock.leases", Stats::held, registry);
@@ -71,14 +71,14 @@ public final class FencelockMetrics implements MeterBinder {
         }
 
         private void gauge(String meter, ToDoubleFunction<Stats> read, MeterRegistry registry) {
-            Gauge.builder(meter, () -> read.applyAsDouble(now()))
+            Gauge.builder(meter, () -> read.applyAsDouble(currentStats()))
                     .tag("group", name)
                     .register(registry);
         }
 
         private void counter(
                 String meter, Tags tags, ToDoubleFunction<Stats> read, MeterRegistry registry) {
-            FunctionCounter.builder(meter, metrics, any -> read.applyAsDouble(now()))
+            FunctionCounter.builder(meter, metrics, any -> read.applyAsDouble(currentStats()))
                     .tags(tags.and("group", name))
                     .register(registry);
         }
@@ -88,14 +88,14 @@ public final class FencelockMetrics implements MeterBinder {
             FunctionTimer.builder(
                             meter,
                             metrics,
-                            any -> read.apply(now()).count(),
-                            any -> read.apply(now()).sum().toNanos(),
+                            any -> read.apply(currentStats()).count(),
+                            any -> read.apply(currentStats()).sum().toNanos(),
                             TimeUnit.NANOSECONDS)
                     .tags(tags.and("group", name))
                     .register(registry);
         }
 
-        private Stats now() {
+        private Stats currentStats() {
             return metrics.client.stats().stream()
                     .filter(stats -> stats.group().equals(name))
                     .findFirst()

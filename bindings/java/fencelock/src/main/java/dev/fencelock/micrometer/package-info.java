@@ -1,2 +1,2 @@
-/** Exports the numbers of a client to Micrometer. */
+/** Exports the stats of a client to Micrometer. */
 package dev.fencelock.micrometer;

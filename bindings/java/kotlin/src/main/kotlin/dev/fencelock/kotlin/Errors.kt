@@ -16,9 +16,9 @@ public sealed class FencelockException(
  * The wait for a lock reached its limit.
  *
  * @property holder the holder of the lock at the end of the wait; null if the lock was just free,
- *   or the backend didn't answer in time
+ *   or the backend didn't reply in time
  * @property ahead the number of waiters ahead of this one in the queue; null if the backend
- *   didn't answer in time
+ *   didn't reply in time
  */
 public class LockTimeoutException internal constructor(
     message: String,
@@ -51,29 +51,29 @@ public class InvalidArgumentException internal constructor(message: String) :
 /** This version can't use the server, the URL scheme or the stored layout. */
 public class UnsupportedException internal constructor(message: String) : FencelockException("UNSUPPORTED", message)
 
-/** The backend doesn't answer, or can't serve locks now. */
+/** The backend doesn't reply, or can't serve locks now. */
 public class UnavailableException internal constructor(message: String) : FencelockException("UNAVAILABLE", message)
 
 /** The backend rejected the credentials, or they lack a permission that the lock needs. */
 public class AuthFailedException internal constructor(message: String) : FencelockException("AUTH_FAILED", message)
 
-/** The backend has other data in the lock's place. fencelock left that data untouched. */
+/** The backend has other data under the lock's key. fencelock left that data untouched. */
 public class ConflictException internal constructor(message: String) : FencelockException("CONFLICT", message)
 
 /** A bug in fencelock. */
 public class InternalException internal constructor(message: String) : FencelockException("INTERNAL", message)
 
 /** Calls the native library, and translates its errors to [FencelockException]. */
-internal inline fun <T> calling(call: () -> T): T =
+internal inline fun <T> translateErrors(call: () -> T): T =
     try {
         call()
     } catch (error: FfiException) {
-        throw ofOurs(error)
-    } catch (fault: dev.fencelock.kotlin.ffi.InternalException) {
+        throw toPublicException(error)
+    } catch (panic: dev.fencelock.kotlin.ffi.InternalException) {
         throw InternalException("a fault of fencelock, please report it: ${fault.message}")
     }
 
-internal fun ofOurs(error: FfiException): FencelockException {
+internal fun toPublicException(error: FfiException): FencelockException {
     val message = error.message.orEmpty()
     return when (error) {
         is FfiException.Timeout -> LockTimeoutException(message)

@@ -83,22 +83,22 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             // A negative limit becomes 0, which the core rejects too.
             limit?.coerceAtLeast(0)?.toUInt(),
             shared,
-            metadata?.checked("metadata"),
-            group?.checked("group"),
+            metadata?.requireUtf8("metadata"),
+            group?.requireUtf8("group"),
             timeout?.seconds(),
         )
-        val lock = calling { client.lock(names.map { it.checked("name") }, options) }
+        val lock = translateErrors { client.lock(names.map { it.requireUtf8("name") }, options) }
         return Lock(this, names.first(), lock)
     }
 
     /** Returns the state of one name in the backend. */
     public suspend fun inspect(name: String): LockInfo =
-        LockInfo.of(calling { client.inspect(name.checked("name")) })
+        LockInfo.of(translateErrors { client.inspect(name.requireUtf8("name")) })
 
     /** Returns all locks that are held or waited for. */
-    public suspend fun list(): List<LockInfo> = calling { client.list() }.map(LockInfo::of)
+    public suspend fun list(): List<LockInfo> = translateErrors { client.list() }.map(LockInfo::of)
 
-    /** Returns the numbers of this client in this process, by group of locks. This needs no I/O. */
+    /** Returns the stats of this client in this process, by group of locks. This needs no I/O. */
     public fun stats(): List<Stats> = client.stats().map(Stats::of)
 
     /**
@@ -107,7 +107,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * everything.
      */
     public suspend fun guarantees(): List<Guarantee> =
-        calling { client.guarantees() }.map { Guarantee(it.subject, it.safety, it.text, it.remedy) }
+        translateErrors { client.guarantees() }.map { Guarantee(it.subject, it.safety, it.text, it.remedy) }
 
     /**
      * Ends all leases of a name. This is for operators: a former holder only finds out at its next
@@ -116,20 +116,20 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * @return false if there was no lease
      */
     public suspend fun forceRelease(name: String): Boolean =
-        calling { client.forceRelease(name.checked("name")) }
+        translateErrors { client.forceRelease(name.requireUtf8("name")) }
 
     /**
      * Releases all leases and ends all waits, which then fail with [ClosedException]. End your work
      * first, because a body of [Lock.withLock] continues *without* the lock. You can call this
      * again. A cancelled coroutine also completes the shutdown.
      */
-    public suspend fun shutdown(): Unit = withContext(NonCancellable) { calling { client.end() } }
+    public suspend fun shutdown(): Unit = withContext(NonCancellable) { translateErrors { client.end() } }
 
     /**
      * Does the same as [shutdown], but blocks the thread. This is for `use`, and for code outside
      * coroutines.
      */
-    override fun close(): Unit = blocking { shutdown() }
+    override fun close(): Unit = runCleanupBlocking { shutdown() }
 
     /** Connects clients. */
     public companion object {
@@ -147,7 +147,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          *
          * @param url the backend; null = the URL in the environment variable `FENCELOCK_URL`
          * @param connectTimeout the limit for the first connection, and for an acquire that never
-         *   gets an answer; 1 ms to 1 h, 5 s by default
+         *   gets a reply; 1 ms to 1 h, 5 s by default
          * @param requestTimeout the limit for one request; 1 ms to 1 h, 2 s by default
          * @param lazy true to return at once and connect with the first request. This is for a
          *   service that may start before its server
@@ -169,7 +169,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @throws InvalidArgumentException if something is not allowed, or there is no URL
          * @throws UnsupportedException if this version can't use that kind of server
          * @throws AuthFailedException if the backend rejects the credentials
-         * @throws UnavailableException if the backend doesn't answer within the connect timeout
+         * @throws UnavailableException if the backend doesn't reply within the connect timeout
          */
         public suspend fun connect(
             url: String? = null,
@@ -188,7 +188,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             sentinelUser: String? = null,
             sentinelPassword: String? = null,
         ): Fencelock {
-            val namesInUrls = mapOf(
+            val textOptions = mapOf(
                 "lazy" to lazy?.toString(),
                 "prefix" to prefix,
                 "replicas" to replicas?.toString(),
@@ -203,12 +203,12 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
                 "sentinel_password" to sentinelPassword,
             )
             val texts = buildMap {
-                for ((name, text) in namesInUrls) if (text != null) put(name, text.checked(name))
+                for ((name, text) in textOptions) if (text != null) put(name, text.requireUtf8(name))
             }
             val options = ClientOptions(connectTimeout?.seconds(), requestTimeout?.seconds(), texts)
-            val checked = url?.checked("the URL")
-            return calling {
-                dev.fencelock.kotlin.ffi.connect(checked, options, Language.KOTLIN).use {
+            val checkedUrl = url?.requireUtf8("the URL")
+            return translateErrors {
+                dev.fencelock.kotlin.ffi.connect(checkedUrl, options, Language.KOTLIN).use {
                     it.connected()
                     Fencelock(checkNotNull(it.claim()))
                 }

@@ -45,13 +45,13 @@ public class Lease internal constructor(
     public val owner: String get() = lease.owner()
 
     /**
-     * True while you hold the lock. The answer is computed from the clock, without I/O. It is false
+     * True while you hold the lock. This is computed from the clock, without I/O. It is false
      * from the deadline on.
      */
     public val isHeld: Boolean get() = lease.isHeld()
 
     /**
-     * True if the lease was lost. The answer is computed from the clock, without I/O. A lost lease
+     * True if the lease was lost. This is computed from the clock, without I/O. A lost lease
      * never comes back.
      */
     public val isLost: Boolean get() = lease.isLost()
@@ -68,23 +68,23 @@ public class Lease internal constructor(
      *
      * @throws LockLostException if the lock was lost or released
      */
-    public fun check(): Unit = calling { lease.check() }
+    public fun check(): Unit = translateErrors { lease.check() }
 
     /**
      * Waits for the end of the lease. Returns true if the lease was lost, and false if it was
      * released. A loss is reported at the deadline at the latest, even if the server doesn't
      * answer.
      */
-    public suspend fun lost(): Boolean = calling { lease.ended() }
+    public suspend fun lost(): Boolean = translateErrors { lease.ended() }
 
     /**
      * Extends the lease to a full ttl from now. You only need this with `renew = false`.
      *
      * @throws LockLostException if the lock was lost or released
-     * @throws UnavailableException if the backend doesn't answer; you then hold the lock until its
+     * @throws UnavailableException if the backend doesn't reply; you then hold the lock until its
      *   deadline
      */
-    public suspend fun renew(): Unit = calling { lease.renew() }
+    public suspend fun renew(): Unit = translateErrors { lease.renew() }
 
     /**
      * Releases the lock and hands it to the next waiter. [isHeld] is false from the call on.
@@ -92,64 +92,65 @@ public class Lease internal constructor(
      * coroutine also completes the release.
      *
      * @throws LockLostException if the lock was lost before
-     * @throws UnavailableException if the backend doesn't answer; the release continues in the
+     * @throws UnavailableException if the backend doesn't reply; the release continues in the
      *   background until the deadline
      */
     public suspend fun release() {
         lease.letGo()
-        withContext(NonCancellable) { calling { lease.release() } }
+        withContext(NonCancellable) { translateErrors { lease.release() } }
     }
 
     /**
      * Releases the lock at the end of a `use` block, and blocks the thread. In a coroutine, use
-     * [Lock.withLock] or [release], which don't block. If the backend doesn't answer, the release
+     * [Lock.withLock] or [release], which don't block. If the backend doesn't reply, the release
      * continues in the background until the deadline, and a warning is logged.
      *
      * @throws LockLostException if the lock was lost
      */
-    override fun close(): Unit = blocking { leave() }
+    override fun close(): Unit = runCleanupBlocking { releaseAfterBlock() }
 
     /** Releases the lock at the end of a block. Only a loss is an error. */
-    private suspend fun leave() {
+    private suspend fun releaseAfterBlock() {
         try {
             release()
         } catch (_: ClosedException) {
             // It was released when the client was closed.
         } catch (error: UnavailableException) {
-            Library.log.log(System.Logger.Level.WARNING, "${error.message}; the release goes on in the background")
+            val message = "${error.message}; the release continues in the background"
+            Library.log.log(System.Logger.Level.WARNING, message)
         }
     }
 
-    internal suspend fun <T> during(body: suspend (Lease) -> T): T {
+    internal suspend fun <T> runAndRelease(body: suspend (Lease) -> T): T {
         val result = try {
-            guarded(body)
+            cancelOnLoss(body)
         } catch (failure: Throwable) {
-            val loss = lossOnLeaving()
-            if (failure is LostMeanwhile && failure.lease === this) {
+            val loss = releaseAndReturnError()
+            if (failure is LeaseLostCancellation && failure.lease === this) {
                 throw loss ?: LockLostException("lock \"$name\": the lease was lost")
             }
             loss?.let(failure::addSuppressed)
             throw failure
         }
-        leave()
+        releaseAfterBlock()
         return result
     }
 
-    private suspend fun lossOnLeaving(): FencelockException? =
+    private suspend fun releaseAndReturnError(): FencelockException? =
         try {
-            leave()
+            releaseAfterBlock()
             null
         } catch (error: FencelockException) {
             error
         }
 
     /** Runs the body, which is cancelled when the lease is lost. */
-    private suspend fun <T> guarded(body: suspend (Lease) -> T): T = coroutineScope {
+    private suspend fun <T> cancelOnLoss(body: suspend (Lease) -> T): T = coroutineScope {
         val scope = this
         // The body may keep all threads of its own dispatcher busy, so the watch doesn't use that
         // dispatcher. It starts here, because an unconfined body would otherwise run first.
         val watch = launch(Dispatchers.Unconfined, CoroutineStart.UNDISPATCHED) {
-            if (lost()) scope.cancel(LostMeanwhile(this@Lease))
+            if (lost()) scope.cancel(LeaseLostCancellation(this@Lease))
         }
         try {
             body(this@Lease)
@@ -163,6 +164,6 @@ public class Lease internal constructor(
     /**
      * Cancels the body after a loss. The lease distinguishes this loss from that of an outer block.
      */
-    private class LostMeanwhile(val lease: Lease) :
+    private class LeaseLostCancellation(val lease: Lease) :
         CancellationException("lock \"${lease.name}\": the lease was lost")
 }

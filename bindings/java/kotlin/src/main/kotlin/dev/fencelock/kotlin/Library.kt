@@ -59,7 +59,7 @@ internal fun Duration.seconds(): Double = toDouble(DurationUnit.SECONDS)
  * Returns this text if it has a UTF-8 form. Otherwise the native library would get a different
  * text.
  */
-internal fun String.checked(what: String): String {
+internal fun String.requireUtf8(what: String): String {
     try {
         encodeToByteArray(throwOnInvalidSequence = true)
     } catch (_: CharacterCodingException) {
@@ -72,7 +72,7 @@ internal fun String.checked(what: String): String {
  * Runs cleanup and blocks the thread until it ends. An interrupt ends only the wait: the thread's
  * flag is set, and the cleanup continues in the background.
  */
-internal fun blocking(cleanUp: suspend () -> Unit) {
+internal fun runCleanupBlocking(cleanUp: suspend () -> Unit) {
     // On a thread with an event loop, `runBlocking` would run other coroutines in here.
     val done = CompletableFuture<Unit>()
     cleanUp.startCoroutine(

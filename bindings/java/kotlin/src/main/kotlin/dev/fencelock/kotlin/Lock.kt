@@ -25,13 +25,13 @@ public class Lock internal constructor(
      *
      * @param timeout the longest wait; zero makes one attempt, which can succeed; null = the
      *   lock's own timeout, which is forever by default
-     * @throws LockTimeoutException if the time is over
+     * @throws LockTimeoutException if the timeout expires
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
-     * @throws UnavailableException if the backend never answered within the connect timeout, or for
+     * @throws UnavailableException if the backend never replied within the connect timeout, or for
      *   30 s while you waited in the queue
      */
     public suspend fun acquire(timeout: Duration? = null): Lease =
-        checkNotNull(claim(calling { lock.acquire(timeout?.seconds()) }))
+        checkNotNull(claim(translateErrors { lock.acquire(timeout?.seconds()) }))
 
     /**
      * Acquires the lock if it is free and has no queue. Makes one request, and returns null if the
@@ -42,7 +42,7 @@ public class Lock internal constructor(
     // `use` always frees the attempt, which releases a lease that was granted but not claimed.
     private suspend fun claim(attempt: Attempt): Lease? = attempt.use {
         try {
-            calling { if (it.granted()) Lease(client, name, checkNotNull(it.claim())) else null }
+            translateErrors { if (it.granted()) Lease(client, name, checkNotNull(it.claim())) else null }
         } catch (error: LockTimeoutException) {
             val blocked = it.blocked()
             val holder = blocked?.holder?.let(LockInfo.Holder::of)
@@ -55,14 +55,14 @@ public class Lock internal constructor(
      *
      * If the lease is lost, the body is cancelled and [LockLostException] is thrown. If the body
      * fails with another exception, that one is thrown, and the loss is added as suppressed. If the
-     * backend doesn't answer at the end, the release continues in the background until the
+     * backend doesn't reply at the end, the release continues in the background until the
      * deadline, and a warning is logged.
      *
      * @param timeout the longest wait, as for [acquire]
      * @throws LockLostException if the lock was lost
      */
     public suspend fun <T> withLock(timeout: Duration? = null, body: suspend (Lease) -> T): T =
-        acquire(timeout).during(body)
+        acquire(timeout).runAndRelease(body)
 
     override fun toString(): String = "Lock[$name]"
 }

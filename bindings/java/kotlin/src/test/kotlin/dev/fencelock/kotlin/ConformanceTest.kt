@@ -40,20 +40,20 @@ class ConformanceTest {
             .map { DynamicTest.dynamicTest(it["name"].asText()) { run(it) } }
     }
 
-    private fun run(found: JsonNode) = test {
-        assumeTrue(found["skip"].isNull, found["skip"].asText())
+    private fun run(testCase: JsonNode) = test {
+        assumeTrue(testCase["skip"].isNull, testCase["skip"].asText())
         assertTrue(System.getenv("FENCELOCK_URL").isNullOrEmpty(), "unset FENCELOCK_URL for these tests")
-        val world = World(found["backend"].asText(), directory, this)
+        val runner = CaseRunner(testCase["backend"].asText(), directory, this)
         try {
-            found["steps"].forEachIndexed { index, step ->
+            testCase["steps"].forEachIndexed { index, step ->
                 try {
-                    withTimeout(30.seconds) { world.judged(step) }
+                    withTimeout(30.seconds) { runner.runStep(step) }
                 } catch (failure: Throwable) {
                     throw AssertionError("step ${index + 1}: ${step.toString().take(2000)}", failure)
                 }
             }
         } finally {
-            world.close()
+            runner.close()
         }
     }
 }

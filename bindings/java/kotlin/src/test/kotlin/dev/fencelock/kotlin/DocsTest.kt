@@ -49,7 +49,7 @@ class DocsTest {
     }
 
     @Test
-    fun usageIsWhatTheReadmeSays() {
+    fun usageMatchesTheReadme() {
         val readme = Path.of("../../uniffi/README.md").readText().replace(Regex("(?m)^import .*\\n"), "")
         val blocks = Regex("(?ms)^```kotlin\\n(.*?)^```").findAll(readme)
         val here = Path.of("src/test/kotlin/dev/fencelock/kotlin/DocsTest.kt").readText()

@@ -29,14 +29,14 @@ class ExitTest {
                 val took = System.currentTimeMillis() - output.substringAfterLast('\n').toLong()
                 // This includes the time that the JVM itself needs.
                 assertTrue(took < 2000, "$took ms")
-                untilFree(client, "a")
-                until { client.list().isEmpty() }
+                awaitFree(client, "a")
+                awaitTrue { client.list().isEmpty() }
             }
         }
     }
 
     @Test
-    fun g7AHookOfTheUserCanStillUnlock() = test {
+    fun g7AShutdownHookCanStillUnlock() = test {
         Program("hook", url("redis", directory)).use { jvm ->
             assertTrue(jvm.end(0).endsWith("unlocked"))
         }
@@ -63,7 +63,7 @@ class ExitTest {
                 assertEquals("held", jvm.line())
                 jvm.signal("TERM")
                 jvm.end(128 + 15)
-                untilFree(client, "a")
+                awaitFree(client, "a")
             }
         }
     }

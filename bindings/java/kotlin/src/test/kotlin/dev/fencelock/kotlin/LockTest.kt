@@ -73,12 +73,12 @@ class LockTest {
                 }
             }
             assertEquals(1000, counter)
-            untilFree(client, "a")
+            awaitFree(client, "a")
         }
     }
 
     @Test
-    fun g2LostIsToldAtTheDeadlineAndIsFinal() = test {
+    fun g2ALossIsReportedAtTheDeadlineAndIsFinal() = test {
         with("memory") { client ->
             val lease = client.lock("a", ttl = 200.milliseconds, renew = false).acquire()
             assertTrue(lease.isHeld)
@@ -113,7 +113,7 @@ class LockTest {
     fun g2ARenewalSetsAFullTtl() = test {
         with("memory") { client ->
             val lease = client.lock("a", ttl = 5.seconds, renew = false).acquire()
-            until { lease.remaining < 4.seconds }
+            awaitTrue { lease.remaining < 4.seconds }
             lease.renew()
             assertTrue(lease.remaining > 4.seconds)
             lease.release()
@@ -131,12 +131,12 @@ class LockTest {
                 val start = TimeSource.Monotonic.markNow()
                 val error = assertFails<LockTimeoutException> { lock.acquire(200.milliseconds) }
                 assertEquals("TIMEOUT", error.code)
-                // A busy server may not answer in time.
+                // A busy server may not reply in time.
                 assertTrue(error.holder == null || error.holder.token == lease.token)
                 assertEquals(1L, client.stats().single().held)
                 assertTrue(start.elapsedNow() >= 200.milliseconds)
                 assertWithin(250.milliseconds, start.elapsedNow())
-                untilQueued(client, "a", 0)
+                awaitQueued(client, "a", 0)
             }
             assertNotNull(lock.tryAcquire())
         }
@@ -160,7 +160,7 @@ class LockTest {
                 coroutine.cancelAndJoin()
             }
             assertTrue(granted < 300, "all were too fast to be cancelled")
-            untilFree(client, "a")
+            awaitFree(client, "a")
             assertEquals(emptyList<LockInfo>(), client.list())
         }
     }
@@ -171,12 +171,12 @@ class LockTest {
             val lock = client.lock("a")
             val lease = lock.acquire()
             val waiter = launch { lock.acquire() }
-            untilQueued(client, "a", 1)
+            awaitQueued(client, "a", 1)
             waiter.cancelAndJoin()
-            untilQueued(client, "a", 0)
+            awaitQueued(client, "a", 0)
             assertNull(withTimeoutOrNull(50.milliseconds) { lock.acquire() })
             lease.release()
-            untilFree(client, "a")
+            awaitFree(client, "a")
         }
     }
 
@@ -190,7 +190,7 @@ class LockTest {
             val lease = client.lock("a").acquire()
             val waiter = launch(byHand) { client.lock("a").acquire() }
             steps.take().run()
-            untilQueued(client, "a", 1)
+            awaitQueued(client, "a", 1)
             lease.release()
             val grant = steps.take()
             assertEquals(LockInfo.State.HELD, client.inspect("a").state)
@@ -198,25 +198,25 @@ class LockTest {
             grant.run()
             while (!waiter.isCompleted) steps.poll(2, TimeUnit.MILLISECONDS)?.run()
             assertTrue(waiter.isCancelled)
-            untilFree(client, "a")
+            awaitFree(client, "a")
         }
     }
 
     /** uniffi drops the result of a call that is cancelled just after it has ended. */
     @Test
-    fun g7AGrantThatNobodyClaimsIsReleased() = test {
+    fun g7AnUnclaimedGrantIsReleased() = test {
         with("memory") { client ->
             val raw = client.client.lock(listOf("a"), dev.fencelock.kotlin.ffi.LockOptions(null, true, null, null, null, false, null, null))
             val attempt = raw.acquire(null)
             assertTrue(attempt.granted())
             assertEquals(LockInfo.State.HELD, client.inspect("a").state)
             attempt.destroy()
-            untilFree(client, "a")
+            awaitFree(client, "a")
             val cancelled = raw.acquire(null)
             assertTrue(cancelled.granted())
             cancelled.cancel()
             assertNull(cancelled.claim())
-            untilFree(client, "a")
+            awaitFree(client, "a")
         }
     }
 
@@ -226,12 +226,12 @@ class LockTest {
             val lease = client.lock("a").acquire()
             val attempt = client.client
                 .lock(listOf("a"), dev.fencelock.kotlin.ffi.LockOptions(null, true, null, null, null, false, null, null)).acquire(null)
-            val wait = async { calling { runCatching { attempt.granted() } } }
-            untilQueued(client, "a", 1)
+            val wait = async { translateErrors { runCatching { attempt.granted() } } }
+            awaitQueued(client, "a", 1)
             attempt.cancel()
             val error = wait.await().exceptionOrNull()
             assertTrue(error is dev.fencelock.kotlin.ffi.FencelockException.Cancelled, "$error")
-            untilQueued(client, "a", 0)
+            awaitQueued(client, "a", 0)
             lease.release()
         }
     }
@@ -245,12 +245,12 @@ class LockTest {
             collectForLongerThanATtl()
             assertEquals(LockInfo.State.HELD, other.inspect("a").state)
             client.shutdown()
-            untilFree(other, "a")
+            awaitFree(other, "a")
         }
     }
 
     @Test
-    fun g7AnUnreachableLeaseStaysHeldAlsoWithItsClient() = test {
+    fun g7AnUnreachableLeaseOfAnUnreachableClientStaysHeld() = test {
         val url = url("redis", directory)
         connected(url) { other ->
             forget(Fencelock.connect(url))
@@ -272,7 +272,7 @@ class LockTest {
     }
 
     @Test
-    fun g7ReleaseGoesOnInACancelledCoroutine() = test {
+    fun g7ReleaseCompletesInACancelledCoroutine() = test {
         with("redis") { client ->
             val held = CompletableDeferred<Unit>()
             val coroutine = launch {
@@ -305,7 +305,7 @@ class LockTest {
             }
             assertTrue(cancelled)
             assertTrue("\"a\"" in error.message!!, error.message)
-            untilFree(client, "a")
+            awaitFree(client, "a")
         }
     }
 
@@ -348,7 +348,7 @@ class LockTest {
     }
 
     @Test
-    fun withLockThrowsWhatTheBodyThrowsAndAddsTheLoss() = test {
+    fun withLockRethrowsTheBodysErrorAndAddsTheLoss() = test {
         with("memory") { client ->
             val lock = client.lock("a", ttl = 100.milliseconds, renew = false)
             val ours = IllegalStateException("of the body")
@@ -363,7 +363,7 @@ class LockTest {
                 .any { it is LockLostException })
             val held = assertFails<IllegalStateException> { client.lock("b").withLock { throw ours } }
             assertEquals("of the body", held.message)
-            untilFree(client, "b")
+            awaitFree(client, "b")
             // If the body ignores the loss, its result is dropped too.
             assertFails<LockLostException> {
                 lock.withLock { lease -> while (lease.isHeld) Thread.sleep(5) }
@@ -413,12 +413,12 @@ class LockTest {
                 }
             }
             assertTrue("\"a\"" in error.message!!, error.message)
-            untilFree(client, "b")
+            awaitFree(client, "b")
         }
     }
 
     @Test
-    fun g10WhatIsNotAllowedIsRefusedBeforeAnyIO() = test {
+    fun g10InvalidArgumentsAreRejectedBeforeAnyIo() = test {
         with("memory") { client ->
             for (name in listOf("", "~fl", "a\u0000b", "x".repeat(1025), "\ud800")) {
                 assertFails<InvalidArgumentException> { client.lock(name) }
@@ -446,14 +446,14 @@ class LockTest {
     }
 
     @Test
-    fun errorsAllHaveAClassOfTheirOwn() {
+    fun eachErrorKindHasItsOwnClass() {
         val codes = mutableListOf<String>()
         while (true) {
             try {
                 failForTest(codes.size.toUInt())
                 break
             } catch (error: dev.fencelock.kotlin.ffi.FencelockException) {
-                val ours = ofOurs(error)
+                val ours = toPublicException(error)
                 // The message begins with the core's code.
                 assertEquals(ours.code, ours.message!!.substringBefore(':'))
                 codes += ours.code
@@ -464,9 +464,9 @@ class LockTest {
     }
 
     @Test
-    fun aPanicIsAnErrorAndNothingMore() = test {
+    fun aPanicIsAnInternalError() = test {
         with("memory") { client ->
-            val error = assertFails<InternalException> { calling { client.client.panicForTest() } }
+            val error = assertFails<InternalException> { translateErrors { client.client.panicForTest() } }
             assertTrue("asked for by a test" in error.message!!, error.message)
             client.lock("a").withLock { }
         }
@@ -477,9 +477,9 @@ class LockTest {
         val url = url("redis", directory)
         val client = Fencelock.connect(url)
         val lease = client.lock("a").acquire()
-        val kept = client.lock("b").acquire()
+        val reachable = client.lock("b").acquire()
         val ends = List(20) { async { runCatching { client.lock("a").acquire() }.exceptionOrNull() } }
-        untilQueued(client, "a", 20)
+        awaitQueued(client, "a", 20)
         client.shutdown()
         for (end in ends) {
             val error = end.await()
@@ -488,14 +488,14 @@ class LockTest {
         client.shutdown()
         client.close()
         assertFalse(lease.isHeld)
-        kept.close()
+        reachable.close()
         assertFails<ClosedException> { client.lock("a").acquire() }
         assertFails<ClosedException> { client.inspect("a") }
         connected(url) { other -> assertEquals(emptyList<LockInfo>(), other.list()) }
     }
 
     @Test
-    fun g6ForceReleaseAndInspectTellTheTruth() = test {
+    fun g6ForceReleaseAndInspectReportTheRealState() = test {
         with("redis") { client ->
             val lease = client.lock("a", metadata = "of a test").acquire()
             val info = client.inspect("a")

@@ -14,22 +14,22 @@ import kotlinx.coroutines.runBlocking
  */
 internal object Programs {
     /** Keeps objects reachable, so that the garbage collector doesn't free them. */
-    private val kept = mutableListOf<Any>()
+    private val reachable = mutableListOf<Any>()
 
     @JvmStatic
     @OptIn(DelicateCoroutinesApi::class)
     fun main(arguments: Array<String>) {
         runBlocking {
             val client = Fencelock.connect(arguments[1])
-            kept += client
+            reachable += client
             val lock = client.lock("a", ttl = 10.seconds)
             val lease = lock.acquire()
-            kept += lease
+            reachable += lease
             when (arguments[0]) {
                 "held" -> {}
                 "waits" -> {
                     repeat(3) { GlobalScope.launch { lock.acquire() } }
-                    untilQueued(client, "a", 3)
+                    awaitQueued(client, "a", 3)
                 }
                 "working" -> {
                     repeat(4) {

@@ -23,7 +23,7 @@ import org.junit.jupiter.api.Assertions.assertTrue
 /**
  * The time limit for things that should happen at once. It is long because test machines are busy.
  */
-internal val LIMIT = 20.seconds
+internal val HANG_TIMEOUT = 20.seconds
 
 internal val BACKENDS = listOf("memory", "file", "redis")
 
@@ -67,18 +67,18 @@ internal suspend fun <T> connected(url: String, work: suspend (Fencelock) -> T):
 }
 
 /** Returns as soon as the condition is true. */
-internal suspend fun until(condition: suspend () -> Boolean) {
+internal suspend fun awaitTrue(condition: suspend () -> Boolean) {
     val start = TimeSource.Monotonic.markNow()
     while (!condition()) {
-        assertTrue(start.elapsedNow() < LIMIT, "the expected state never came")
+        assertTrue(start.elapsedNow() < HANG_TIMEOUT, "the expected state never came")
         delay(2.milliseconds)
     }
 }
 
-internal suspend fun untilQueued(client: Fencelock, name: String, count: Int) =
-    until { client.inspect(name).queue.size == count }
+internal suspend fun awaitQueued(client: Fencelock, name: String, count: Int) =
+    awaitTrue { client.inspect(name).queue.size == count }
 
-internal suspend fun untilFree(client: Fencelock, name: String) = until {
+internal suspend fun awaitFree(client: Fencelock, name: String) = awaitTrue {
     val info = client.inspect(name)
     info.state == LockInfo.State.FREE && info.queue.isEmpty()
 }
@@ -93,7 +93,7 @@ internal inline fun <reified T : Throwable> assertFails(work: () -> Unit): T {
     throw AssertionError("it succeeded, and not with ${T::class.simpleName}")
 }
 
-/** Sends one command to a Redis server, and returns the raw answer. */
+/** Sends one command to a Redis server, and returns the raw reply. */
 internal fun redis(url: String, vararg words: String): String {
     val server = URI.create(url)
     Socket(server.host, if (server.port < 0) 6379 else server.port).use { socket ->
@@ -155,7 +155,7 @@ internal class Program(vararg arguments: String) : AutoCloseable {
     fun end(code: Int): String {
         val rest = output.readText().trimEnd()
         val errors = process.errorStream.bufferedReader().readText()
-        assertTrue(process.waitFor(LIMIT.inWholeSeconds, TimeUnit.SECONDS), "it hangs")
+        assertTrue(process.waitFor(HANG_TIMEOUT.inWholeSeconds, TimeUnit.SECONDS), "it hangs")
         assertEquals("", errors)
         assertEquals(code, process.exitValue())
         return rest

@@ -57,7 +57,7 @@ final class FenceListener implements TransactionExecutionListener {
         if (!needsFence(transaction)) {
             return;
         }
-        HeldLock.ofThisThread().forEach(HeldLock::refuseIfShared);
+        HeldLock.ofThisThread().forEach(HeldLock::rejectIfShared);
         if (source() == null) {
             throw unsupported();
         }
@@ -147,8 +147,8 @@ final class FenceListener implements TransactionExecutionListener {
                         null);
         try {
             ((PlatformTransactionManager) manager).rollback(status);
-        } catch (RuntimeException second) {
-            reason.addSuppressed(second);
+        } catch (RuntimeException rollbackError) {
+            reason.addSuppressed(rollbackError);
         }
     }
 }

@@ -36,7 +36,7 @@ import org.springframework.util.StringUtils;
             "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration"
         })
 @EnableConfigurationProperties(FencelockProperties.class)
-@Import({FencelockAutoConfiguration.ProxyCreator.class, LibraryConfigurations.class})
+@Import({FencelockAutoConfiguration.ProxyCreator.class, IntegrationConfigurations.class})
 public class FencelockAutoConfiguration {
     /** Provides the URL of the backend if {@code fencelock.url} is not set. */
     @FunctionalInterface

@@ -9,7 +9,7 @@ final class FencelockHealthIndicator extends AbstractHealthIndicator {
     private final Fencelock client;
 
     FencelockHealthIndicator(Fencelock client) {
-        super("The backend of fencelock doesn't answer");
+        super("The backend of fencelock doesn't reply");
         this.client = client;
     }
 

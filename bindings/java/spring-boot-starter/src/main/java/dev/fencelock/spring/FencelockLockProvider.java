@@ -12,7 +12,7 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 
 /** Keeps the locks of ShedLock. {@code lockAtMostFor} can be up to 24 h. */
 final class FencelockLockProvider implements LockProvider {
-    private static final Duration SHORTEST_TTL = Duration.ofMillis(100);
+    private static final Duration MIN_TTL = Duration.ofMillis(100);
 
     private final Fencelock client;
 
@@ -23,7 +23,7 @@ final class FencelockLockProvider implements LockProvider {
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         Duration atMost = configuration.getLockAtMostFor();
-        Duration ttl = atMost.compareTo(SHORTEST_TTL) < 0 ? SHORTEST_TTL : atMost;
+        Duration ttl = atMost.compareTo(MIN_TTL) < 0 ? MIN_TTL : atMost;
         LockOptions options =
                 LockOptions.defaults()
                         .ttl(ttl)
@@ -34,7 +34,7 @@ final class FencelockLockProvider implements LockProvider {
             return client.lock(configuration.getName(), options)
                     .tryAcquireAsync()
                     .join()
-                    .map(held -> () -> held.releaseAsync().exceptionally(late -> null).join());
+                    .map(held -> () -> held.releaseAsync().exceptionally(ignored -> null).join());
         } catch (CompletionException error) {
             throw error.getCause() instanceof FencelockException cause ? cause : error;
         }

@@ -30,7 +30,7 @@ final class HeldLock implements AutoCloseable {
      * The databases in which a transaction of this thread has locked the row. A second one would
      * wait for the first.
      */
-    private final Set<DataSource> raisedIn = Collections.newSetFromMap(new IdentityHashMap<>());
+    private final Set<DataSource> fencedSources = Collections.newSetFromMap(new IdentityHashMap<>());
 
     HeldLock(String name, Fence fence) {
         this.name = name;
@@ -47,14 +47,14 @@ final class HeldLock implements AutoCloseable {
         return held == null ? List.of() : held;
     }
 
-    /** Returns true if the current thread has the name for itself. */
+    /** Returns true if the current thread holds this lock exclusively. */
     static boolean isHeld(String name) {
         return ofThisThread().stream()
                 .anyMatch(held -> held.fence != null && held.name.equals(name));
     }
 
     /** Rejects transactions that write, if others can have the lock at the same time. */
-    void refuseIfShared() {
+    void rejectIfShared() {
         if (fence == null) {
             throw new InvalidArgumentException(
                     "lock \"" + name + "\": others can have it at the same time, so it can't protect a"
@@ -65,12 +65,12 @@ final class HeldLock implements AutoCloseable {
 
     /** Raises the fence in a transaction that has just begun, unless an outer one has done so. */
     void raise(DataSource source, Connection connection) throws SQLException {
-        if (raisedIn.contains(source)) {
-            Fence.mark(connection);
+        if (fencedSources.contains(source)) {
+            Fence.prepareCommitCheck(connection);
             return;
         }
         fence.raise(connection);
-        raisedIn.add(source);
+        fencedSources.add(source);
         TransactionSynchronizationManager.registerSynchronization(
                 new TransactionSynchronization() {
                     /** Runs this before the callbacks of others, which may begin a transaction. */
@@ -81,12 +81,12 @@ final class HeldLock implements AutoCloseable {
 
                     @Override
                     public void afterCommit() {
-                        raisedIn.remove(source);
+                        fencedSources.remove(source);
                     }
 
                     @Override
                     public void afterCompletion(int status) {
-                        raisedIn.remove(source);
+                        fencedSources.remove(source);
                     }
                 });
     }

@@ -53,23 +53,23 @@ final class LockedInterceptor implements MethodInterceptor {
         Class<?> type = AopUtils.getTargetClass(call.getThis());
         Method method = AopUtils.getMostSpecificMethod(call.getMethod(), type);
         Locked locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
-        if (endsLater(method, type)) {
+        if (returnsBeforeCompletion(method, type)) {
             throw new UnsupportedException(
                     "@Locked on " + method + ": it returns before its work is done, and the lock would"
                             + " end with it. Make it @Async, or acquire the lock with"
                             + " NamedLock.acquireAsync()");
         }
         return locks.get()
-                .<Object, Throwable>under(
+                .<Object, Throwable>runLocked(
                         name(locked.value(), call, method),
-                        terms(locked),
+                        settings(locked),
                         beginsWithTransaction(method, type),
                         // A call can proceed only once, but the work may have to begin again.
                         () -> ((ProxyMethodInvocation) call).invocableClone().proceed(),
                         call.getArguments());
     }
 
-    private static Locks.Terms terms(Locked locked) {
+    private static Locks.LockSettings settings(Locked locked) {
         LockOptions options = LockOptions.defaults().minHold(time(locked.minHold()));
         if (locked.shared()) {
             options = options.shared();
@@ -78,14 +78,14 @@ final class LockedInterceptor implements MethodInterceptor {
             options = options.limit(locked.limit());
         }
         boolean isShared = locked.shared() || locked.limit() != 1;
-        return new Locks.Terms(options, isShared, time(locked.timeout()));
+        return new Locks.LockSettings(options, isShared, time(locked.timeout()));
     }
 
     private static Duration time(String text) {
         return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
     }
 
-    private static boolean endsLater(Method method, Class<?> type) {
+    private static boolean returnsBeforeCompletion(Method method, Class<?> type) {
         Class<?> result = method.getReturnType();
         if (CompletionStage.class.isAssignableFrom(result) || Future.class.isAssignableFrom(result)) {
             // The future of an @Async method is complete when the method ends.
@@ -102,10 +102,10 @@ final class LockedInterceptor implements MethodInterceptor {
     private boolean beginsWithTransaction(Method method, Class<?> type) {
         return transactions.get().stream()
                 .map(source -> source.getTransactionAttribute(method, type))
-                .anyMatch(found -> found != null && !found.isReadOnly() && begins(found));
+                .anyMatch(found -> found != null && !found.isReadOnly() && beginsTransaction(found));
     }
 
-    private static boolean begins(TransactionDefinition transaction) {
+    private static boolean beginsTransaction(TransactionDefinition transaction) {
         return switch (transaction.getPropagationBehavior()) {
             case TransactionDefinition.PROPAGATION_REQUIRED,
                     TransactionDefinition.PROPAGATION_REQUIRES_NEW,
@@ -122,8 +122,8 @@ final class LockedInterceptor implements MethodInterceptor {
                 new MethodBasedEvaluationContext(
                         call.getThis(), method, call.getArguments(), parameters);
         Expression[] parts =
-                name instanceof CompositeStringExpression several
-                        ? several.getExpressions()
+                name instanceof CompositeStringExpression composite
+                        ? composite.getExpressions()
                         : new Expression[] {name};
         StringBuilder text = new StringBuilder();
         for (Expression part : parts) {

@@ -18,7 +18,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.transaction.support.TransactionTemplate;
 
 /**
- * Runs transactions under a lock in places that {@link Locked} can't reach: inside the same object,
+ * Runs transactions under a lock where {@link Locked} has no effect: inside the same object,
  * or for a part of a method. The bean is called {@code locks}.
  */
 public final class Locks {
@@ -28,13 +28,14 @@ public final class Locks {
      * @param isShared true if others can have the lock at the same time
      * @param timeout the longest wait for the lock; null = the time from the properties
      */
-    record Terms(LockOptions options, boolean isShared, Duration timeout) {
-        private static final Terms DEFAULTS = new Terms(LockOptions.defaults(), false, null);
+    record LockSettings(LockOptions options, boolean isShared, Duration timeout) {
+        private static final LockSettings DEFAULTS =
+                new LockSettings(LockOptions.defaults(), false, null);
     }
 
-    /** Work under a lock. */
+    /** Code that runs under a lock. */
     @FunctionalInterface
-    interface Work<T, E extends Throwable> {
+    interface LockedAction<T, E extends Throwable> {
         T run() throws E;
     }
 
@@ -65,8 +66,8 @@ public final class Locks {
     public <T> T inTransaction(String name, TransactionCallback<T> body) {
         TransactionTemplate template = new TransactionTemplate(manager.get());
         try {
-            return this.<T, RuntimeException>under(
-                    name, Terms.DEFAULTS, true, () -> template.execute(body));
+            return this.<T, RuntimeException>runLocked(
+                    name, LockSettings.DEFAULTS, true, () -> template.execute(body));
         } catch (SQLException error) {
             throw new CannotCreateTransactionException("The lock's fence was not raised", error);
         }
@@ -93,14 +94,18 @@ public final class Locks {
      * @param repeatable true if the work does nothing before its first transaction
      * @param arguments the arguments of the work
      */
-    <T, E extends Throwable> T under(
-            String name, Terms terms, boolean repeatable, Work<T, E> work, Object... arguments)
+    <T, E extends Throwable> T runLocked(
+            String name,
+            LockSettings settings,
+            boolean repeatable,
+            LockedAction<T, E> work,
+            Object... arguments)
             throws E, SQLException {
         if (HeldLock.isHeld(name)) {
             return work.run();
         }
-        NamedLock lock = client.lock(name, terms.options().ttl(properties.ttl()));
-        Duration timeout = terms.timeout() == null ? properties.timeout() : terms.timeout();
+        NamedLock lock = client.lock(name, settings.options().ttl(properties.ttl()));
+        Duration timeout = settings.timeout() == null ? properties.timeout() : settings.timeout();
         if (TransactionSynchronizationManager.isActualTransactionActive()) {
             if (properties.openTransaction() == FencelockProperties.OpenTransaction.REFUSE) {
                 throw new InvalidArgumentException(
@@ -113,13 +118,13 @@ public final class Locks {
                 return work.run();
             }
         }
-        if (terms.isShared()) {
+        if (settings.isShared()) {
             try (RustLock held = lock.acquire(timeout);
-                    HeldLock mark = new HeldLock(name, null)) {
+                    HeldLock sharedLock = new HeldLock(name, null)) {
                 return work.run();
             }
         }
-        OpenEntityManagers.refuseChanges(name, arguments);
+        OpenEntityManagers.rejectStaleEntities(name, arguments);
         OpenEntityManagers.disconnect();
         return Fence.<T, E>run(
                 lock,

@@ -55,7 +55,7 @@ final class OpenEntityManagers {
     /**
      * Fails if {@link #clear} would lose a change, or detach an entity that the method works on.
      */
-    static void refuseChanges(String name, Object... arguments) {
+    static void rejectStaleEntities(String name, Object... arguments) {
         if (!HAS_JPA) {
             return;
         }

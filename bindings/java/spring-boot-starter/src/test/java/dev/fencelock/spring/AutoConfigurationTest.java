@@ -157,7 +157,7 @@ class AutoConfigurationTest {
     }
 
     @Test
-    void withoutAnyOfThemTheStartFails() {
+    void withoutAUrlRedisOrMongoDbTheStartFails() {
         application.run(
                 context -> {
                     Throwable cause = context.getStartupFailure();
@@ -170,7 +170,7 @@ class AutoConfigurationTest {
 
     @Test
     @Tag("slow")
-    void healthSaysWhetherTheBackendAnswers() {
+    void healthShowsWhetherTheBackendReplies() {
         application
                 .withPropertyValues("fencelock.url=" + REDIS)
                 .run(context -> assertEquals(Status.UP, health(context)));
@@ -248,7 +248,7 @@ class AutoConfigurationTest {
     }
 
     @Test
-    void toolsCanCompleteTheProperties() throws Exception {
+    void theJarDescribesItsPropertiesForIdes() throws Exception {
         String file = "/META-INF/spring-configuration-metadata.json";
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
             String text = new String(metadata.readAllBytes());

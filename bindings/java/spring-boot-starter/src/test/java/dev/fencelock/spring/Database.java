@@ -66,7 +66,7 @@ final class Database implements AutoCloseable {
     /** Drops the database. This fails if a transaction is still open. */
     @Override
     public void close() throws SQLException {
-        String patience = kind.equals("mariadb") ? "SET STATEMENT lock_wait_timeout=5 FOR " : "";
-        run(server, patience + "DROP DATABASE " + name);
+        String lockTimeout = kind.equals("mariadb") ? "SET STATEMENT lock_wait_timeout=5 FOR " : "";
+        run(server, lockTimeout + "DROP DATABASE " + name);
     }
 }

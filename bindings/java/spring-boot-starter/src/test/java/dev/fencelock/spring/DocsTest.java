@@ -20,7 +20,7 @@ import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.core.io.DefaultResourceLoader;
 
-/** Compiles the code on the pages, and sells one unit with it. */
+/** Compiles the code in the docs, and sells one unit with it. */
 class DocsTest {
     private static final Pattern BLOCK =
             Pattern.compile("^```java\\n(.*?)^```", Pattern.DOTALL | Pattern.MULTILINE);
@@ -28,12 +28,12 @@ class DocsTest {
     @TempDir Path folder;
 
     @Test
-    void theStartersPageSellsOneUnit() throws Exception {
+    void theStartersReadmeSellsOneUnit() throws Exception {
         assertSellsOneUnit(block(Path.of("README.md")));
     }
 
     @Test
-    void theMainPageSellsOneUnit() throws Exception {
+    void theMainReadmeSellsOneUnit() throws Exception {
         String around =
                 """
                 import dev.fencelock.spring.Locked;

@@ -70,8 +70,8 @@ class LockedTest {
     }
 
     @AfterEach
-    void nothingIsLeft() throws Exception {
-        untilFree();
+    void assertNoLeaksAndClose() throws Exception {
+        awaitFree();
         assertTrue(TransactionSynchronizationManager.getResourceMap().isEmpty());
         assertFalse(TransactionSynchronizationManager.isSynchronizationActive());
         assertTrue(HeldLock.ofThisThread().isEmpty());
@@ -87,7 +87,7 @@ class LockedTest {
     }
 
     /** Waits until the lock is free, because the release runs in the background. */
-    private void untilFree() {
+    private void awaitFree() {
         other.lock(NAME).acquire(Duration.ofSeconds(20)).close();
     }
 
@@ -124,7 +124,7 @@ class LockedTest {
                         });
         assertEquals(100, stock);
         assertEquals(List.of(false), free);
-        untilFree();
+        awaitFree();
     }
 
     @ParameterizedTest
@@ -165,7 +165,7 @@ class LockedTest {
         assertFalse(free.get(20, TimeUnit.SECONDS));
         assertEquals(99, shop.stock());
         assertEquals(1, shop.fences());
-        untilFree();
+        awaitFree();
     }
 
     @ParameterizedTest
@@ -190,14 +190,14 @@ class LockedTest {
                             };
                     assertThrows(IllegalStateException.class, () -> shop.afterSavepoint(failing));
                     other.forceRelease(NAME);
-                    assertTrue(isKeptOut());
+                    assertTrue(blocksNewerHolder());
                     return shop.sell();
                 });
         assertEquals(99, shop.stock());
     }
 
     /** Returns true if a newer holder has to wait at the row. */
-    private boolean isKeptOut() {
+    private boolean blocksNewerHolder() {
         Callable<Boolean> attempt =
                 () -> {
                     fails(
@@ -286,7 +286,7 @@ class LockedTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
-    void aHolderThatWasOvertakenBeforeItsTransactionBeginsAgain(String kind) throws Exception {
+    void aHolderThatWasOvertakenBeforeItsTransactionRetries(String kind) throws Exception {
         start(kind);
         DataSource source = context.getBean(DataSource.class);
         beforeTheNextTransaction(
@@ -347,7 +347,7 @@ class LockedTest {
 
     /** The outer transaction continues, and the failed one leaves nothing behind. */
     @Test
-    void aFailedFenceInsideAReadOnlyTransactionLeavesThatIntact() throws Exception {
+    void aFailedFenceLeavesAnOuterReadOnlyTransactionIntact() throws Exception {
         start("postgresql");
         shop.locked(1, shop::sell);
         database.run("UPDATE fencelock_fence SET token = 9000000000000000000");
@@ -372,7 +372,7 @@ class LockedTest {
                 1,
                 () -> {
                     other.forceRelease(NAME);
-                    assertTrue(isKeptOut());
+                    assertTrue(blocksNewerHolder());
                     return shop.sell();
                 });
         assertEquals(99, shop.stock());
@@ -380,7 +380,7 @@ class LockedTest {
 
     @Test
     @Tag("slow")
-    void aMissingTableIsNamedWithItsStatement() throws Exception {
+    void theErrorForAMissingTableHasTheCreateStatement() throws Exception {
         start("mariadb");
         database.run("DROP TABLE fencelock_fence");
         fails(
@@ -453,11 +453,11 @@ class LockedTest {
 
     @Test
     @Tag("slow")
-    void aShortJobKeepsItsNameForTheMinHold() throws Exception {
+    void aShortJobKeepsItsLockForMinHold() throws Exception {
         start("postgresql");
         shop.lockedAtLeast(1, () -> null);
         assertEquals(LockInfo.State.COOLDOWN, other.inspect(NAME).state());
         assertFalse(other.lock(NAME).tryLock());
-        untilFree();
+        awaitFree();
     }
 }

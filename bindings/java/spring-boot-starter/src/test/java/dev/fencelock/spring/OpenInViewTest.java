@@ -149,26 +149,26 @@ class OpenInViewTest {
     void aRequestThatWaitsKeepsNoConnection() throws Exception {
         Fencelock client = context.getBean(Fencelock.class);
         HikariDataSource pool = (HikariDataSource) context.getBean(DataSource.class);
-        CompletableFuture<String> answer;
+        CompletableFuture<String> reply;
         try (RustLock held = client.lock("product/1").acquire()) {
-            answer = CompletableFuture.supplyAsync(() -> get("/read-before"));
+            reply = CompletableFuture.supplyAsync(() -> get("/read-before"));
             while (client.inspect("product/1").queue().isEmpty()) {
                 Thread.sleep(5);
             }
             assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
         }
-        assertTrue(answer.get(60, TimeUnit.SECONDS).endsWith("then 50"));
+        assertTrue(reply.get(60, TimeUnit.SECONDS).endsWith("then 50"));
     }
 
     @Test
     void entitiesThatWereChangedBeforeTheLockAreRejected() throws Exception {
-        String answer = get("/changed-before");
-        assertTrue(answer.contains("Load and change them under the lock"), answer);
+        String reply = get("/changed-before");
+        assertTrue(reply.contains("Load and change them under the lock"), reply);
     }
 
     @Test
-    void anEntityThatWasLoadedBeforeTheLockIsNoArgument() throws Exception {
-        String answer = get("/passed");
-        assertTrue(answer.contains("Pass its id, and load it under the lock"), answer);
+    void anEntityArgumentThatWasLoadedBeforeTheLockIsRejected() throws Exception {
+        String reply = get("/passed");
+        assertTrue(reply.contains("Pass its id, and load it under the lock"), reply);
     }
 }

@@ -7,14 +7,14 @@ import io.opentelemetry.api.trace.TraceState;
 import java.nio.charset.StandardCharsets;
 
 /** Connects locks with the traces of OpenTelemetry, in programs that have its API. */
-final class Traces {
-    private static final boolean PRESENT = isPresent();
+final class Tracing {
+    private static final boolean HAS_OPENTELEMETRY = isPresent();
 
-    private Traces() {}
+    private Tracing() {}
 
     private static boolean isPresent() {
         try {
-            Class.forName("io.opentelemetry.api.trace.Span", false, Traces.class.getClassLoader());
+            Class.forName("io.opentelemetry.api.trace.Span", false, Tracing.class.getClassLoader());
             return true;
         } catch (ClassNotFoundException e) {
             return false;
@@ -23,20 +23,20 @@ final class Traces {
 
     /** Returns the active span in the format of the header {@code traceparent}, or null. */
     static byte[] active() {
-        return PRESENT ? Api.active() : null;
+        return HAS_OPENTELEMETRY ? OpenTelemetryCalls.active() : null;
     }
 
     /** Links the active span to the trace that held the lock when the wait for this lease began. */
     static void link(long lease) {
-        if (PRESENT) {
-            Api.link(lease);
+        if (HAS_OPENTELEMETRY) {
+            OpenTelemetryCalls.link(lease);
         }
     }
 
     /**
      * Uses the classes of OpenTelemetry. The JVM loads this class only in programs that have them.
      */
-    private static final class Api {
+    private static final class OpenTelemetryCalls {
         static byte[] active() {
             SpanContext span = Span.current().getSpanContext();
             if (!span.isValid()) {
@@ -49,9 +49,9 @@ final class Traces {
 
         static void link(long lease) {
             Span span = Span.current();
-            byte[] heldIn = span.getSpanContext().isValid() ? Native.waitedFor(lease) : null;
-            if (heldIn != null) {
-                String[] parts = new String(heldIn, StandardCharsets.US_ASCII).split("-");
+            byte[] holderTrace = span.getSpanContext().isValid() ? Native.waitedFor(lease) : null;
+            if (holderTrace != null) {
+                String[] parts = new String(holderTrace, StandardCharsets.US_ASCII).split("-");
                 span.addLink(
                         SpanContext.createFromRemoteParent(
                                 parts[1],

@@ -23,7 +23,7 @@ import org.springframework.integration.support.locks.LockRegistry;
 
 /** Configures beans for each library that the application has. */
 @Configuration(proxyBeanMethods = false)
-class LibraryConfigurations {
+class IntegrationConfigurations {
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(RedisConnectionDetails.class)
     static class Redis {

@@ -8,10 +8,10 @@ import java.nio.file.StandardCopyOption;
 import java.util.Locale;
 
 /** Loads the native library: from the library path, or else from the jar. */
-final class Library {
+final class NativeLoader {
     private static final String NAME = "fencelock_java";
 
-    private Library() {}
+    private NativeLoader() {}
 
     static void load() {
         try {
@@ -22,7 +22,7 @@ final class Library {
             // already. This class loader then needs its own copy.
         }
         String resource = "native/" + classifier() + "/" + System.mapLibraryName(NAME);
-        try (InputStream bytes = Library.class.getResourceAsStream(resource)) {
+        try (InputStream bytes = NativeLoader.class.getResourceAsStream(resource)) {
             if (bytes == null) {
                 throw new UnsatisfiedLinkError(
                         "fencelock has no library for " + classifier() + " in this jar ("

@@ -27,42 +27,42 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /** The state of one conformance case, and the steps that change it. */
-final class World implements AutoCloseable {
+final class CaseRunner implements AutoCloseable {
     @FunctionalInterface
     private interface Step {
-        void execute(World world, JsonNode step) throws Exception;
+        void execute(CaseRunner runner, JsonNode step) throws Exception;
     }
 
-    private static final Map<String, Step> WORDS = new HashMap<>();
+    private static final Map<String, Step> STEPS = new HashMap<>();
 
     static {
-        WORDS.put("connect", World::connect);
-        WORDS.put("close", (w, s) -> w.client(s).close());
-        WORDS.put("lock", World::lock);
-        WORDS.put("lock_all", World::lockAll);
-        WORDS.put("acquire", World::acquire);
-        WORDS.put("try_acquire", World::tryAcquire);
-        WORDS.put("start_acquire", World::startAcquire);
-        WORDS.put("await_acquire", World::awaitAcquire);
-        WORDS.put("cancel_acquire", World::cancelAcquire);
-        WORDS.put("release", (w, s) -> w.lease(s).release());
-        WORDS.put("drop", (w, s) -> fail("a collector decides when; no capability"));
-        WORDS.put("renew", (w, s) -> w.lease(s).renew());
-        WORDS.put("check", (w, s) -> w.lease(s).check());
-        WORDS.put("held", (w, s) -> expect(s, w.lease(s).isHeld()));
-        WORDS.put("is_lost", (w, s) -> expect(s, w.lease(s).isLost()));
-        WORDS.put("wait_lost", World::waitLost);
-        WORDS.put("remaining", World::remaining);
-        WORDS.put("token", World::token);
-        WORDS.put("tokens", World::tokens);
-        WORDS.put("inspect", World::inspect);
-        WORDS.put("wait_until", World::waitUntil);
-        WORDS.put("list", World::list);
-        WORDS.put("force_release", World::forceRelease);
-        WORDS.put("sleep", (w, s) -> Thread.sleep(time(s.get("ms")).toMillis()));
-        WORDS.put("stopwatch", (w, s) -> w.stopwatches.put(as(s), System.nanoTime()));
-        WORDS.put("elapsed", World::elapsed);
-        WORDS.put("redis", World::redis);
+        STEPS.put("connect", CaseRunner::connect);
+        STEPS.put("close", (w, s) -> w.client(s).close());
+        STEPS.put("lock", CaseRunner::lock);
+        STEPS.put("lock_all", CaseRunner::lockAll);
+        STEPS.put("acquire", CaseRunner::acquire);
+        STEPS.put("try_acquire", CaseRunner::tryAcquire);
+        STEPS.put("start_acquire", CaseRunner::startAcquire);
+        STEPS.put("await_acquire", CaseRunner::awaitAcquire);
+        STEPS.put("cancel_acquire", CaseRunner::cancelAcquire);
+        STEPS.put("release", (w, s) -> w.lease(s).release());
+        STEPS.put("drop", (w, s) -> fail("Java can't drop a lease"));
+        STEPS.put("renew", (w, s) -> w.lease(s).renew());
+        STEPS.put("check", (w, s) -> w.lease(s).check());
+        STEPS.put("held", (w, s) -> expect(s, w.lease(s).isHeld()));
+        STEPS.put("is_lost", (w, s) -> expect(s, w.lease(s).isLost()));
+        STEPS.put("wait_lost", CaseRunner::waitLost);
+        STEPS.put("remaining", CaseRunner::remaining);
+        STEPS.put("token", CaseRunner::token);
+        STEPS.put("tokens", CaseRunner::tokens);
+        STEPS.put("inspect", CaseRunner::inspect);
+        STEPS.put("wait_until", CaseRunner::waitUntil);
+        STEPS.put("list", CaseRunner::list);
+        STEPS.put("force_release", CaseRunner::forceRelease);
+        STEPS.put("sleep", (w, s) -> Thread.sleep(time(s.get("ms")).toMillis()));
+        STEPS.put("stopwatch", (w, s) -> w.stopwatches.put(alias(s), System.nanoTime()));
+        STEPS.put("elapsed", CaseRunner::elapsed);
+        STEPS.put("redis", CaseRunner::redis);
     }
 
     private final String url;
@@ -75,7 +75,7 @@ final class World implements AutoCloseable {
     private final Map<String, CompletableFuture<RustLock>> waiting = new HashMap<>();
     private final Map<String, Long> stopwatches = new HashMap<>();
 
-    World(String backend, Path directory) {
+    CaseRunner(String backend, Path directory) {
         prefix = "conformance-" + UUID.randomUUID() + ":";
         url =
                 backend.equals("redis")
@@ -89,17 +89,17 @@ final class World implements AutoCloseable {
     }
 
     /** Executes a step and checks its outcome. */
-    void judged(JsonNode step) throws Exception {
+    void runStep(JsonNode step) throws Exception {
         try {
-            WORDS.get(step.get("do").asText()).execute(this, step);
+            STEPS.get(step.get("do").asText()).execute(this, step);
         } catch (FencelockException error) {
             if (!step.has("error")) {
                 throw error;
             }
-            judgeError(step, error);
+            assertError(step, error);
             return;
         }
-        assertTrue(!step.has("error"), "it succeeded");
+        assertTrue(!step.has("error"), "the step should have failed");
     }
 
     private Fencelock client(JsonNode step) {
@@ -110,32 +110,32 @@ final class World implements AutoCloseable {
         return leases.get(step.get("lease").asText());
     }
 
-    private static String as(JsonNode step) {
+    private static String alias(JsonNode step) {
         return step.get("as").asText();
     }
 
     // Times.
 
-    static final Duration MOST = Duration.ofSeconds(Long.MAX_VALUE, 999_999_999);
+    static final Duration MAX_DURATION = Duration.ofSeconds(Long.MAX_VALUE, 999_999_999);
 
     private static Duration time(JsonNode millis) {
         if (millis.isTextual()) {
-            assertEquals("max", millis.asText(), "no time that Java has");
-            return MOST;
+            assertEquals("max", millis.asText(), "Java has no such duration");
+            return MAX_DURATION;
         }
         BigDecimal nanos = millis.decimalValue().movePointRight(6);
         BigDecimal[] parts = nanos.divideAndRemainder(BigDecimal.valueOf(1_000_000_000));
         return Duration.ofSeconds(parts[0].longValueExact(), parts[1].longValueExact());
     }
 
-    private static Duration maybeTime(JsonNode step, String key) {
+    private static Duration optionalTime(JsonNode step, String key) {
         return step.hasNonNull(key) ? time(step.get(key)) : null;
     }
 
-    private static void within(Duration found, JsonNode least, JsonNode most) {
+    private static void assertBetween(Duration actual, JsonNode min, JsonNode max) {
         assertTrue(
-                found.compareTo(time(least)) >= 0 && found.compareTo(time(most)) <= 0,
-                () -> found + " is not " + least + " to " + most + " ms");
+                actual.compareTo(time(min)) >= 0 && actual.compareTo(time(max)) <= 0,
+                () -> actual + " is not " + min + " to " + max + " ms");
     }
 
     // Steps.
@@ -164,21 +164,21 @@ final class World implements AutoCloseable {
         if (step.has("url") && step.get("url").isNull()) {
             client = Fencelock.connect(options);
         } else {
-            String to = step.has("url") ? step.get("url").asText() : url;
+            String target = step.has("url") ? step.get("url").asText() : url;
             if (step.has("query")) {
-                to = Support.withQuery(to, step.get("query").asText());
+                target = Support.withQuery(target, step.get("query").asText());
             }
             if (step.has("credentials")) {
-                to = to.replaceFirst("://", "://" + step.get("credentials").asText() + "@");
+                target = target.replaceFirst("://", "://" + step.get("credentials").asText() + "@");
             }
-            client = Fencelock.connect(to, options);
+            client = Fencelock.connect(target, options);
         }
         allClients.add(client);
-        clients.put(as(step), client);
+        clients.put(alias(step), client);
     }
 
     private static LockOptions lockOptions(JsonNode step) {
-        LockOptions options = LockOptions.defaults().timeout(maybeTime(step, "timeout_ms"));
+        LockOptions options = LockOptions.defaults().timeout(optionalTime(step, "timeout_ms"));
         if (step.has("ttl_ms")) {
             options = options.ttl(time(step.get("ttl_ms")));
         }
@@ -204,11 +204,11 @@ final class World implements AutoCloseable {
     }
 
     private void lock(JsonNode step) {
-        locks.put(as(step), client(step).lock(step.get("name").asText(), lockOptions(step)));
+        locks.put(alias(step), client(step).lock(step.get("name").asText(), lockOptions(step)));
     }
 
     private void lockAll(JsonNode step) {
-        locks.put(as(step), client(step).lockAll(texts(step.get("names")), lockOptions(step)));
+        locks.put(alias(step), client(step).lockAll(texts(step.get("names")), lockOptions(step)));
     }
 
     private static List<String> texts(JsonNode array) {
@@ -217,44 +217,44 @@ final class World implements AutoCloseable {
         return texts;
     }
 
-    private void keep(String name, RustLock lease) {
+    private void storeLease(String name, RustLock lease) {
         tokens.put(name, lease.token());
         leases.put(name, lease);
     }
 
     private void acquire(JsonNode step) {
         NamedLock lock = locks.get(step.get("lock").asText());
-        Duration limit = maybeTime(step, "timeout_ms");
-        keep(as(step), limit == null ? lock.acquire() : lock.acquire(limit));
+        Duration limit = optionalTime(step, "timeout_ms");
+        storeLease(alias(step), limit == null ? lock.acquire() : lock.acquire(limit));
     }
 
     private void tryAcquire(JsonNode step) {
         Optional<RustLock> lease = locks.get(step.get("lock").asText()).tryAcquire();
-        lease.ifPresent(found -> keep(as(step), found));
+        lease.ifPresent(actual -> storeLease(alias(step), actual));
         expect(step, lease.isPresent());
     }
 
     private void startAcquire(JsonNode step) {
         NamedLock lock = locks.get(step.get("lock").asText());
-        Duration limit = maybeTime(step, "timeout_ms");
-        waiting.put(as(step), limit == null ? lock.acquireAsync() : lock.acquireAsync(limit));
+        Duration limit = optionalTime(step, "timeout_ms");
+        waiting.put(alias(step), limit == null ? lock.acquireAsync() : lock.acquireAsync(limit));
     }
 
     private void awaitAcquire(JsonNode step) throws Exception {
         String name = step.get("lease").asText();
         try {
-            keep(name, waiting.remove(name).get());
+            storeLease(name, waiting.remove(name).get());
         } catch (ExecutionException e) {
-            throw e.getCause() instanceof FencelockException ours ? ours : e;
+            throw e.getCause() instanceof FencelockException own ? own : e;
         }
     }
 
     private void cancelAcquire(JsonNode step) {
-        assertTrue(waiting.remove(step.get("lease").asText()).cancel(true), "it had ended");
+        assertTrue(waiting.remove(step.get("lease").asText()).cancel(true), "the acquire had already ended");
     }
 
     private void waitLost(JsonNode step) throws Exception {
-        Duration limit = step.has("within_ms") ? time(step.get("within_ms")) : Support.LIMIT;
+        Duration limit = step.has("within_ms") ? time(step.get("within_ms")) : Support.HANG_TIMEOUT;
         boolean lost;
         try {
             lease(step).lost().get(limit.toNanos(), TimeUnit.NANOSECONDS);
@@ -266,22 +266,22 @@ final class World implements AutoCloseable {
     }
 
     private void remaining(JsonNode step) {
-        within(lease(step).remaining(), step.get("at_least_ms"), step.get("at_most_ms"));
+        assertBetween(lease(step).remaining(), step.get("at_least_ms"), step.get("at_most_ms"));
     }
 
     private void token(JsonNode step) {
-        long ours = tokens.get(step.get("lease").asText());
+        long own = tokens.get(step.get("lease").asText());
         for (JsonNode other : step.get("greater_than")) {
-            assertTrue(Long.compareUnsigned(ours, tokens.get(other.asText())) > 0, other.asText());
+            assertTrue(Long.compareUnsigned(own, tokens.get(other.asText())) > 0, other.asText());
         }
     }
 
     private void tokens(JsonNode step) {
-        Map<String, Long> found = lease(step).tokens();
-        assertEquals(texts(step.get("names")), List.copyOf(found.keySet()));
+        Map<String, Long> actual = lease(step).tokens();
+        assertEquals(texts(step.get("names")), List.copyOf(actual.keySet()));
     }
 
-    private LockInfo look(JsonNode step) {
+    private LockInfo inspectName(JsonNode step) {
         String name = step.get("name").asText();
         LockInfo info = client(step).inspect(name);
         assertEquals(name, info.name());
@@ -289,18 +289,18 @@ final class World implements AutoCloseable {
     }
 
     private void inspect(JsonNode step) {
-        judgeInfo(step.path("shows"), look(step));
+        assertInfo(step.path("shows"), inspectName(step));
     }
 
     private void waitUntil(JsonNode step) throws Exception {
         long start = System.nanoTime();
         while (true) {
-            LockInfo info = look(step);
+            LockInfo info = inspectName(step);
             try {
-                judgeInfo(step.get("shows"), info);
+                assertInfo(step.get("shows"), info);
                 return;
             } catch (AssertionError e) {
-                if (Support.since(start).compareTo(Support.LIMIT) > 0) {
+                if (Support.since(start).compareTo(Support.HANG_TIMEOUT) > 0) {
                     throw e;
                 }
             }
@@ -314,9 +314,9 @@ final class World implements AutoCloseable {
                         Arrays.compareUnsigned(
                                 a.getBytes(StandardCharsets.UTF_8),
                                 b.getBytes(StandardCharsets.UTF_8));
-        List<String> found =
+        List<String> actual =
                 client(step).list().stream().map(LockInfo::name).sorted(byBytes).toList();
-        assertEquals(texts(step.path("names")), found);
+        assertEquals(texts(step.path("names")), actual);
     }
 
     private void forceRelease(JsonNode step) {
@@ -324,8 +324,8 @@ final class World implements AutoCloseable {
     }
 
     private void elapsed(JsonNode step) {
-        Duration found = Support.since(stopwatches.get(step.get("since").asText()));
-        within(found, step.get("at_least_ms"), step.get("at_most_ms"));
+        Duration actual = Support.since(stopwatches.get(step.get("since").asText()));
+        assertBetween(actual, step.get("at_least_ms"), step.get("at_most_ms"));
     }
 
     private void redis(JsonNode step) throws Exception {
@@ -338,68 +338,68 @@ final class World implements AutoCloseable {
 
     // Checks.
 
-    private static void expect(JsonNode step, boolean found) {
+    private static void expect(JsonNode step, boolean actual) {
         if (!step.has("error")) {
-            assertEquals(step.get("expect").asBoolean(), found);
+            assertEquals(step.get("expect").asBoolean(), actual);
         }
     }
 
-    private static void judgeError(JsonNode step, FencelockException error) {
+    private static void assertError(JsonNode step, FencelockException error) {
         assertEquals(step.get("error").asText(), error.code(), error.getMessage());
         for (JsonNode part : step.path("says")) {
             assertTrue(error.getMessage().contains(part.asText()), error.getMessage());
         }
         for (JsonNode part : step.path("hides")) {
             for (Throwable shown = error; shown != null; shown = shown.getCause()) {
-                assertTrue(!shown.toString().contains(part.asText()), "it shows what it must not");
+                assertTrue(!shown.toString().contains(part.asText()), "the error shows a secret");
             }
         }
     }
 
-    private void judgeInfo(JsonNode shows, LockInfo info) {
+    private void assertInfo(JsonNode shows, LockInfo info) {
         shows.properties()
-                .forEach(entry -> judgeInfo(entry.getKey(), entry.getValue(), info));
+                .forEach(entry -> assertInfo(entry.getKey(), entry.getValue(), info));
     }
 
-    private void judgeInfo(String key, JsonNode wanted, LockInfo info) {
+    private void assertInfo(String key, JsonNode expected, LockInfo info) {
         List<LockInfo.Waiter> queue = info.queue();
         switch (key) {
-            case "state" -> assertEquals(wanted.asText(), info.state().name().toLowerCase());
+            case "state" -> assertEquals(expected.asText(), info.state().name().toLowerCase());
             case "owner" -> {
-                if (wanted.isNull()) {
+                if (expected.isNull()) {
                     assertNull(info.owner());
-                } else if (wanted.asText().equals("id")) {
+                } else if (expected.asText().equals("id")) {
                     assertTrue(info.owner().matches("[0-9a-f]{32}"), info.owner());
                 } else {
-                    assertEquals(wanted.asText(), info.owner());
+                    assertEquals(expected.asText(), info.owner());
                 }
             }
             case "token" ->
-                    assertEquals(wanted.isNull() ? null : tokens.get(wanted.asText()), info.token());
+                    assertEquals(expected.isNull() ? null : tokens.get(expected.asText()), info.token());
             case "metadata" ->
-                    assertEquals(wanted.isNull() ? null : wanted.asText(), info.metadata());
+                    assertEquals(expected.isNull() ? null : expected.asText(), info.metadata());
             case "metadata_says" -> {
-                for (JsonNode part : wanted) {
+                for (JsonNode part : expected) {
                     assertTrue(info.metadata().contains(part.asText()), info.metadata());
                 }
             }
-            case "held_ms" -> judgeTime(wanted, info.held());
-            case "ttl_left_ms" -> judgeTime(wanted, info.ttlLeft());
+            case "held_ms" -> assertTime(expected, info.held());
+            case "ttl_left_ms" -> assertTime(expected, info.ttlLeft());
             case "holders" ->
                     assertEquals(
-                            texts(wanted).stream().map(tokens::get).toList(),
+                            texts(expected).stream().map(tokens::get).toList(),
                             info.holders().stream().map(LockInfo.Holder::token).toList());
             case "limits" -> {
                 List<Integer> limits = new ArrayList<>();
-                wanted.forEach(limit -> limits.add(limit.isNull() ? null : limit.asInt()));
+                expected.forEach(limit -> limits.add(limit.isNull() ? null : limit.asInt()));
                 assertEquals(limits, info.holders().stream().map(LockInfo.Holder::limit).toList());
             }
-            case "queue_length" -> assertEquals(wanted.asInt(), queue.size());
+            case "queue_length" -> assertEquals(expected.asInt(), queue.size());
             case "queue_metadata" -> {
-                assertEquals(texts(wanted), queue.stream().map(LockInfo.Waiter::metadata).toList());
+                assertEquals(texts(expected), queue.stream().map(LockInfo.Waiter::metadata).toList());
             }
             case "queue_owners" -> {
-                assertEquals("ids", wanted.asText());
+                assertEquals("ids", expected.asText());
                 Set<String> owners = new HashSet<>();
                 owners.add(info.owner());
                 queue.forEach(waiter -> owners.add(waiter.owner()));
@@ -407,17 +407,17 @@ final class World implements AutoCloseable {
                 assertTrue(owners.stream().allMatch(owner -> owner.matches("[0-9a-f]{32}")));
             }
             case "queue_waiting_ms" ->
-                    queue.forEach(waiter -> judgeTime(wanted, waiter.waiting()));
+                    queue.forEach(waiter -> assertTime(expected, waiter.waiting()));
             default -> fail("unknown key " + key);
         }
     }
 
-    private static void judgeTime(JsonNode wanted, Duration found) {
-        if (wanted.isNull()) {
-            assertNull(found);
+    private static void assertTime(JsonNode expected, Duration actual) {
+        if (expected.isNull()) {
+            assertNull(actual);
         } else {
-            assertTrue(found != null, "there is none");
-            within(found, wanted.get(0), wanted.get(1));
+            assertTrue(actual != null, "the time is missing");
+            assertBetween(actual, expected.get(0), expected.get(1));
         }
     }
 }

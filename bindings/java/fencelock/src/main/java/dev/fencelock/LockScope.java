@@ -13,16 +13,16 @@ import java.util.TreeSet;
  * @param names the names in the order of their bytes, which is the order of their tokens
  * @param limit the number of leases of a name that may exist at the same time
  */
-record Claim(List<String> names, int limit) {
+record LockScope(List<String> names, int limit) {
     private static final int NO_LIMIT = Integer.MAX_VALUE;
     private static final Comparator<String> BY_BYTES =
             Comparator.comparing(name -> Arguments.utf8(name, "name"), Arrays::compareUnsigned);
 
-    Claim(String name, LockOptions options) {
+    LockScope(String name, LockOptions options) {
         this(List.of(Objects.requireNonNull(name, "name")), limit(options));
     }
 
-    Claim(Collection<String> names, LockOptions options) {
+    LockScope(Collection<String> names, LockOptions options) {
         this(sorted(names), limit(options));
     }
 
@@ -45,10 +45,8 @@ record Claim(List<String> names, int limit) {
         return names.get(0);
     }
 
-    /**
-     * Returns true if a lease of the other claim is at least as exclusive as this claim demands.
-     */
-    boolean isWithin(Claim held) {
+    /** Returns true if the held lease is at least as exclusive as this scope demands. */
+    boolean isSatisfiedBy(LockScope held) {
         return held.limit <= limit;
     }
 }

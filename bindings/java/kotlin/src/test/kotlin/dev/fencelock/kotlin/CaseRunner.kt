@@ -23,30 +23,30 @@ import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Assertions.fail
 
 /** The state of one conformance case, and the steps that change it. */
-internal class World(backend: String, directory: Path, scope: CoroutineScope) {
+internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScope) {
     companion object {
-        private val STEPS = mapOf<String, suspend World.(JsonNode) -> Unit>(
+        private val STEPS = mapOf<String, suspend CaseRunner.(JsonNode) -> Unit>(
             "connect" to { connect(it) },
             "close" to { client(it).shutdown() },
             "lock" to { lock(it) },
             "lock_all" to { step ->
                 locks[step.name] = client(step).lockAll(step["names"].map(JsonNode::asText), timeout = step.limit)
             },
-            "acquire" to { keep(it.name, lockOf(it).acquire(it.limit)) },
+            "acquire" to { storeLease(it.name, lockOf(it).acquire(it.limit)) },
             "try_acquire" to { step ->
                 val lease = lockOf(step).tryAcquire()
-                lease?.let { keep(step.name, it) }
+                lease?.let { storeLease(step.name, it) }
                 expect(step, lease != null)
             },
             "start_acquire" to { step ->
                 // As in the other languages, the wait has begun when this step ends.
-                waiting[step.name] = starts.async(start = CoroutineStart.UNDISPATCHED) {
+                waiting[step.name] = backgroundCalls.async(start = CoroutineStart.UNDISPATCHED) {
                     lockOf(step).acquire(step.limit)
                 }
             },
             "await_acquire" to { step ->
                 val name = step["lease"].asText()
-                keep(name, waiting.remove(name)!!.await())
+                storeLease(name, waiting.remove(name)!!.await())
             },
             "cancel_acquire" to { step ->
                 val wait = waiting.remove(step["lease"].asText())!!
@@ -60,7 +60,7 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
             "held" to { expect(it, lease(it).isHeld) },
             "is_lost" to { expect(it, lease(it).isLost) },
             "wait_lost" to { step ->
-                val limit = if (step.has("within_ms")) time(step["within_ms"]) else LIMIT
+                val limit = if (step.has("within_ms")) time(step["within_ms"]) else HANG_TIMEOUT
                 expect(step, withTimeoutOrNull(limit) { lease(step).lost() } ?: false)
             },
             "remaining" to {
@@ -73,14 +73,14 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
             "tokens" to { step ->
                 assertEquals(step["names"].map(JsonNode::asText), lease(step).tokens.keys.toList())
             },
-            "inspect" to { judgeInfo(it.path("shows"), look(it)) },
+            "inspect" to { assertInfo(it.path("shows"), inspectName(it)) },
             "wait_until" to { waitUntil(it) },
             "list" to { step ->
                 val byBytes = Comparator<String> { a, b ->
                     java.util.Arrays.compareUnsigned(a.toByteArray(), b.toByteArray())
                 }
-                val found = client(step).list().map { it.name }.sortedWith(byBytes)
-                assertEquals(step.path("names").map(JsonNode::asText), found)
+                val actual = client(step).list().map { it.name }.sortedWith(byBytes)
+                assertEquals(step.path("names").map(JsonNode::asText), actual)
             },
             "force_release" to {
                 expect(it, client(it).forceRelease(it["name"].asText()))
@@ -88,8 +88,8 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
             "sleep" to { delay(time(it["ms"])) },
             "stopwatch" to { stopwatches[it.name] = TimeSource.Monotonic.markNow() },
             "elapsed" to {
-                val found = stopwatches.getValue(it["since"].asText()).elapsedNow()
-                within(found, it["at_least_ms"], it["at_most_ms"])
+                val actual = stopwatches.getValue(it["since"].asText()).elapsedNow()
+                within(actual, it["at_least_ms"], it["at_most_ms"])
             },
             "redis" to { step ->
                 val words = step["arguments"].map(JsonNode::asText).toTypedArray()
@@ -112,11 +112,11 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
             return if (nanos.precision() <= 18) nanos.longValueExact().nanoseconds else nanos.toDouble().nanoseconds
         }
 
-        private fun within(found: Duration, least: JsonNode, most: JsonNode) =
-            assertTrue(found >= time(least) && found <= time(most)) { "$found is not $least to $most ms" }
+        private fun within(actual: Duration, least: JsonNode, most: JsonNode) =
+            assertTrue(actual >= time(least) && actual <= time(most)) { "$actual is not $least to $most ms" }
 
-        private fun expect(step: JsonNode, found: Boolean) {
-            if (!step.has("error")) assertEquals(step["expect"].asBoolean(), found)
+        private fun expect(step: JsonNode, actual: Boolean) {
+            if (!step.has("error")) assertEquals(step["expect"].asBoolean(), actual)
         }
     }
 
@@ -132,20 +132,20 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
     private val stopwatches = mutableMapOf<String, TimeMark>()
 
     /** Runs the calls that a step starts. A call that fails doesn't cancel the others. */
-    private val starts = CoroutineScope(scope.coroutineContext + SupervisorJob(scope.coroutineContext.job))
+    private val backgroundCalls = CoroutineScope(scope.coroutineContext + SupervisorJob(scope.coroutineContext.job))
 
     suspend fun close() {
-        starts.coroutineContext.job.cancelAndJoin()
+        backgroundCalls.coroutineContext.job.cancelAndJoin()
         allClients.forEach { it.shutdown() }
     }
 
     /** Executes a step and checks its outcome. */
-    suspend fun judged(step: JsonNode) {
+    suspend fun runStep(step: JsonNode) {
         try {
             STEPS.getValue(step["do"].asText())(this, step)
         } catch (error: FencelockException) {
             if (!step.has("error")) throw error
-            judgeError(step, error)
+            assertError(step, error)
             return
         }
         assertTrue(!step.has("error"), "it succeeded")
@@ -157,7 +157,7 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
 
     private fun lockOf(step: JsonNode) = locks.getValue(step["lock"].asText())
 
-    private fun keep(name: String, lease: Lease) {
+    private fun storeLease(name: String, lease: Lease) {
         tokens[name] = lease.token
         leases[name] = lease
     }
@@ -196,7 +196,7 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
         )
     }
 
-    private suspend fun look(step: JsonNode): LockInfo {
+    private suspend fun inspectName(step: JsonNode): LockInfo {
         val name = step["name"].asText()
         val info = client(step).inspect(name)
         assertEquals(name, info.name)
@@ -207,9 +207,9 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
         val start = TimeSource.Monotonic.markNow()
         while (true) {
             try {
-                return judgeInfo(step["shows"], look(step))
+                return assertInfo(step["shows"], inspectName(step))
             } catch (notYet: AssertionError) {
-                if (start.elapsedNow() > LIMIT) throw notYet
+                if (start.elapsedNow() > HANG_TIMEOUT) throw notYet
             }
             delay(5.milliseconds)
         }
@@ -217,7 +217,7 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
 
     // Checks.
 
-    private fun judgeError(step: JsonNode, error: FencelockException) {
+    private fun assertError(step: JsonNode, error: FencelockException) {
         assertEquals(step["error"].asText(), error.code, error.message)
         for (part in step.path("says")) {
             assertTrue(part.asText() in error.message!!, error.message)
@@ -228,42 +228,42 @@ internal class World(backend: String, directory: Path, scope: CoroutineScope) {
         }
     }
 
-    private fun judgeInfo(shows: JsonNode, info: LockInfo) {
-        for ((key, wanted) in shows.properties()) judgeInfo(key, wanted, info)
+    private fun assertInfo(shows: JsonNode, info: LockInfo) {
+        for ((key, expected) in shows.properties()) assertInfo(key, expected, info)
     }
 
-    private fun judgeInfo(key: String, wanted: JsonNode, info: LockInfo) {
+    private fun assertInfo(key: String, expected: JsonNode, info: LockInfo) {
         val id = Regex("[0-9a-f]{32}")
         when (key) {
-            "state" -> assertEquals(wanted.asText(), info.state.name.lowercase())
+            "state" -> assertEquals(expected.asText(), info.state.name.lowercase())
             "owner" -> when {
-                wanted.isNull -> assertNull(info.owner)
-                wanted.asText() == "id" -> assertTrue(id.matches(info.owner!!), info.owner)
-                else -> assertEquals(wanted.asText(), info.owner)
+                expected.isNull -> assertNull(info.owner)
+                expected.asText() == "id" -> assertTrue(id.matches(info.owner!!), info.owner)
+                else -> assertEquals(expected.asText(), info.owner)
             }
-            "token" -> assertEquals(if (wanted.isNull) null else tokens.getValue(wanted.asText()), info.token)
-            "metadata" -> assertEquals(if (wanted.isNull) null else wanted.asText(), info.metadata)
-            "metadata_says" -> wanted.forEach { assertTrue(it.asText() in info.metadata!!, info.metadata) }
-            "held_ms" -> judgeTime(wanted, info.held)
-            "ttl_left_ms" -> judgeTime(wanted, info.ttlLeft)
+            "token" -> assertEquals(if (expected.isNull) null else tokens.getValue(expected.asText()), info.token)
+            "metadata" -> assertEquals(if (expected.isNull) null else expected.asText(), info.metadata)
+            "metadata_says" -> expected.forEach { assertTrue(it.asText() in info.metadata!!, info.metadata) }
+            "held_ms" -> assertTime(expected, info.held)
+            "ttl_left_ms" -> assertTime(expected, info.ttlLeft)
             "holders" ->
-                assertEquals(wanted.map { tokens.getValue(it.asText()) }, info.holders.map { it.token })
+                assertEquals(expected.map { tokens.getValue(it.asText()) }, info.holders.map { it.token })
             "limits" ->
-                assertEquals(wanted.map { if (it.isNull) null else it.asInt() }, info.holders.map { it.limit })
-            "queue_length" -> assertEquals(wanted.asInt(), info.queue.size)
-            "queue_metadata" -> assertEquals(wanted.map(JsonNode::asText), info.queue.map { it.metadata })
+                assertEquals(expected.map { if (it.isNull) null else it.asInt() }, info.holders.map { it.limit })
+            "queue_length" -> assertEquals(expected.asInt(), info.queue.size)
+            "queue_metadata" -> assertEquals(expected.map(JsonNode::asText), info.queue.map { it.metadata })
             "queue_owners" -> {
-                assertEquals("ids", wanted.asText())
+                assertEquals("ids", expected.asText())
                 val owners = (info.queue.map { it.owner } + info.owner!!).toSet()
                 assertEquals(info.queue.size + 1, owners.size)
                 assertTrue(owners.all(id::matches))
             }
-            "queue_waiting_ms" -> info.queue.forEach { judgeTime(wanted, it.waiting) }
+            "queue_waiting_ms" -> info.queue.forEach { assertTime(expected, it.waiting) }
             else -> fail<Unit>("unknown key $key")
         }
     }
 
-    private fun judgeTime(wanted: JsonNode, found: Duration?) {
-        if (wanted.isNull) assertNull(found) else within(requireNotNull(found), wanted[0], wanted[1])
+    private fun assertTime(expected: JsonNode, actual: Duration?) {
+        if (expected.isNull) assertNull(actual) else within(requireNotNull(actual), expected[0], expected[1])
     }
 }

@@ -1,0 +1,287 @@
+package dev.fencelock;
+
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * Counts the holds of each thread and name of one client. Two lock objects of one name share the
+ * same count.
+ *
+ * <p>Looking up a hold and releasing it allocate nothing, because a program without memory must
+ * still be able to unlock.
+ */
+final class HoldRegistry {
+    /**
+     * A name and its owner. The owner is the thread itself, because a thread's id may be reused,
+     * and {@code getId} can be overridden. If a lock belongs to no thread, its lease is the owner.
+     */
+    private static final class Key {
+        private String name;
+        private Object owner;
+
+        private Key with(String name, Object owner) {
+            this.name = name;
+            this.owner = owner;
+            return this;
+        }
+
+        @Override
+        public boolean equals(Object other) {
+            return other instanceof Key key && owner == key.owner && name.equals(key.name);
+        }
+
+        @Override
+        public int hashCode() {
+            return 31 * name.hashCode() + System.identityHashCode(owner);
+        }
+    }
+
+    /** One lease of one owner, and the holds on it that the owner has not released yet. */
+    private static final class OwnedLease {
+        private final Object owner;
+        private final NativeLease lease;
+        private final List<Hold> holds = new ArrayList<>(1);
+
+        private OwnedLease(Object owner, NativeLease lease) {
+            this.owner = owner;
+            this.lease = lease;
+        }
+
+        private Hold newest() {
+            return holds.get(holds.size() - 1);
+        }
+
+        /** Returns true if the lease has ended and no thread is expected to unlock it. */
+        private boolean isStale() {
+            boolean awaitsUnlock = owner instanceof Thread thread && thread.isAlive() && !lease.fixed;
+            return !awaitsUnlock && !lease.isHeld();
+        }
+    }
+
+    /**
+     * One hold, which can be released once. As a {@code Runnable}, it warns that the program
+     * forgot the hold.
+     */
+    final class Hold implements Runnable {
+        private final OwnedLease owned;
+
+        /** True if {@code unlock} releases the hold, and false if its {@code RustLock} does. */
+        private final boolean forUnlock;
+
+        /** The limit of the lock that took the hold. A read lock can't unlock a write hold. */
+        private final int limit;
+
+        private boolean released;
+        private boolean wasLast;
+
+        private Hold(OwnedLease owned, boolean forUnlock, int limit) {
+            this.owned = owned;
+            this.forUnlock = forUnlock;
+            this.limit = limit;
+            owned.holds.add(this);
+        }
+
+        NativeLease lease() {
+            return owned.lease;
+        }
+
+        boolean isReleased() {
+            synchronized (HoldRegistry.this) {
+                return released;
+            }
+        }
+
+        /** Removes the hold from its lease. Returns false if it was released before. */
+        private boolean markReleased() {
+            synchronized (HoldRegistry.this) {
+                if (released) {
+                    return false;
+                }
+                released = true;
+                owned.holds.remove(this);
+                wasLast = owned.holds.isEmpty();
+                if (wasLast) {
+                    unregister(owned);
+                }
+                return true;
+            }
+        }
+
+        /**
+         * Releases the hold. The last hold also releases the lease. After a success, another call does
+         * nothing. After an error, it tries again.
+         */
+        void release() {
+            boolean firstRelease = markReleased();
+            if (wasLast) {
+                owned.lease.release();
+            } else if (firstRelease && owned.lease.isLost()) {
+                // Reports only a loss. If the lease has ended otherwise, another hold has released
+                // it just now, or the client was closed.
+                owned.lease.check();
+            }
+        }
+
+        /** Does the same as {@link #release} in the background. */
+        CompletableFuture<Void> releaseAsync() {
+            boolean firstRelease = markReleased();
+            if (wasLast) {
+                return owned.lease.releaseAsync();
+            }
+            CompletableFuture<Void> done = new CompletableFuture<>();
+            try {
+                if (firstRelease && owned.lease.isLost()) {
+                    owned.lease.check();
+                }
+                done.complete(null);
+            } catch (LockLostException e) {
+                done.completeExceptionally(e);
+            }
+            return done;
+        }
+
+        /** Releases a hold that the program never got. */
+        void abandon() {
+            if (markReleased() && wasLast) {
+                owned.lease.abandon();
+            }
+        }
+
+        @Override
+        public void run() {
+            if (!isReleased() && owned.lease.isHeld()) {
+                owned.lease.warnOfLeak();
+            }
+        }
+    }
+
+    private static final int MIN_SWEEP_SIZE = 1000;
+
+    private final Map<Key, OwnedLease> leases = new HashMap<>();
+
+    /** The key for lookups. It is reused, so that a lookup allocates nothing. */
+    private final Key lookupKey = new Key();
+
+    private int nextSweepSize = MIN_SWEEP_SIZE;
+
+    /**
+     * Returns one more hold if the current thread holds the lock, or else null. A fixed
+     * lease that has ended doesn't count, so its thread can acquire the lock anew.
+     *
+     * @throws LockLostException if the thread has lost the lock
+     */
+    synchronized Hold reenter(LockScope scope, boolean forUnlock) {
+        OwnedLease owned = ofThisThread(scope);
+        return owned != null && isHeld(owned)
+                ? new Hold(owned, forUnlock, scope.limit())
+                : null;
+    }
+
+    /**
+     * Returns true if the current thread would wait for itself. It then holds only some of the
+     * names, or a lease that other threads can share.
+     */
+    synchronized boolean wouldWaitForItself(LockScope scope) {
+        OwnedLease reentrant = ofThisThread(scope);
+        for (String name : scope.names()) {
+            OwnedLease owned = ofThisThread(name);
+            if (owned != null && owned != reentrant && isHeld(owned)) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    private static boolean isHeld(OwnedLease owned) {
+        if (owned.lease.isHeld()) {
+            return true;
+        }
+        if (owned.lease.isLost() && !owned.lease.fixed) {
+            owned.lease.check();
+        }
+        return false;
+    }
+
+    /** Adds the first hold on a new lease, for the current thread or for no thread. */
+    synchronized Hold register(NativeLease lease, boolean ofThread, boolean forUnlock) {
+        if (leases.size() >= nextSweepSize) {
+            sweep();
+        }
+        OwnedLease owned = new OwnedLease(ofThread ? Thread.currentThread() : lease, lease);
+        Hold hold = new Hold(owned, forUnlock, lease.scope.limit());
+        for (String name : lease.scope.names()) {
+            leases.put(new Key().with(name, owned.owner), owned);
+        }
+        return hold;
+    }
+
+    private void unregister(OwnedLease owned) {
+        // No iterator and no `remove(key, value)`, because memory may have run out.
+        List<String> names = owned.lease.scope.names();
+        for (int i = 0; i < names.size(); i++) {
+            lookupKey.with(names.get(i), owned.owner);
+            if (leases.get(lookupKey) == owned) {
+                leases.remove(lookupKey);
+            }
+        }
+    }
+
+    /** Returns the current thread's latest hold, or null. */
+    synchronized Hold latest(LockScope scope) {
+        OwnedLease owned = ofThisThread(scope);
+        return owned == null ? null : owned.newest();
+    }
+
+    /**
+     * Returns the hold that {@code unlock} releases. This is the current thread's newest hold
+     * from {@code lock}. If there is none, it is a hold that a {@code RustLock} would otherwise
+     * release.
+     */
+    synchronized Hold holdToUnlock(LockScope scope) {
+        OwnedLease owned = ofThisThread(scope);
+        if (owned == null) {
+            return null;
+        }
+        Hold other = null;
+        for (int i = owned.holds.size() - 1; i >= 0; i--) {
+            Hold hold = owned.holds.get(i);
+            if (hold.limit == scope.limit() && hold.forUnlock) {
+                return hold;
+            }
+            other = hold.limit == scope.limit() && other == null ? hold : other;
+        }
+        return other;
+    }
+
+    synchronized int count(LockScope scope) {
+        OwnedLease owned = ofThisThread(scope);
+        return owned == null ? 0 : owned.holds.size();
+    }
+
+    /** Removes ended leases that no thread is expected to unlock. */
+    synchronized void sweep() {
+        leases.values().removeIf(OwnedLease::isStale);
+        nextSweepSize = Math.max(MIN_SWEEP_SIZE, 2 * leases.size());
+    }
+
+    /**
+     * Returns the current thread's lease of all these names, if that lease is exclusive enough for
+     * the scope.
+     */
+    private OwnedLease ofThisThread(LockScope scope) {
+        OwnedLease owned = ofThisThread(scope.name());
+        for (int i = 1; i < scope.names().size(); i++) {
+            if (ofThisThread(scope.names().get(i)) != owned) {
+                return null;
+            }
+        }
+        return owned != null && scope.isSatisfiedBy(owned.lease.scope) ? owned : null;
+    }
+
+    private OwnedLease ofThisThread(String name) {
+        return leases.get(lookupKey.with(name, Thread.currentThread()));
+    }
+}
