@@ -256,7 +256,7 @@ impl Lease {
         work: impl FnOnce(&Lease) -> Result<T, E>,
     ) -> Result<T, E> {
         let result = work(&self);
-        self.0.settle(result, self.release())
+        self.0.combine_results(result, self.release())
     }
 
     /// As [`crate::Lease::release`].

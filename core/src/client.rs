@@ -1,4 +1,4 @@
-//! A client: the connections to one backend, its watchdog and its wake-ups.
+//! A client: connects to one backend, and creates and inspects locks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Stats;
 use crate::error::{Error, Result};
-use crate::leases::home::ClientHandle;
-use crate::leases::suspicion::search;
+use crate::leases::client_handle::ClientHandle;
+use crate::leases::deadlock_probe::find_deadlocks;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
@@ -28,7 +28,7 @@ use crate::runtime::engine::Engine;
 /// Leases keep the client alive. [`close`](Client::close) releases them.
 #[derive(Clone)]
 pub struct Client {
-    home: Arc<ClientHandle>,
+    handle: Arc<ClientHandle>,
 }
 
 impl Client {
@@ -46,9 +46,9 @@ impl Client {
 
     /// Like [`connect`](Client::connect), with options. They override the options in the URL.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
-        let (target, from_url) = BackendUrl::parse(url)?;
-        let settings = options.or(from_url).into_settings(target.backend_kind()?)?;
-        Ok(Client { home: Arc::new(ClientHandle::connect(target, settings).await?) })
+        let (url, from_url) = BackendUrl::parse(url)?;
+        let settings = options.or(from_url).into_settings(url.backend_kind()?)?;
+        Ok(Client { handle: Arc::new(ClientHandle::connect(url, settings).await?) })
     }
 
     /// Connects to the URL in the environment variable `FENCELOCK_URL`; see
@@ -88,7 +88,7 @@ impl Client {
     ///
     /// `InvalidArgument`. The message lists the allowed values.
     pub fn lock_with(&self, name: &str, options: LockOptions) -> Result<Lock> {
-        Lock::new(self.home.clone(), [name], options)
+        Lock::new(self.handle.clone(), [name], options)
     }
 
     /// Returns a lock over several names. You get all of them or none.
@@ -111,7 +111,7 @@ impl Client {
         names: impl IntoIterator<Item = impl AsRef<str>>,
         options: LockOptions,
     ) -> Result<Lock> {
-        Lock::new(self.home.clone(), names, options)
+        Lock::new(self.handle.clone(), names, options)
     }
 
     /// Returns the state of one name in the backend. Cancel-safe.
@@ -121,45 +121,47 @@ impl Client {
     /// `Unavailable`, and the errors of [`Lock::acquire`].
     pub async fn inspect(&self, name: &str) -> Result<LockInfo> {
         let name = Name::new(name)?;
-        self.ask(|backend| backend.inspect(&name)).await.map_err(|e| e.of_lock(&name))
+        self.send_admin_request(|backend| backend.inspect(&name))
+            .await
+            .map_err(|e| e.of_lock(&name))
     }
 
     /// Returns the names in use that have this client's backend and prefix. Cancel-safe.
     ///
     /// This call reads all keys, so use it for inspection and not in your program's normal work.
     pub async fn list(&self) -> Result<Vec<LockInfo>> {
-        let shared = self.home.shared()?;
-        shared.check_usable()?;
-        // A list can take many requests, one for each page. The server's speed limits each page.
-        shared.call(async { shared.backend.list().await }).await
+        let inner = self.handle.inner()?;
+        inner.check_usable()?;
+        // A list can take many requests, one for each page. So one request timeout can't cover the
+        // whole list.
+        inner.call(async { inner.backend.list().await }).await
     }
 
-    /// Finds deadlocks: units of work, such as threads and tasks, that wait for each other.
-    /// Cancel-safe.
+    /// Finds deadlocks: threads or tasks that wait for each other. Cancel-safe.
     ///
     /// The search covers the locks of this backend and prefix, in all languages. It lists all locks
     /// twice, so use it for inspection only.
     ///
-    /// A waiter that waits for long searches by itself and logs the deadlocks that it finds.
+    /// A waiter also searches by itself during a long wait, and logs the deadlocks that it finds.
     pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
-        let shared = self.home.shared()?;
-        shared.check_usable()?;
-        shared.call(search(&*shared.backend)).await
+        let inner = self.handle.inner()?;
+        inner.check_usable()?;
+        inner.call(find_deadlocks(&*inner.backend)).await
     }
 
     /// Returns this deployment's guarantees: do locks survive a restart, a full memory, a failover?
     /// Cancel-safe.
     ///
-    /// The answers come from the servers, and some servers don't reveal everything.
+    /// The servers report these facts, and some servers don't reveal everything.
     ///
     /// `connect` logs a warning if the servers delete locks that are held.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        self.ask(|backend| backend.guarantees()).await
+        self.send_admin_request(|backend| backend.guarantees()).await
     }
 
     /// Returns the statistics of this client in this process, by group. No I/O.
     pub fn stats(&self) -> Vec<Stats> {
-        self.home.existing().map(|shared| shared.groups.read()).unwrap_or_default()
+        self.handle.existing().map(|inner| inner.groups.read()).unwrap_or_default()
     }
 
     /// Ends all current leases of `name`, including those of other clients. The next waiter then
@@ -169,47 +171,53 @@ impl Client {
     /// then, two holders may believe that the lock is theirs.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
         let name = Name::new(name)?;
-        self.ask(|backend| backend.force_release(&name)).await.map_err(|e| e.of_lock(&name))
+        self.send_admin_request(|backend| backend.force_release(&name))
+            .await
+            .map_err(|e| e.of_lock(&name))
     }
 
     /// Releases all leases, ends all waits with `Closed` and closes the connections, within 500 ms.
     ///
     /// You can call it again. Cancel-safe: closing continues in the background.
     pub async fn close(&self) {
-        self.home.close().await;
+        self.handle.close().await;
     }
 
-    /// Returns true if no release or withdrawal is under way. Dropped leases are released in the
+    /// Returns true if no release or withdrawal is in progress. Dropped leases are released in the
     /// background. For bindings, which wait for them at exit.
     #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
-        self.home.existing().is_none_or(|shared| shared.is_settled())
+        self.handle.existing().is_none_or(|inner| inner.is_settled())
     }
 
-    /// Waits until no release or withdrawal is under way, even if the server is slow. Cancel-safe.
+    /// Waits until no release or withdrawal is in progress, even if the server is slow.
+    /// Cancel-safe.
     #[doc(hidden)]
     pub async fn settled(&self) {
-        if let Some(shared) = self.home.existing() {
-            shared.settled().await;
+        if let Some(inner) = self.handle.existing() {
+            inner.settled().await;
         }
     }
 
     pub(crate) fn engine(&self) -> Result<&'static Engine> {
-        self.home.shared()?.engine()
+        self.handle.inner()?.engine()
     }
 
     /// Returns true if [`close`](Client::close) was called.
     pub fn is_closed(&self) -> bool {
-        self.home.is_closed()
+        self.handle.is_closed()
     }
 
     /// Sends one administrative request, within the request timeout.
-    async fn ask<T>(&self, request: impl FnOnce(&dyn Backend) -> ReplyFuture<T>) -> Result<T> {
-        let shared = self.home.shared()?;
-        shared.check_usable()?;
-        let limit = shared.settings.request_timeout;
-        let answer = async { with_timeout(limit, request(&*shared.backend)).await };
-        shared.call(answer).await.unwrap_or_else(|| Err(Error::no_reply(limit)))
+    async fn send_admin_request<T>(
+        &self,
+        request: impl FnOnce(&dyn Backend) -> ReplyFuture<T>,
+    ) -> Result<T> {
+        let inner = self.handle.inner()?;
+        inner.check_usable()?;
+        let timeout = inner.settings.request_timeout;
+        let reply = async { with_timeout(timeout, request(&*inner.backend)).await };
+        inner.call(reply).await.unwrap_or_else(|| Err(Error::no_reply(timeout)))
     }
 }
 

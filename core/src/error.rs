@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::diagnostics::describe::{HumanDuration, describe_blockers, waiters_ahead};
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::name::Name;
 
@@ -14,7 +15,7 @@ use crate::name::Name;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The wait for the lock reached its time limit.
+    /// The wait for the lock reached its timeout.
     Timeout,
     /// The lease passed its deadline, or the backend says that it has ended. This is final.
     Lost,
@@ -28,11 +29,11 @@ pub enum ErrorKind {
     InvalidArgument,
     /// This version can't use the server, the URL scheme or the stored layout.
     Unsupported,
-    /// The backend didn't answer, or can't serve locks now.
+    /// The backend didn't reply, or can't serve locks now.
     Unavailable,
     /// The backend rejected the credentials, or they lack a permission that the lock needs.
     AuthFailed,
-    /// Other data is stored in the lock's place. fencelock left it untouched.
+    /// Other data is stored under the lock's key. fencelock left it untouched.
     Conflict,
     /// A bug in fencelock.
     Internal,
@@ -86,22 +87,21 @@ type Source = Box<dyn StdError + Send + Sync + 'static>;
 /// An error with its [kind](ErrorKind), a message and its cause as [`source`](StdError::source).
 ///
 /// The message is one line that names the lock and says what to do. It never contains a password.
-/// Passwords never appear in it.
 #[derive(Debug)]
 pub struct Error {
     kind: ErrorKind,
     message: String,
     source: Option<Source>,
-    blocked: Option<Box<Blocked>>,
-    lasting: bool,
-    to_be_undone: bool,
+    blockers: Option<Box<Blockers>>,
+    is_permanent: bool,
+    was_applied: bool,
 }
 
 /// The state of a lock at the end of a failed wait.
 #[derive(Debug)]
-pub(crate) struct Blocked {
-    pub(crate) info: Arc<LockInfo>,
-    pub(crate) ahead: usize,
+struct Blockers {
+    info: Arc<LockInfo>,
+    ahead: usize,
 }
 
 impl fmt::Display for Error {
@@ -123,9 +123,9 @@ impl Error {
             kind,
             message: message.into(),
             source: None,
-            blocked: None,
-            lasting: false,
-            to_be_undone: false,
+            blockers: None,
+            is_permanent: false,
+            was_applied: false,
         }
     }
 
@@ -141,33 +141,41 @@ impl Error {
         self.kind
     }
 
-    /// Returns the holder of the lock when the wait reached its time limit, or the first of
-    /// several.
+    /// Returns the holder of the lock when the wait reached its timeout, or the first of several.
     ///
-    /// Returns `None` if the lock had just become free, or if the backend didn't answer in time.
+    /// Returns `None` if the lock had just become free, or if the backend didn't reply in time.
     pub fn holder(&self) -> Option<&HolderInfo> {
-        self.blocked.as_ref()?.info.holders.first()
+        self.blockers.as_ref()?.info.holders.first()
     }
 
-    /// Returns the number of waiters ahead of this one when its wait reached its time limit.
+    /// Returns the number of waiters ahead of this one when its wait reached its timeout.
     pub fn ahead(&self) -> Option<usize> {
-        self.blocked.as_ref().map(|blocked| blocked.ahead)
+        self.blockers.as_ref().map(|blockers| blockers.ahead)
     }
 
-    /// Returns the full state of the lock when a wait reached its time limit. For bindings.
+    /// Returns the full state of the lock when a wait reached its timeout. For bindings.
     #[doc(hidden)]
     pub fn info(&self) -> Option<&LockInfo> {
-        self.blocked.as_ref().map(|blocked| &*blocked.info)
+        self.blockers.as_ref().map(|blockers| &*blockers.info)
     }
 
-    /// Returns the same error with the state of the lock and more text.
-    pub(crate) fn blocked(mut self, text: &str, blocked: Blocked) -> Self {
-        self.blocked = Some(Box::new(blocked));
-        self.with_more(text)
+    /// Adds the state of the lock to a timeout: its holders, and the number of waiters ahead.
+    ///
+    /// `owner` and `waited` belong to the waiter that timed out.
+    pub(crate) fn with_lock_info(
+        mut self,
+        info: Arc<LockInfo>,
+        owner: Option<&str>,
+        waited: Duration,
+    ) -> Self {
+        let ahead = waiters_ahead(&info, owner, waited);
+        self.message += &describe_blockers(&info, ahead);
+        self.blockers = Some(Box::new(Blockers { info, ahead }));
+        self
     }
 
     /// Returns the same error with more text at its end.
-    pub(crate) fn with_more(mut self, text: &str) -> Self {
+    pub(crate) fn with_suffix(mut self, text: &str) -> Self {
         self.message += text;
         self
     }
@@ -178,28 +186,27 @@ impl Error {
         self
     }
 
-    /// Marks the error as a lasting one: the same request would fail again a moment later.
+    /// Marks the error as permanent: the same request would fail again a moment later.
     pub(crate) fn permanent(mut self) -> Self {
-        self.lasting = true;
+        self.is_permanent = true;
         self
     }
 
-    /// Marks the error of a request that took effect although it failed. The caller must undo its
-    /// effect.
+    /// Records that the request took effect although it failed. The caller must undo the effect.
     pub(crate) fn applied(mut self) -> Self {
-        self.lasting = true;
-        self.to_be_undone = true;
+        self.is_permanent = true;
+        self.was_applied = true;
         self
     }
 
     /// Returns true if the same request may succeed a moment later.
     pub(crate) fn is_transient(&self) -> bool {
-        self.kind == ErrorKind::Unavailable && !self.lasting
+        self.kind == ErrorKind::Unavailable && !self.is_permanent
     }
 
     /// Returns true if the request took effect although it failed.
     pub(crate) fn was_applied(&self) -> bool {
-        self.to_be_undone
+        self.was_applied
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -229,11 +236,20 @@ impl Error {
         .of_lock(name)
     }
 
+    /// Returns the error of a waiter that waited this long. Zero means a single attempt.
+    pub(crate) fn timeout(name: &Name, waited: Duration) -> Self {
+        let message = match waited {
+            Duration::ZERO => "not free".to_owned(),
+            waited => format!("not acquired within {}", HumanDuration(waited)),
+        };
+        Error::new(ErrorKind::Timeout, message).of_lock(name)
+    }
+
     pub(crate) fn cancelled(name: &Name) -> Self {
         Error::new(ErrorKind::Cancelled, "the wait was cancelled").of_lock(name)
     }
 
-    pub(crate) fn no_reply(within: Duration) -> Self {
-        Error::unavailable(format!("the server did not answer within {} ms", within.as_millis()))
+    pub(crate) fn no_reply(timeout: Duration) -> Self {
+        Error::unavailable(format!("the server did not reply within {} ms", timeout.as_millis()))
     }
 }

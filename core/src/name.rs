@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 
-const MAX_BYTES: usize = 1024;
+const MAX_NAME_BYTES: usize = 1024;
 /// The prefix of names that the backends use for their helper records.
-const RESERVED: &str = "~fl";
+const RESERVED_PREFIX: &str = "~fl";
 
 /// The name of a lock: 1 to 1024 bytes of UTF-8 without NUL, compared byte by byte.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -15,20 +15,20 @@ pub(crate) struct Name(Arc<str>);
 
 impl Name {
     pub(crate) fn new(name: &str) -> Result<Self> {
-        let fault = if name.is_empty() {
+        let reason = if name.is_empty() {
             "is empty"
-        } else if name.len() > MAX_BYTES {
+        } else if name.len() > MAX_NAME_BYTES {
             "is too long"
         } else if name.contains('\0') {
             "contains NUL"
-        } else if name.starts_with(RESERVED) {
+        } else if name.starts_with(RESERVED_PREFIX) {
             "begins with `~fl`"
         } else {
             return Ok(Name(name.into()));
         };
         let shown: String = name.chars().take(40).collect();
         Err(Error::invalid(format!(
-            "lock name {shown:?} {fault}; expected 1 to {MAX_BYTES} bytes of UTF-8 without NUL, not beginning with `~fl`"
+            "lock name {shown:?} {reason}; expected 1 to {MAX_NAME_BYTES} bytes of UTF-8 without NUL, not beginning with `~fl`"
         )))
     }
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g10_names_that_are_allowed() {
+    fn g10_valid_names_are_accepted() {
         let longest = "x".repeat(1024);
         for name in
             ["a", "a/b", "..", "{x}", "%", "🔒", "a\nb", " ", "$ne", "*", "~f", "a~fl", &longest]
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn g10_names_that_are_refused_say_what_is_allowed() {
+    fn g10_the_error_of_an_invalid_name_states_the_rule() {
         for name in ["", "\0", "a\0b", "~fl", "~fl1:q:x", &"x".repeat(1025), &"é".repeat(513)] {
             let error = Name::new(name).expect_err(name);
             assert_eq!(error.kind().code(), "INVALID_ARGUMENT");

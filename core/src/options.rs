@@ -11,10 +11,10 @@ use crate::error::{Error, Result};
 use crate::protocol::messages::NO_LIMIT;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-pub(crate) const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
-const LONGEST_WAIT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+pub(crate) const TTL_RANGE: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
+const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const MAX_TEXT_BYTES: usize = 256;
-const HIGHEST_LIMIT: u32 = 1_000_000;
+const MAX_LIMIT: u32 = 1_000_000;
 
 /// The options of a lock. [`Client::lock_with`](crate::Client::lock_with) checks them before any
 /// I/O.
@@ -22,7 +22,7 @@ const HIGHEST_LIMIT: u32 = 1_000_000;
 /// | option | default | allowed |
 /// |---|---|---|
 /// | `timeout` | none: wait forever | 0 to 10 years; 0 makes one attempt |
-/// | `ttl` | 30 s | 100 ms to 24 h, whole milliseconds (the rest is cut off) |
+/// | `ttl` | 30 s | 100 ms to 24 h, whole milliseconds (rounded down) |
 /// | `renew` | `true` | `false` = a fixed lease that ends at ttl |
 /// | `max_hold` | none | longer than ttl |
 /// | `min_hold` | none | up to 24 h; not with ZooKeeper |
@@ -107,11 +107,11 @@ impl LockOptions {
     /// Sets the shortest time for which the name stays taken, counted from the acquire. Default:
     /// none.
     ///
-    /// If you release the lease earlier, the release returns at once, and the name *rests* until
-    /// this time is over. So a short job runs only once, even if all your servers start it at the
-    /// same time.
+    /// If you release the lease earlier, the release returns at once, and the name is in *cooldown*
+    /// until this time is over. So a short job runs only once, even if all your servers start it at
+    /// the same time.
     ///
-    /// If the holder dies, the name doesn't rest.
+    /// If the holder crashes, there is no cooldown.
     #[must_use]
     pub fn min_hold(mut self, min_hold: impl Into<Option<Duration>>) -> Self {
         self.min_hold = min_hold.into().unwrap_or_default();
@@ -156,7 +156,7 @@ impl LockOptions {
     }
 
     /// Checks the options for a client with these settings.
-    pub(crate) fn checked(mut self, settings: &Settings) -> Result<Self> {
+    pub(crate) fn validated(mut self, settings: &Settings) -> Result<Self> {
         check_timeout(self.timeout)?;
         self.ttl = settings.check_ttl(self.ttl)?;
         if let Some(max_hold) = self.max_hold
@@ -172,32 +172,32 @@ impl LockOptions {
             Some(_) if self.is_shared => {
                 return Err(Error::invalid("a lock is shared or has a limit, not both"));
             }
-            Some(limit) if !(1..=HIGHEST_LIMIT).contains(&limit) => {
+            Some(limit) if !(1..=MAX_LIMIT).contains(&limit) => {
                 return Err(Error::invalid(format!("limit is {limit}; expected 1 to 1,000,000")));
             }
             _ => {}
         }
-        if self.waiter_limit() > 1 {
-            settings.check_limits()?;
+        if self.holder_limit() > 1 {
+            settings.check_multiple_holders()?;
         }
-        for (what, text) in [("metadata", &self.metadata), ("group", &self.group)] {
+        for (option, text) in [("metadata", &self.metadata), ("group", &self.group)] {
             if let Some(text) = text {
-                check_text(what, text)?;
+                check_text(option, text)?;
             }
         }
         Ok(self)
     }
 
     /// Returns how many leases this lock allows at the same time, its own included.
-    pub(crate) fn waiter_limit(&self) -> u32 {
+    pub(crate) fn holder_limit(&self) -> u32 {
         if self.is_shared { NO_LIMIT } else { self.limit.unwrap_or(1) }
     }
 }
 
-fn check_text(what: &str, text: &str) -> Result<()> {
+fn check_text(option: &str, text: &str) -> Result<()> {
     if text.len() > MAX_TEXT_BYTES || text.chars().any(char::is_control) {
         return Err(Error::invalid(format!(
-            "{what} has {} bytes; expected up to {MAX_TEXT_BYTES} bytes of UTF-8 without control characters",
+            "{option} has {} bytes; expected up to {MAX_TEXT_BYTES} bytes of UTF-8 without control characters",
             text.len()
         )));
     }
@@ -230,7 +230,7 @@ impl From<Option<Duration>> for CallTimeout {
 #[doc(hidden)]
 pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
     match timeout {
-        Some(timeout) if timeout > LONGEST_WAIT => {
+        Some(timeout) if timeout > MAX_TIMEOUT => {
             Err(Error::invalid(format!("timeout is {timeout:?}; expected 0 to 10 years")))
         }
         _ => Ok(()),
@@ -310,22 +310,21 @@ impl ClientOptions {
         Self::default()
     }
 
-    /// Sets the time limit for the first connection, and for an acquire that never gets an answer.
+    /// Sets the timeout for the first connection, and for an acquire that never gets a reply.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self
     }
 
-    /// Sets the time limit for one request. A request for a lock never takes longer than its ttl.
+    /// Sets the timeout for one request. A request for a lock never takes longer than its ttl.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = Some(timeout);
         self
     }
 
-    /// Sets the text before the lock's name in the key (Redis). If it is empty, the key is the
-    /// name.
+    /// Sets the prefix of a lock's key (Redis). With an empty prefix, the key is the lock's name.
     #[must_use]
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
@@ -339,8 +338,7 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the node below which the locks are (ZooKeeper). It is itself below the chroot of the
-    /// URL.
+    /// Sets the parent node of all locks (ZooKeeper), relative to the chroot of the URL.
     #[must_use]
     pub fn root(mut self, root: impl Into<String>) -> Self {
         self.root = Some(root.into());
@@ -503,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn g10_ttl_and_max_hold_are_checked_and_cut_to_milliseconds() {
+    fn g10_ttl_and_max_hold_are_checked_and_truncated_to_milliseconds() {
         let ms = Duration::from_millis;
         let settings = ClientOptions::new().into_settings(BackendKind::Memory).unwrap();
         for (ttl, expected) in [
@@ -517,51 +515,51 @@ mod tests {
             (Duration::from_millis(1 << 53), "INVALID_ARGUMENT"),
             (Duration::MAX, "INVALID_ARGUMENT"),
         ] {
-            assert_eq!(code(LockOptions::new().ttl(ttl).checked(&settings)), expected, "{ttl:?}");
+            assert_eq!(code(LockOptions::new().ttl(ttl).validated(&settings)), expected, "{ttl:?}");
         }
-        let cut =
-            LockOptions::new().ttl(Duration::from_micros(1_500_900)).checked(&settings).unwrap();
-        assert_eq!(cut.ttl, ms(1500));
+        let truncated =
+            LockOptions::new().ttl(Duration::from_micros(1_500_900)).validated(&settings).unwrap();
+        assert_eq!(truncated.ttl, ms(1500));
         let lock = LockOptions::new().ttl(ms(200));
-        assert_eq!(code(lock.clone().max_hold(ms(200)).checked(&settings)), "INVALID_ARGUMENT");
-        assert_eq!(code(lock.clone().max_hold(ms(201)).checked(&settings)), "ok");
-        assert_eq!(code(lock.clone().metadata("a\nb").checked(&settings)), "INVALID_ARGUMENT");
-        assert_eq!(code(lock.metadata("x".repeat(257)).checked(&settings)), "INVALID_ARGUMENT");
+        assert_eq!(code(lock.clone().max_hold(ms(200)).validated(&settings)), "INVALID_ARGUMENT");
+        assert_eq!(code(lock.clone().max_hold(ms(201)).validated(&settings)), "ok");
+        assert_eq!(code(lock.clone().metadata("a\nb").validated(&settings)), "INVALID_ARGUMENT");
+        assert_eq!(code(lock.metadata("x".repeat(257)).validated(&settings)), "INVALID_ARGUMENT");
     }
 
     #[test]
     fn g10_limits_and_min_hold_are_checked_against_what_the_backend_supports() {
         use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
         let lock = LockOptions::new;
-        for (options, families, expected) in [
+        for (options, kinds, expected) in [
             (lock().limit(0), &[Memory] as &[BackendKind], "INVALID_ARGUMENT"),
             (lock().limit(1), &[Memory, File, Redis, Quorum, MongoDb, ZooKeeper], "ok"),
-            (lock().limit(HIGHEST_LIMIT), &[Memory, File, Redis, MongoDb, ZooKeeper], "ok"),
-            (lock().limit(HIGHEST_LIMIT + 1), &[Memory], "INVALID_ARGUMENT"),
+            (lock().limit(MAX_LIMIT), &[Memory, File, Redis, MongoDb, ZooKeeper], "ok"),
+            (lock().limit(MAX_LIMIT + 1), &[Memory], "INVALID_ARGUMENT"),
             (lock().limit(2).shared(), &[Memory], "INVALID_ARGUMENT"),
             (lock().shared(), &[Quorum], "UNSUPPORTED"),
             (lock().min_hold(DAY), &[Memory, File, Redis, MongoDb], "ok"),
-            (lock().min_hold(DAY + TTL.start().to_owned()), &[Memory], "INVALID_ARGUMENT"),
+            (lock().min_hold(DAY + *TTL_RANGE.start()), &[Memory], "INVALID_ARGUMENT"),
             (lock().min_hold(Duration::from_secs(31)), &[Quorum], "INVALID_ARGUMENT"),
             (lock().min_hold(Duration::from_secs(30)), &[Quorum], "ok"),
             (lock().min_hold(Duration::from_secs(1)), &[ZooKeeper], "UNSUPPORTED"),
         ] {
-            for &family in families {
-                let settings = ClientOptions::new().into_settings(family).unwrap();
-                let checked = options.clone().checked(&settings);
-                assert_eq!(code(checked), expected, "{family}: {options:?}");
+            for &kind in kinds {
+                let settings = ClientOptions::new().into_settings(kind).unwrap();
+                let validated = options.clone().validated(&settings);
+                assert_eq!(code(validated), expected, "{kind}: {options:?}");
             }
         }
         let plain = ClientOptions::new().node_layout(NodeLayout::Plain);
         let plain = plain.into_settings(ZooKeeper).unwrap();
-        assert_eq!(code(lock().shared().checked(&plain)), "UNSUPPORTED");
+        assert_eq!(code(lock().shared().validated(&plain)), "UNSUPPORTED");
     }
 
     #[test]
     fn g10_waits_are_at_most_ten_years() {
         assert_eq!(code(check_timeout(None)), "ok");
         assert_eq!(code(check_timeout(Some(Duration::ZERO))), "ok");
-        assert_eq!(code(check_timeout(Some(LONGEST_WAIT))), "ok");
+        assert_eq!(code(check_timeout(Some(MAX_TIMEOUT))), "ok");
         assert_eq!(code(check_timeout(Some(Duration::MAX))), "INVALID_ARGUMENT");
     }
 }

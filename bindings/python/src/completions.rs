@@ -94,7 +94,7 @@ impl Completions {
         let event_loop = Runtime::current().ok().and_then(Runtime::event_loop);
         let event_loop = event_loop.filter(|event_loop| {
             let reader = wake_reader.clone();
-            event_loop.add_bell(wake_reader.as_fd(), move || drain_socket(&reader)).is_ok()
+            event_loop.add_wakeup(wake_reader.as_fd(), move || drain_socket(&reader)).is_ok()
         });
         Ok(Completions { queue, event_loop, wake_reader, next_id: AtomicU64::new(1) })
     }

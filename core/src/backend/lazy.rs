@@ -24,31 +24,31 @@ use crate::runtime::clock::with_timeout;
 use crate::token::Token;
 
 /// A backend that connects at its first request.
-pub(super) struct Lazy(Arc<Shared>);
+pub(super) struct Lazy(Arc<Connector>);
 
-struct Shared {
-    target: BackendUrl,
+struct Connector {
+    url: BackendUrl,
     settings: Settings,
     events: Arc<dyn EventSink>,
     connected: OnceCell<Arc<dyn Backend>>,
 }
 
 impl Lazy {
-    pub(super) fn new(target: BackendUrl, settings: Settings, events: Arc<dyn EventSink>) -> Self {
-        Lazy(Arc::new(Shared { target, settings, events, connected: OnceCell::new() }))
+    pub(super) fn new(url: BackendUrl, settings: Settings, events: Arc<dyn EventSink>) -> Self {
+        Lazy(Arc::new(Connector { url, settings, events, connected: OnceCell::new() }))
     }
 
-    fn ask<T: 'static>(
+    fn send<T: 'static>(
         &self,
         request: impl FnOnce(&dyn Backend) -> ReplyFuture<T> + Send + 'static,
     ) -> ReplyFuture<T> {
         if let Some(backend) = self.0.connected.get() {
             return request(&**backend);
         }
-        let shared = self.0.clone();
+        let connector = self.0.clone();
         Box::pin(async move {
             // Connecting runs in its own task, because it may take longer than one request may.
-            let connecting = tokio::spawn(async move { shared.connect().await });
+            let connecting = tokio::spawn(async move { connector.connect().await });
             let backend = connecting.await.map_err(|error| {
                 Error::new(ErrorKind::Internal, "connecting failed").with_source(error)
             })??;
@@ -57,15 +57,15 @@ impl Lazy {
     }
 }
 
-impl Shared {
+impl Connector {
     async fn connect(&self) -> Result<Arc<dyn Backend>> {
-        let limit = self.settings.connect_timeout;
+        let timeout = self.settings.connect_timeout;
         let connecting = self
             .connected
-            .get_or_try_init(|| connect(&self.target, &self.settings, self.events.clone()));
-        with_timeout(limit, connecting)
+            .get_or_try_init(|| connect(&self.url, &self.settings, self.events.clone()));
+        with_timeout(timeout, connecting)
             .await
-            .unwrap_or_else(|| Err(Error::no_reply(limit)))
+            .unwrap_or_else(|| Err(Error::no_reply(timeout)))
             .cloned()
     }
 }
@@ -77,7 +77,7 @@ impl Backend for Lazy {
 
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
-        self.ask(move |backend| backend.acquire(&waiter, mode))
+        self.send(move |backend| backend.acquire(&waiter, mode))
     }
 
     fn release(
@@ -88,7 +88,7 @@ impl Backend for Lazy {
     ) -> ReplyFuture<ReleaseReply> {
         match self.0.connected.get() {
             Some(backend) => backend.release(waiter, token, tombstone),
-            // This waiter never sent a request.
+            // Without a connection, the backend has never seen this waiter.
             None => Box::pin(std::future::ready(Ok(ReleaseReply::Lost))),
         }
     }
@@ -98,14 +98,14 @@ impl Backend for Lazy {
         waiter: &Arc<LockRequest>,
         token: Token,
         tombstone: bool,
-        left: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
-        self.ask(move |backend| backend.release_after(&waiter, token, tombstone, left))
+        self.send(move |backend| backend.release_after(&waiter, token, tombstone, cooldown))
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        self.ask(move |backend| backend.renew(leases))
+        self.send(move |backend| backend.renew(leases))
     }
 
     fn shard(&self, name: &Name) -> usize {
@@ -114,24 +114,24 @@ impl Backend for Lazy {
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
-        self.ask(move |backend| backend.inspect(&name))
+        self.send(move |backend| backend.inspect(&name))
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        self.ask(|backend| backend.list())
+        self.send(|backend| backend.list())
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
-        self.ask(|backend| backend.guarantees())
+        self.send(|backend| backend.guarantees())
     }
 
     fn can_list_often(&self) -> ReplyFuture<bool> {
-        self.ask(|backend| backend.can_list_often())
+        self.send(|backend| backend.can_list_often())
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let name = name.clone();
-        self.ask(move |backend| backend.force_release(&name))
+        self.send(move |backend| backend.force_release(&name))
     }
 
     fn close(&self) -> ReplyFuture<()> {

@@ -20,59 +20,60 @@ use crate::runtime::clock::{Instant, unix_micros};
 use crate::runtime::fork::PerProcess;
 use crate::token::Token;
 
-/// A client of one space.
+/// A client of one namespace.
 pub(super) struct Memory {
-    space: Arc<Mutex<Space>>,
+    namespace: Arc<Mutex<Namespace>>,
     client: ClientId,
 }
 
 impl Memory {
-    /// Opens the space of the URL. `memory:` is private to the client, and `memory:NAME` is shared
-    /// within the process.
-    pub(super) fn open(target: &BackendUrl, events: &Arc<dyn EventSink>) -> Result<Self> {
-        let name = target.after_scheme();
-        let space = if name.is_empty() {
+    /// Opens the namespace of the URL. `memory:` is private to the client, and `memory:NAME` is
+    /// shared within the process.
+    pub(super) fn open(url: &BackendUrl, events: &Arc<dyn EventSink>) -> Result<Self> {
+        let name = url.after_scheme();
+        let namespace = if name.is_empty() {
             Arc::default()
         } else if name.contains(['/', '?']) {
             return Err(Error::invalid(
                 "a memory URL is memory: or memory:NAME, without slashes or options of its own",
             ));
         } else {
-            shared_space(name)
+            shared_namespace(name)
         };
-        let memory = Memory { space, client: ClientId::random() };
-        memory.space().surroundings.clients.insert(memory.client, Arc::downgrade(events));
+        let memory = Memory { namespace, client: ClientId::random() };
+        memory.namespace().env.clients.insert(memory.client, Arc::downgrade(events));
         Ok(memory)
     }
 
-    /// Each step is complete when it returns, so a release needn't leave a mark for late requests.
-    fn end(
+    /// Releases or withdraws. No request can arrive late here, so it needs no tombstone.
+    fn release_owner(
         &self,
         waiter: &LockRequest,
         token: Option<Token>,
-        rest: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         let owner = waiter.owner;
-        done(
-            self.space()
-                .at(&waiter.name, |entry, around| entry.release(owner, token, rest, around)),
+        ready_reply(
+            self.namespace()
+                .update(&waiter.name, |record, env| record.release(owner, token, cooldown, env)),
         )
     }
 
-    fn space(&self) -> MutexGuard<'_, Space> {
-        self.space.lock().unwrap_or_else(PoisonError::into_inner)
+    fn namespace(&self) -> MutexGuard<'_, Namespace> {
+        self.namespace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Memory {
     fn drop(&mut self) {
-        self.space().surroundings.clients.remove(&self.client);
+        self.namespace().env.clients.remove(&self.client);
     }
 }
 
-fn shared_space(name: &str) -> Arc<Mutex<Space>> {
-    static SPACES: PerProcess<Mutex<HashMap<String, Arc<Mutex<Space>>>>> = PerProcess::new();
-    SPACES
+fn shared_namespace(name: &str) -> Arc<Mutex<Namespace>> {
+    static NAMESPACES: PerProcess<Mutex<HashMap<String, Arc<Mutex<Namespace>>>>> =
+        PerProcess::new();
+    NAMESPACES
         .get()
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -81,14 +82,16 @@ fn shared_space(name: &str) -> Arc<Mutex<Space>> {
         .clone()
 }
 
-fn done<T: Send + 'static>(value: T) -> ReplyFuture<T> {
+fn ready_reply<T: Send + 'static>(value: T) -> ReplyFuture<T> {
     Box::pin(std::future::ready(Ok(value)))
 }
 
 impl Backend for Memory {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let me = Owner::new(waiter, self.client);
-        done(self.space().at(&waiter.name, |entry, around| entry.acquire(me, mode, around)))
+        let owner = Owner::new(waiter, self.client);
+        ready_reply(
+            self.namespace().update(&waiter.name, |record, env| record.acquire(owner, mode, env)),
+        )
     }
 
     fn release(
@@ -97,7 +100,7 @@ impl Backend for Memory {
         token: Option<Token>,
         _tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        self.end(waiter, token, Duration::ZERO)
+        self.release_owner(waiter, token, Duration::ZERO)
     }
 
     fn release_after(
@@ -105,85 +108,90 @@ impl Backend for Memory {
         waiter: &Arc<LockRequest>,
         token: Token,
         _tombstone: bool,
-        left: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        self.end(waiter, Some(token), left)
+        self.release_owner(waiter, Some(token), cooldown)
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let mut space = self.space();
+        let mut namespace = self.namespace();
         let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
-            Ok(space.at(&waiter.name, |entry, around| entry.renew(waiter.owner, *ttl, around)))
+            Ok(namespace.update(&waiter.name, |record, env| record.renew(waiter.owner, *ttl, env)))
         });
-        done(renewed.collect())
+        ready_reply(renewed.collect())
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        done(self.space().at(name, |entry, around| entry.info(name, around)))
+        ready_reply(self.namespace().update(name, |record, env| record.info(name, env)))
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        let mut space = self.space();
-        let names: Vec<_> = space.locks.keys().cloned().collect();
+        let mut namespace = self.namespace();
+        let names: Vec<_> = namespace.locks.keys().cloned().collect();
         let mut infos: Vec<_> = names
             .iter()
-            .map(|name| space.at(name, |entry, around| entry.info(name, around)))
+            .map(|name| namespace.update(name, |record, env| record.info(name, env)))
             .filter(LockInfo::is_in_use)
             .collect();
         infos.sort_by(|a, b| a.name.cmp(&b.name));
-        done(infos)
+        ready_reply(infos)
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        done(self.space().at(name, |entry, around| entry.force_release(around)))
+        ready_reply(self.namespace().update(name, |record, env| record.force_release(env)))
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
         let text = "These locks exclude only the threads and tasks of this process.";
-        done(vec![Guarantee::new("reach", Safety::Safe, text)])
+        ready_reply(vec![Guarantee::new("reach", Safety::Safe, text)])
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        done(())
+        ready_reply(())
     }
 }
 
-/// All locks of one space.
+/// All locks of one `memory:` URL.
 #[derive(Default)]
-struct Space {
+struct Namespace {
     locks: HashMap<Name, LockRecord>,
-    surroundings: Around,
+    env: MemoryEnv,
 }
 
-/// The world around the entries of a space.
+/// The clients and the last token of a namespace.
 ///
 /// The last token is kept for all names together, so a name that isn't in use takes no memory.
 #[derive(Default)]
-struct Around {
+struct MemoryEnv {
     clients: HashMap<ClientId, Weak<dyn EventSink>>,
     last_token: u64,
 }
 
-impl Space {
-    fn at<T>(&mut self, name: &Name, step: impl FnOnce(&mut LockRecord, &mut Around) -> T) -> T {
-        let mut entry = self.locks.remove(name).unwrap_or_default();
-        let result = step(&mut entry, &mut self.surroundings);
-        if !entry.is_empty() {
-            self.locks.insert(name.clone(), entry);
+impl Namespace {
+    /// Runs one operation on the record of a name.
+    fn update<T>(
+        &mut self,
+        name: &Name,
+        operation: impl FnOnce(&mut LockRecord, &mut MemoryEnv) -> T,
+    ) -> T {
+        let mut record = self.locks.remove(name).unwrap_or_default();
+        let result = operation(&mut record, &mut self.env);
+        if !record.is_empty() {
+            self.locks.insert(name.clone(), record);
         }
         result
     }
 }
 
-impl Around {
-    fn tell(&self, client: ClientId, what: impl FnOnce(&dyn EventSink)) {
+impl MemoryEnv {
+    fn notify(&self, client: ClientId, send: impl FnOnce(&dyn EventSink)) {
         if let Some(events) = self.clients.get(&client).and_then(Weak::upgrade) {
-            what(&*events);
+            send(&*events);
         }
     }
 }
 
-impl TableEnv for Around {
+impl TableEnv for MemoryEnv {
     fn now(&self) -> Instant {
         Instant::now()
     }
@@ -197,16 +205,16 @@ impl TableEnv for Around {
         unix_micros().max(self.last_token + 1)
     }
 
-    /// Always true: the leases of a client that left last until their ttl, as on a server.
+    /// Always true: the leases of a closed client last until their ttl, as on a server.
     fn is_alive(&mut self, _client: ClientId) -> bool {
         true
     }
 
     fn granted(&mut self, to: &Owner, token: Token) {
-        self.tell(to.client, |events| events.granted(to.id, token.get()));
+        self.notify(to.client, |events| events.granted(to.id, token.get()));
     }
 
     fn revoked(&mut self, from: &Owner) {
-        self.tell(from.client, |events| events.revoked(from.id));
+        self.notify(from.client, |events| events.revoked(from.id));
     }
 }

@@ -1,8 +1,8 @@
-//! The interface of the backends: look, renew, release and inspect.
+//! The interface of the backends: acquire, renew, release and inspect.
 //!
 //! The wait loop, deadlines, watchdog, cleanup and validation exist once, above this trait.
 //!
-//! A backend turns each call into one request and its answer. It never retries, because only the
+//! A backend turns each call into one request and its reply. It never retries, because only the
 //! caller knows how much time is left.
 //!
 //! The clock of a client never decides which client holds a lock.
@@ -38,10 +38,10 @@ pub(crate) mod testing;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
-/// One running request.
+/// The reply to a request in flight.
 ///
 /// It owns all its data, so a cancelled caller can pass it to a background task. Dropping it loses
-/// the answer but doesn't undo the request.
+/// the reply but doesn't undo the request.
 pub(crate) type ReplyFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
 
 /// Receives the events that a backend reports without a request, such as a grant.
@@ -49,10 +49,10 @@ pub(crate) trait EventSink: Send + Sync {
     /// The backend granted the lock to this waiter.
     fn granted(&self, owner: OwnerId, token: u64);
 
-    /// This waiter may find something new if it looks again.
+    /// The lock of this waiter may have changed, so the waiter should poll.
     fn changed(&self, owner: OwnerId);
 
-    /// The backend may have missed grants, so every waiter should look.
+    /// The connection may have missed grants, so every waiter should poll.
     fn all_changed(&self);
 
     /// The session of this lease lasts at least until this instant.
@@ -61,11 +61,11 @@ pub(crate) trait EventSink: Send + Sync {
     /// The lease ended early, by a forced release or the end of its session.
     fn revoked(&self, owner: OwnerId);
 
-    /// Returns true if a waiter with this owner id waits.
+    /// Returns true if this owner id belongs to an active waiter.
     fn is_waiting(&self, owner: OwnerId) -> bool;
 }
 
-/// A backend. Every method makes one request, and the caller limits its time.
+/// A backend. Every method makes one request, and the caller applies the timeout.
 ///
 /// The backend reports all other events to the [`EventSink`] that it was created with.
 pub(crate) trait Backend: Send + Sync + 'static {
@@ -74,14 +74,15 @@ pub(crate) trait Backend: Send + Sync + 'static {
         OwnerId::random()
     }
 
-    /// Makes one look for a waiter.
+    /// Makes one attempt to acquire the lock for a waiter.
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply>;
 
     /// Releases a lease, or withdraws a waiter if `token` is `None`.
     ///
     /// A withdrawal also releases a lease that the waiter has just got.
     ///
-    /// `mark` leaves a record. A request that is still under way then finds its owner id ended.
+    /// With `tombstone`, the backend records that the owner id has ended. It then rejects an
+    /// acquire request that arrives late.
     fn release(
         &self,
         waiter: &Arc<LockRequest>,
@@ -89,7 +90,8 @@ pub(crate) trait Backend: Send + Sync + 'static {
         tombstone: bool,
     ) -> ReplyFuture<ReleaseReply>;
 
-    /// Releases a lease like [`release`](Backend::release), but keeps its name taken for `left`.
+    /// Releases a lease like [`release`](Backend::release), but keeps its name taken for
+    /// `cooldown`.
     ///
     /// Never called for backends without `min_hold`.
     fn release_after(
@@ -97,7 +99,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
         waiter: &Arc<LockRequest>,
         token: Token,
         tombstone: bool,
-        _left: Duration,
+        _cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         self.release(waiter, Some(token), tombstone)
     }
@@ -106,7 +108,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// of them.
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>>;
 
-    /// Returns the number of the shard that has this name.
+    /// Returns the index of the shard that stores this name.
     ///
     /// Each shard can fail by itself, so each gets its own request for renewals.
     fn shard(&self, _name: &Name) -> usize {

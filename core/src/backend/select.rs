@@ -15,75 +15,75 @@ use super::zookeeper;
 use super::{Backend, EventSink, lazy};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// Returns a backend that connects at its first request.
 pub(crate) fn lazy(
-    target: &BackendUrl,
+    url: &BackendUrl,
     settings: &Settings,
     events: Arc<dyn EventSink>,
 ) -> Arc<dyn Backend> {
-    Arc::new(lazy::Lazy::new(target.clone(), settings.clone(), events))
+    Arc::new(lazy::Lazy::new(url.clone(), settings.clone(), events))
 }
 
 /// Checks the URL and the settings without I/O.
 #[allow(unused_variables, reason = "used with the features of the servers")]
 pub(crate) fn check(
-    target: &BackendUrl,
+    url: &BackendUrl,
     settings: &Settings,
     events: Arc<dyn EventSink>,
 ) -> Result<()> {
     match settings.backend_kind {
         #[cfg(feature = "redis")]
-        BackendKind::Redis => redis::Redis::new(target, settings, events).map(drop),
+        BackendKind::Redis => redis::Redis::new(url, settings, events).map(drop),
         #[cfg(feature = "redis")]
-        BackendKind::Quorum => redis::Quorum::new(target, settings, events).map(drop),
+        BackendKind::Quorum => redis::Quorum::new(url, settings, events).map(drop),
         #[cfg(feature = "mongodb")]
-        BackendKind::MongoDb => mongodb::check(target, settings),
+        BackendKind::MongoDb => mongodb::check(url, settings),
         #[cfg(feature = "zookeeper")]
-        BackendKind::ZooKeeper => zookeeper::ZooKeeper::new(target, settings, events).map(drop),
+        BackendKind::ZooKeeper => zookeeper::ZooKeeper::new(url, settings, events).map(drop),
         _ => Ok(()),
     }
 }
 
-/// Connects to the backend of the URL. The caller limits the time.
+/// Connects to the backend of the URL. The caller applies the timeout.
 ///
-/// The futures of the drivers are large, and callers may have small stacks. So these futures are on
-/// the heap.
+/// The futures of the drivers are large, and callers may have small stacks. So these futures are
+/// boxed.
 pub(crate) async fn connect(
-    target: &BackendUrl,
+    url: &BackendUrl,
     settings: &Settings,
     events: Arc<dyn EventSink>,
 ) -> Result<Arc<dyn Backend>> {
-    match target.backend_kind()? {
+    match url.backend_kind()? {
         #[cfg(feature = "memory")]
-        BackendKind::Memory => Ok(Arc::new(memory::Memory::open(target, &events)?)),
+        BackendKind::Memory => Ok(Arc::new(memory::Memory::open(url, &events)?)),
         #[cfg(feature = "file")]
-        BackendKind::File => Ok(Arc::new(file::FileLocks::open(target, events).await?)),
+        BackendKind::File => Ok(Arc::new(file::FileLocks::open(url, events).await?)),
         #[cfg(feature = "redis")]
         BackendKind::Redis => {
-            Ok(Arc::new(Box::pin(redis::Redis::connect(target, settings, events)).await?))
+            Ok(Arc::new(Box::pin(redis::Redis::connect(url, settings, events)).await?))
         }
         #[cfg(feature = "redis")]
         BackendKind::Quorum => {
-            Ok(Arc::new(Box::pin(redis::Quorum::connect(target, settings, events)).await?))
+            Ok(Arc::new(Box::pin(redis::Quorum::connect(url, settings, events)).await?))
         }
         #[cfg(feature = "mongodb")]
         BackendKind::MongoDb => {
-            Ok(Arc::new(Box::pin(mongodb::MongoDb::connect(target, settings, events)).await?))
+            Ok(Arc::new(Box::pin(mongodb::MongoDb::connect(url, settings, events)).await?))
         }
         #[cfg(feature = "zookeeper")]
         BackendKind::ZooKeeper => {
-            Ok(Arc::new(Box::pin(zookeeper::ZooKeeper::connect(target, settings, events)).await?))
+            Ok(Arc::new(Box::pin(zookeeper::ZooKeeper::connect(url, settings, events)).await?))
         }
         #[allow(unreachable_patterns, reason = "reachable in a build without all features")]
         backend_kind => {
             let feature = format!("{backend_kind:?}").to_lowercase();
             let message = format!(
                 "this build has no backend for {}: URLs; turn on the cargo feature {feature:?} of the crate fencelock",
-                target.scheme
+                url.scheme
             );
-            Err(Error::new(crate::ErrorKind::Unsupported, message))
+            Err(Error::new(ErrorKind::Unsupported, message))
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::protocol::messages::{AcquireReply, Queued};
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
-/// Long enough for a busy machine. Only a hang takes longer.
+/// The timeout of each wait in a test. Even on a busy machine, only a hang takes longer.
 pub(crate) const HANG_TIMEOUT: Duration = ms(60_000);
 
 pub(crate) const fn ms(n: u64) -> Duration {
@@ -15,16 +15,16 @@ pub(crate) const fn ms(n: u64) -> Duration {
 }
 
 #[track_caller]
-pub(crate) fn granted(look: AcquireReply) -> (Token, Validity) {
-    match look {
+pub(crate) fn granted(reply: AcquireReply) -> (Token, Validity) {
+    match reply {
         AcquireReply::Granted(token, term) => (token, term),
         other => panic!("not granted: {other:?}"),
     }
 }
 
 #[track_caller]
-pub(crate) fn queued(look: AcquireReply) -> Queued {
-    match look {
+pub(crate) fn queued(reply: AcquireReply) -> Queued {
+    match reply {
         AcquireReply::Queued(queued) => queued,
         other => panic!("not queued: {other:?}"),
     }
@@ -34,7 +34,7 @@ pub(crate) fn queued(look: AcquireReply) -> Queued {
 pub(crate) async fn expect_soon<F: Future>(what: &str, future: F) -> F::Output {
     tokio::time::timeout(HANG_TIMEOUT, future)
         .await
-        .unwrap_or_else(|_| panic!("never came: {what}"))
+        .unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 /// Waits until the condition holds.
@@ -44,7 +44,7 @@ pub(crate) async fn wait_until<F: Future<Output = bool>>(
 ) {
     let start = Instant::now();
     while !expect_soon(what, condition()).await {
-        assert!(start.elapsed() < HANG_TIMEOUT, "never came: {what}");
+        assert!(start.elapsed() < HANG_TIMEOUT, "timed out waiting for {what}");
         tokio::time::sleep(ms(2)).await;
     }
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::{ClientOptions, NodeLayout, TTL};
+use crate::options::{ClientOptions, NodeLayout, TTL_RANGE};
 use crate::protocol::timing::PollSchedule;
+use crate::runtime::unix::host_name;
 
-const CLIENT_TIMEOUT: std::ops::RangeInclusive<Duration> =
+const CLIENT_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(3600);
-const MOST_REPLICAS: u32 = 100;
-/// With a shorter one, a quorum's server that lost its data twice could give the same token again.
-const LEAST_LONGEST_TTL: Duration = Duration::from_secs(3);
+const MAX_REPLICAS: u32 = 100;
+/// With a lower `longest_ttl`, a quorum's server that lost its data twice could repeat a token.
+const MIN_LONGEST_TTL: Duration = Duration::from_secs(3);
 
 /// The kinds of backends. Each has its own options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,16 +28,16 @@ pub(crate) enum BackendKind {
 }
 
 impl BackendKind {
-    /// Returns how often waiters look, and how long a look counts as a sign of life.
+    /// Returns how often waiters poll, and how long their heartbeat is valid.
     pub(crate) fn poll_schedule(self) -> PollSchedule {
         if self == BackendKind::MongoDb { PollSchedule::SLOW } else { PollSchedule::FAST }
     }
 
     /// Returns true if leases live as long as a session that the backend itself keeps alive.
     ///
-    /// The backend reports this by [`EventSink::extended`](crate::backend::EventSink::extended). So the
-    /// watchdog renews none of these leases.
-    pub(crate) fn keeps_sessions(self) -> bool {
+    /// The backend reports this by [`EventSink::extended`](crate::backend::EventSink::extended). So
+    /// the watchdog renews none of these leases.
+    pub(crate) fn uses_sessions(self) -> bool {
         self == BackendKind::ZooKeeper
     }
 }
@@ -105,11 +106,11 @@ impl std::fmt::Debug for SentinelCredentials {
 impl ClientOptions {
     /// Checks the options for this kind of backend.
     ///
-    /// An option that the backend doesn't have is an error. Ignoring it would promise a missing
-    /// feature.
+    /// An option that the backend doesn't have is an error. If it were ignored, the user would rely
+    /// on a feature that is missing.
     pub(crate) fn into_settings(self, backend_kind: BackendKind) -> Result<Settings> {
         use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
-        for (option, is_given, families) in [
+        for (option, is_given, kinds) in [
             ("prefix", self.prefix.is_some(), &[Memory, File, Redis, Quorum] as &[BackendKind]),
             ("collection", self.collection.is_some(), &[MongoDb]),
             ("root", self.root.is_some(), &[ZooKeeper]),
@@ -119,7 +120,7 @@ impl ClientOptions {
             ("tls_*", !self.tls.is_empty(), &[Redis, Quorum, ZooKeeper]),
             ("sentinel_*", !self.sentinel.is_empty(), &[Redis]),
         ] {
-            if is_given && !families.contains(&backend_kind) {
+            if is_given && !kinds.contains(&backend_kind) {
                 return Err(Error::invalid(format!(
                     "option `{option}` is not supported by {backend_kind}"
                 )));
@@ -127,9 +128,9 @@ impl ClientOptions {
         }
         let longest_ttl = match (backend_kind, self.longest_ttl) {
             (Quorum, longest) => longest.unwrap_or(Duration::from_secs(30)),
-            _ => *TTL.end(),
+            _ => *TTL_RANGE.end(),
         };
-        if !(LEAST_LONGEST_TTL..=*TTL.end()).contains(&longest_ttl) {
+        if !(MIN_LONGEST_TTL..=*TTL_RANGE.end()).contains(&longest_ttl) {
             return Err(Error::invalid(format!(
                 "longest_ttl is {longest_ttl:?}; expected 3 s to 24 h"
             )));
@@ -149,17 +150,17 @@ impl ClientOptions {
             lazy: self.lazy.unwrap_or(false),
             language: self.language.unwrap_or("rust"),
         };
-        for (what, value) in [
+        for (option, value) in [
             ("connect_timeout", settings.connect_timeout),
             ("request_timeout", settings.request_timeout),
         ] {
-            if !CLIENT_TIMEOUT.contains(&value) {
-                return Err(Error::invalid(format!("{what} is {value:?}; expected 1 ms to 1 h")));
+            if !CLIENT_TIMEOUT_RANGE.contains(&value) {
+                return Err(Error::invalid(format!("{option} is {value:?}; expected 1 ms to 1 h")));
             }
         }
-        if settings.replicas > MOST_REPLICAS {
+        if settings.replicas > MAX_REPLICAS {
             return Err(Error::invalid(format!(
-                "replicas is {}; expected 0 to {MOST_REPLICAS}",
+                "replicas is {}; expected 0 to {MAX_REPLICAS}",
                 settings.replicas
             )));
         }
@@ -189,9 +190,9 @@ pub(crate) struct Settings {
 impl Settings {
     /// Checks the ttl and returns it in whole milliseconds, as the backends count it.
     ///
-    /// The local deadline must not count more than they do.
+    /// Otherwise the local deadline could be later than the backend's.
     pub(crate) fn check_ttl(&self, ttl: Duration) -> Result<Duration> {
-        if !TTL.contains(&ttl) {
+        if !TTL_RANGE.contains(&ttl) {
             return Err(Error::invalid(format!("ttl is {ttl:?}; expected 100 ms to 24 h")));
         }
         let ttl = Duration::from_millis(ttl.as_millis() as u64);
@@ -215,8 +216,8 @@ impl Settings {
                 "min_hold doesn't work with ZooKeeper, where a lease can't outlast its holder's session",
             ));
         }
-        // A quorum's server that lost its data gives no votes for `longest_ttl`. No rest may last
-        // longer.
+        // A quorum's server that lost its data gives no votes for `longest_ttl`. No cooldown may
+        // last longer.
         if min_hold > self.longest_ttl {
             return Err(Error::invalid(format!(
                 "min_hold is {min_hold:?}; expected up to {:?}",
@@ -226,9 +227,9 @@ impl Settings {
         Ok(Duration::from_millis(min_hold.as_millis() as u64))
     }
 
-    /// Checks that several leases of a name can exist at the same time.
-    pub(crate) fn check_limits(&self) -> Result<()> {
-        let why = match self.backend_kind {
+    /// Checks that the backend supports several leases of a name at the same time.
+    pub(crate) fn check_multiple_holders(&self) -> Result<()> {
+        let reason = match self.backend_kind {
             BackendKind::Quorum => {
                 "a majority of the servers can only tell one holder from all others"
             }
@@ -237,14 +238,12 @@ impl Settings {
             }
             _ => return Ok(()),
         };
-        Err(Error::new(ErrorKind::Unsupported, format!("only exclusive locks work here: {why}")))
+        Err(Error::new(ErrorKind::Unsupported, format!("only exclusive locks work here: {reason}")))
     }
 
     /// Returns the metadata for locks of this process that have none of their own.
     pub(crate) fn default_metadata(&self) -> Arc<str> {
-        let uname = rustix::system::uname();
-        let host = uname.nodename().to_string_lossy();
-        let host: String = host.chars().filter(|c| !c.is_control()).take(64).collect();
+        let host: String = host_name().chars().filter(|c| !c.is_control()).take(64).collect();
         format!("host={host} pid={} lang={}", std::process::id(), self.language).into()
     }
 }

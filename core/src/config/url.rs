@@ -9,7 +9,7 @@ use crate::options::ClientOptions;
 /// The supported URLs, for error messages.
 pub(crate) const SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS), mongodb://, mongodb+srv:// and zookeeper://";
 
-/// The server or space that a client connects to. Its `Debug` output shows no password.
+/// The URL of a backend, without the client options. Its `Debug` output shows no password.
 #[derive(Clone)]
 pub(crate) struct BackendUrl {
     /// The scheme in lower case, without the colon.
@@ -59,7 +59,7 @@ impl BackendUrl {
         }
     }
 
-    /// Returns the backend's own options: each name with its value.
+    /// Returns the query parameters that belong to the backend, as names and values.
     pub(crate) fn options(&self) -> impl Iterator<Item = (String, String)> {
         let query = self.url.split_once('?').map_or("", |(_, query)| query);
         let query = query.split('#').next().unwrap_or_default();
@@ -92,29 +92,29 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn g10_own_options_are_taken_out_and_the_drivers_stay() {
-        let (target, options) = BackendUrl::parse(
+    fn g10_client_options_are_split_off_and_driver_options_stay() {
+        let (parsed, options) = BackendUrl::parse(
             "redis://u:p@h:1/2?fl.prefix=a%3A&protocol=resp3&fl.request_timeout_ms=50",
         )
         .unwrap();
-        assert_eq!(target.url, "redis://u:p@h:1/2?protocol=resp3");
-        assert_eq!(target.scheme, "redis");
+        assert_eq!(parsed.url, "redis://u:p@h:1/2?protocol=resp3");
+        assert_eq!(parsed.scheme, "redis");
         assert_eq!(options.prefix.as_deref(), Some("a:"));
         assert_eq!(options.request_timeout, Some(Duration::from_millis(50)));
-        assert!(!format!("{target:?}").contains('p'));
+        assert!(!format!("{parsed:?}").contains('p'));
         for (query, prefix) in [
             ("fl.prefix=", ""),
             ("fl.prefix", ""),
             ("fl%2Eprefix=a+b%2Bc=%C3%A9", "a b+c=é"),
             ("fl.prefix=50%&fl.request_timeout_ms=50", "50%"),
         ] {
-            let (target, options) = BackendUrl::parse(&format!("memory:?{query}")).unwrap();
-            assert_eq!((target.url.as_str(), options.prefix.as_deref()), ("memory:", Some(prefix)));
+            let (parsed, options) = BackendUrl::parse(&format!("memory:?{query}")).unwrap();
+            assert_eq!((parsed.url.as_str(), options.prefix.as_deref()), ("memory:", Some(prefix)));
         }
     }
 
     #[test]
-    fn g10_unknown_and_malformed_options_are_refused() {
+    fn g10_unknown_and_malformed_options_are_rejected() {
         for url in ["", "localhost", "memory:?fl.ttl=3", "memory:?fl.request_timeout_ms=1.5"] {
             assert_eq!(
                 BackendUrl::parse(url).unwrap_err().kind().code(),

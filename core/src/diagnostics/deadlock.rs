@@ -1,15 +1,15 @@
-//! Finds units of work that wait for each other, in any language.
+//! Finds threads or tasks that wait for each other, in any language.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 
-/// Units of work that wait for each other. None of them can continue until another one gives up.
+/// Threads or tasks that wait for each other. None of them can continue until another one gives up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deadlock {
-    /// The waits that form the circle. Each holder is the next waiter, and the last holder is the
+    /// The waits that form the cycle. Each holder is the next waiter, and the last holder is the
     /// first waiter.
     pub circle: Vec<WaitEdge>,
 }
@@ -18,7 +18,7 @@ pub struct Deadlock {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaitEdge {
-    /// The waiter that waits.
+    /// The blocked waiter.
     pub waiter: WaiterInfo,
     /// The lock that it waits for.
     pub name: String,
@@ -28,9 +28,9 @@ pub struct WaitEdge {
 
 impl fmt::Display for Deadlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, WaitEdge { waiter, name, holder }) in self.circle.iter().enumerate() {
-            let sign = if number == 0 { "" } else { "; " };
-            write!(f, "{sign}{waiter} waits for {name:?}, which ")?;
+        for (index, WaitEdge { waiter, name, holder }) in self.circle.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{waiter} waits for {name:?}, which ")?;
             match self.circle.len() {
                 1 => f.write_str("it holds itself")?,
                 _ => write!(f, "{holder} holds")?,
@@ -41,28 +41,28 @@ impl fmt::Display for Deadlock {
 }
 
 impl Deadlock {
-    /// Returns the deadlocks that are also in `later`, a second list of all locks.
+    /// Returns those of the `candidates` that are also in `later`, a second list of all locks.
     ///
     /// Reading a list takes time, so it can show states that never existed together. But an owner
     /// id that has ended never comes back. So a wait in both lists also existed at the moment
     /// between them.
-    pub(crate) fn confirmed(found: Vec<Deadlock>, later: &[LockInfo]) -> Vec<Deadlock> {
-        let is_still = |WaitEdge { waiter, name, holder }: &WaitEdge| {
+    pub(crate) fn confirmed(candidates: Vec<Deadlock>, later: &[LockInfo]) -> Vec<Deadlock> {
+        let still_exists = |WaitEdge { waiter, name, holder }: &WaitEdge| {
             later.iter().any(|info| {
                 info.name == *name
                     && info.holders.iter().any(|other| other.owner == holder.owner)
                     && info.queue.iter().any(|other| other.owner == waiter.owner)
             })
         };
-        found.into_iter().filter(|deadlock| deadlock.circle.iter().all(is_still)).collect()
+        candidates.into_iter().filter(|deadlock| deadlock.circle.iter().all(still_exists)).collect()
     }
 
-    /// Returns true if this unit is part of the deadlock.
-    pub(crate) fn concerns(&self, unit: &str) -> bool {
-        self.circle.iter().any(|standstill| standstill.waiter.task_id.as_deref() == Some(unit))
+    /// Returns true if this task is part of the deadlock.
+    pub(crate) fn involves(&self, task: &str) -> bool {
+        self.circle.iter().any(|edge| edge.waiter.task_id.as_deref() == Some(task))
     }
 
-    /// Finds the deadlocks in a list of all locks. Each unit is in at most one of them.
+    /// Finds the deadlocks in a list of all locks. Each task is in at most one of them.
     ///
     /// A wait may end as long as one of the holders can continue. So a wait counts only if all
     /// holders are stuck.
@@ -70,56 +70,56 @@ impl Deadlock {
         let mut waits: BTreeMap<&str, Vec<(&LockInfo, &WaiterInfo)>> = BTreeMap::new();
         for info in infos {
             for waiter in &info.queue {
-                if let Some(unit) = &waiter.task_id {
-                    waits.entry(unit).or_default().push((info, waiter));
+                if let Some(task) = &waiter.task_id {
+                    waits.entry(task).or_default().push((info, waiter));
                 }
             }
         }
-        let mut still: BTreeSet<&str> = waits.keys().copied().collect();
-        let stands = |still: &BTreeSet<&str>, info: &LockInfo| {
-            let is_still = |holder: &HolderInfo| {
+        let mut stuck: BTreeSet<&str> = waits.keys().copied().collect();
+        let all_holders_stuck = |stuck: &BTreeSet<&str>, info: &LockInfo| {
+            let is_stuck = |holder: &HolderInfo| {
                 holder.state == LockState::Held
-                    && holder.task_id.as_deref().is_some_and(|unit| still.contains(unit))
+                    && holder.task_id.as_deref().is_some_and(|task| stuck.contains(task))
             };
-            !info.holders.is_empty() && info.holders.iter().all(is_still)
+            !info.holders.is_empty() && info.holders.iter().all(is_stuck)
         };
         loop {
-            let left: BTreeSet<_> = still
+            let remaining: BTreeSet<_> = stuck
                 .iter()
                 .copied()
-                .filter(|unit| waits[unit].iter().any(|(info, _)| stands(&still, info)))
+                .filter(|task| waits[task].iter().any(|(info, _)| all_holders_stuck(&stuck, info)))
                 .collect();
-            if left.len() == still.len() {
+            if remaining.len() == stuck.len() {
                 break;
             }
-            still = left;
+            stuck = remaining;
         }
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
-        for unit in &still {
-            // Each stuck unit waits for another stuck unit. So the path from holder to holder ends
-            // in a circle.
-            let mut way: Vec<(&str, WaitEdge)> = Vec::new();
-            let mut unit = *unit;
-            while seen.insert(unit) {
+        for task in &stuck {
+            // Each stuck task waits for another stuck task. So the path from holder to holder ends
+            // in a cycle.
+            let mut path: Vec<(&str, WaitEdge)> = Vec::new();
+            let mut task = *task;
+            while seen.insert(task) {
                 let Some((info, waiter)) =
-                    waits[unit].iter().find(|(info, _)| stands(&still, info))
+                    waits[task].iter().find(|(info, _)| all_holders_stuck(&stuck, info))
                 else {
                     break;
                 };
                 let holder = &info.holders[0];
-                way.push((
-                    unit,
+                path.push((
+                    task,
                     WaitEdge {
                         waiter: (*waiter).clone(),
                         name: info.name.clone(),
                         holder: holder.clone(),
                     },
                 ));
-                unit = holder.task_id.as_deref().unwrap_or_default();
+                task = holder.task_id.as_deref().unwrap_or_default();
             }
-            if let Some(begin) = way.iter().position(|(known, _)| *known == unit) {
-                let circle = way.split_off(begin).into_iter().map(|(_, standstill)| standstill);
+            if let Some(start) = path.iter().position(|(visited, _)| *visited == task) {
+                let circle = path.split_off(start).into_iter().map(|(_, edge)| edge);
                 found.push(Deadlock { circle: circle.collect() });
             }
         }
@@ -132,24 +132,24 @@ mod tests {
     use super::*;
 
     fn info(name: &str, holders: &[&str], queue: &[&str]) -> LockInfo {
-        let holder = |unit: &&str| HolderInfo {
+        let holder = |task: &&str| HolderInfo {
             state: LockState::Held,
-            owner: format!("{unit} holds {name}"),
-            task_id: Some((*unit).to_owned()),
-            metadata: Some((*unit).to_owned()),
+            owner: format!("{task} holds {name}"),
+            task_id: Some((*task).to_owned()),
+            metadata: Some((*task).to_owned()),
             ..HolderInfo::default()
         };
-        let waiter = |unit: &&str| WaiterInfo {
-            owner: format!("{unit} waits for {name}"),
-            task_id: Some((*unit).to_owned()),
-            metadata: Some((*unit).to_owned()),
+        let waiter = |task: &&str| WaiterInfo {
+            owner: format!("{task} waits for {name}"),
+            task_id: Some((*task).to_owned()),
+            metadata: Some((*task).to_owned()),
             ..WaiterInfo::default()
         };
         let (holders, queue) = (holders.iter().map(holder), queue.iter().map(waiter));
         LockInfo::new(name, holders.collect(), queue.collect())
     }
 
-    fn circles(infos: &[LockInfo]) -> Vec<String> {
+    fn cycles(infos: &[LockInfo]) -> Vec<String> {
         let names = |deadlock: &Deadlock| {
             let names: Vec<_> = deadlock.circle.iter().map(|s| s.name.as_str()).collect();
             names.join(" ")
@@ -158,11 +158,11 @@ mod tests {
     }
 
     #[test]
-    fn units_that_wait_for_each_other_are_found_and_no_others() {
+    fn only_tasks_that_wait_for_each_other_are_a_deadlock() {
         for (what, infos, expected) in [
             ("a wait", vec![info("x", &["a"], &["b"])], vec![]),
             (
-                "a circle of two, and one who only waits for it",
+                "a circle of two, and a task that only waits for it",
                 vec![info("x", &["a"], &["b", "c"]), info("y", &["b"], &["a"])],
                 vec!["y x"],
             ),
@@ -175,9 +175,9 @@ mod tests {
                 ],
                 vec!["y z x"],
             ),
-            ("a unit that waits for itself", vec![info("x", &["a"], &["a"])], vec!["x"]),
+            ("a task that waits for itself", vec![info("x", &["a"], &["a"])], vec!["x"]),
             (
-                "a reader that can go on",
+                "a reader that can continue",
                 vec![info("x", &["a", "d"], &["b"]), info("y", &["b"], &["a"])],
                 vec![],
             ),
@@ -197,12 +197,12 @@ mod tests {
                 vec!["y x", "v u"],
             ),
         ] {
-            assert_eq!(circles(&infos), expected, "{what}");
+            assert_eq!(cycles(&infos), expected, "{what}");
         }
     }
 
     #[test]
-    fn what_a_second_list_does_not_show_is_no_deadlock() {
+    fn a_second_list_must_confirm_a_deadlock() {
         let first = [info("x", &["a"], &["b"]), info("y", &["b"], &["a"])];
         let found = Deadlock::find(&first);
         assert_eq!(

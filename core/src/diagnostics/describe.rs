@@ -1,50 +1,33 @@
-//! The error of a wait that reached its time limit. It names the holder of the lock.
+//! Describes holders, waiters and durations for people.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
-use crate::error::{Blocked, Error, ErrorKind};
-use crate::name::Name;
-use crate::protocol::owner::OwnerId;
 
-/// Returns the error of a waiter that waited this long. Zero means a single attempt.
-pub(crate) fn timeout(name: &Name, waited: Duration) -> Error {
-    let message = match waited {
-        Duration::ZERO => "not free".to_owned(),
-        waited => format!("not acquired within {}", HumanDuration(waited)),
-    };
-    Error::new(ErrorKind::Timeout, message).of_lock(name)
+/// Returns the number of waiters ahead of the waiter with this owner id, which has waited this
+/// long.
+pub(crate) fn waiters_ahead(info: &LockInfo, owner: Option<&str>, waited: Duration) -> usize {
+    let position = info.queue.iter().position(|waiter| Some(waiter.owner.as_str()) == owner);
+    // A single attempt has no queue entry, and the entry of a waiter may already be gone. The
+    // waiters that have waited longer then count as ahead.
+    position.unwrap_or_else(|| info.queue.iter().filter(|waiter| waiter.waiting >= waited).count())
 }
 
-/// Adds the state of the lock to the error: its holder, and the number of waiters ahead of `me`.
-///
-/// `waited` is the time that `me` has waited.
-pub(crate) fn explained(
-    error: Error,
-    info: Arc<LockInfo>,
-    me: Option<OwnerId>,
-    waited: Duration,
-) -> Error {
-    let me = me.map(|me| me.to_string());
-    let place = info.queue.iter().position(|waiter| Some(&waiter.owner) == me.as_ref());
-    // A single attempt has no place in the queue, and the place of a waiter may already be gone.
-    // The longer waits then count as ahead.
-    let came_before = || info.queue.iter().filter(|waiter| waiter.waiting >= waited).count();
-    let ahead = place.unwrap_or_else(came_before);
+/// Returns the end of a timeout's message: the holders, and the number of waiters ahead.
+pub(crate) fn describe_blockers(info: &LockInfo, ahead: usize) -> String {
     let mut text = match info.holders.as_slice() {
         [] => String::new(),
-        [holder] => format!("; {}", situation(holder)),
-        [first, others @ ..] => format!("; {}, and {} more", situation(first), others.len()),
+        [holder] => format!("; {}", describe_holder(holder)),
+        [first, others @ ..] => format!("; {}, and {} more", describe_holder(first), others.len()),
     };
     if ahead > 0 {
         text += &format!("{} {ahead} ahead of you", if text.is_empty() { ";" } else { "," });
     }
-    error.blocked(&text, Blocked { info, ahead })
+    text
 }
 
-fn situation(holder: &HolderInfo) -> String {
+fn describe_holder(holder: &HolderInfo) -> String {
     match (holder.state, holder.held, holder.ttl_left) {
         (LockState::Cooldown, _, Some(left)) => {
             format!("it is in cooldown for another {}", HumanDuration(left))
@@ -59,7 +42,7 @@ impl fmt::Display for HolderInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.state {
             LockState::Foreign => f.write_str("another kind of client"),
-            _ => who(f, self.metadata.as_deref(), &self.owner),
+            _ => write_identity(f, self.metadata.as_deref(), &self.owner),
         }
     }
 }
@@ -67,11 +50,11 @@ impl fmt::Display for HolderInfo {
 /// Writes the waiter for people, like [`HolderInfo`].
 impl fmt::Display for WaiterInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        who(f, self.metadata.as_deref(), &self.owner)
+        write_identity(f, self.metadata.as_deref(), &self.owner)
     }
 }
 
-fn who(f: &mut fmt::Formatter<'_>, metadata: Option<&str>, owner: &str) -> fmt::Result {
+fn write_identity(f: &mut fmt::Formatter<'_>, metadata: Option<&str>, owner: &str) -> fmt::Result {
     // The format that `Settings::default_metadata` writes.
     let process = |text: &str| {
         let (host, rest) = text.strip_prefix("host=")?.split_once(" pid=")?;
@@ -84,7 +67,7 @@ fn who(f: &mut fmt::Formatter<'_>, metadata: Option<&str>, owner: &str) -> fmt::
     }
 }
 
-/// A span of time as people say it: `250 ms`, `1.5 s`, `12 min`.
+/// Formats a duration for people: `250 ms`, `1.5 s`, `12 min`.
 pub(crate) struct HumanDuration(pub(crate) Duration);
 
 impl fmt::Display for HumanDuration {
@@ -103,10 +86,14 @@ impl fmt::Display for HumanDuration {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::error::Error;
+    use crate::name::Name;
 
     #[test]
-    fn a_timeout_names_the_holder_and_the_place() {
+    fn a_timeout_names_the_holder_and_the_queue_position() {
         let holder = |metadata: &str, state| HolderInfo {
             state,
             owner: "ab".into(),
@@ -115,31 +102,32 @@ mod tests {
             metadata: Some(metadata.into()),
             ..HolderInfo::default()
         };
-        let me = OwnerId::random();
+        let owner = "cd";
         let waiter = |owner: String| WaiterInfo { owner, ..WaiterInfo::default() };
         let java = holder("host=orders-7f9c pid=41 lang=java", LockState::Held);
-        let text = |holders: &[HolderInfo], ahead: usize, me: Option<OwnerId>| {
+        let text = |holders: &[HolderInfo], ahead: usize, owner: Option<&str>| {
             let mut queue: Vec<_> = (0..ahead).map(|n| waiter(n.to_string())).collect();
-            queue.extend(me.map(|me| waiter(me.to_string())));
+            queue.extend(owner.map(|owner| waiter(owner.to_string())));
             let info = LockInfo::new("a", holders.to_vec(), queue);
-            let error = timeout(&Name::new("product/123").unwrap(), Duration::from_millis(5001));
-            let error = explained(error, Arc::new(info), me, Duration::ZERO);
+            let error =
+                Error::timeout(&Name::new("product/123").unwrap(), Duration::from_millis(5001));
+            let error = error.with_lock_info(Arc::new(info), owner, Duration::ZERO);
             assert_eq!(error.ahead(), Some(ahead));
             assert_eq!(error.holder(), holders.first());
             error.to_string()
         };
-        let not = r#"lock "product/123": not acquired within 5 s"#;
-        for (holders, ahead, me, expected) in [
+        let prefix = r#"lock "product/123": not acquired within 5 s"#;
+        for (holders, ahead, owner, expected) in [
             (
                 vec![java.clone()],
                 4,
-                Some(me),
+                Some(owner),
                 "; held by orders-7f9c (java, pid 41) for 12 s, 4 ahead of you",
             ),
             (
                 vec![java.clone(), java.clone()],
                 0,
-                Some(me),
+                Some(owner),
                 "; held by orders-7f9c (java, pid 41) for 12 s, and 1 more",
             ),
             (vec![holder("nightly", LockState::Held)], 0, None, "; held by \"nightly\" for 12 s"),
@@ -155,15 +143,15 @@ mod tests {
                 None,
                 "; held by another kind of client for 12 s",
             ),
-            (vec![], 2, Some(me), "; 2 ahead of you"),
-            (vec![], 0, Some(me), ""),
+            (vec![], 2, Some(owner), "; 2 ahead of you"),
+            (vec![], 0, Some(owner), ""),
         ] {
-            assert_eq!(text(&holders, ahead, me), format!("{not}{expected}"));
+            assert_eq!(text(&holders, ahead, owner), format!("{prefix}{expected}"));
         }
     }
 
     #[test]
-    fn a_span_is_said_as_people_say_it() {
+    fn a_duration_is_formatted_in_a_fitting_unit() {
         for (millis, expected) in [
             (0, "0 ms"),
             (250, "250 ms"),

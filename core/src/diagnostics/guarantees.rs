@@ -23,7 +23,7 @@ pub struct Guarantee {
 pub enum Safety {
     /// Locks survive.
     Safe,
-    /// The server didn't reveal enough.
+    /// The server didn't report enough to tell.
     Unknown,
     /// A lock can be lost early, so two holders may have it for a while.
     Risk,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::runtime::caller::split_caller;
 use crate::token::Token;
 
 /// The state of a name as the backend sees it.
@@ -17,7 +16,7 @@ pub enum LockState {
     /// The last lease was released, but the name stays taken until its
     /// [`min_hold`](crate::LockOptions::min_hold) is over.
     Cooldown,
-    /// A client of another kind holds the name.
+    /// A client of another library holds the name.
     Foreign,
 }
 
@@ -99,6 +98,16 @@ impl LockInfo {
     pub(crate) fn is_in_use(&self) -> bool {
         !self.holders.is_empty() || !self.queue.is_empty()
     }
+}
+
+/// Splits the task id and the trace off the metadata that a backend stored, and returns them.
+///
+/// They follow the user's text after a line break. Returns `None` if there is no line break.
+pub(crate) fn split_caller(text: &mut Option<String>) -> Option<(Option<String>, Option<String>)> {
+    let text = text.as_mut()?;
+    let caller = text.split_off(text.find('\n')?);
+    let mut fields = caller[1..].split(' ').map(str::to_owned);
+    Some((fields.next().filter(|task_id| task_id != "-"), fields.next()))
 }
 
 /// One lease of a name.

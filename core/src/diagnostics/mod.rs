@@ -1,4 +1,6 @@
-//! Reports about locks for people and tools. No decision about a lock depends on them.
+//! Reports about locks for people and tools: plain data and its text.
+//!
+//! No decision about a lock depends on a report.
 
 pub(crate) mod deadlock;
 pub(crate) mod describe;

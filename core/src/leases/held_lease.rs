@@ -1,4 +1,5 @@
-//! The state of a held lease, which its holder, the watchdog and the backend's reader share.
+//! The state of a held lease, which its holder, the watchdog and the backend's notifications
+//! update.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -7,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
-use crate::diagnostics::stats::{Counters, Loss};
+use super::counters::{Counters, LossReason};
 use crate::options::LockOptions;
 use crate::protocol::messages::{LockRequest, ReleaseReply, Renewal};
 use crate::protocol::timing::{Validity, deadline, margin};
@@ -28,42 +29,42 @@ pub enum LeaseEnd {
 /// The state of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum State {
+pub(crate) enum LeaseState {
     Held,
     Lost,
     Releasing,
     Released,
 }
 
-/// A held lease.
+/// The lease of one name.
 pub(crate) struct HeldLease {
     pub(crate) waiter: Arc<LockRequest>,
     pub(crate) token: Token,
-    /// The time limit of one request for this lease.
-    pub(crate) request_limit: Duration,
+    /// The timeout of one request for this lease.
+    pub(crate) request_timeout: Duration,
     /// True if the watchdog renews the lease.
     pub(crate) renews: bool,
-    /// True if a request that can introduce this owner id got no answer. The release then leaves a
-    /// mark.
-    pub(crate) unanswered: bool,
+    /// True if an unanswered request could still enqueue this owner id. The release then leaves a
+    /// tombstone.
+    pub(crate) needs_tombstone: bool,
     /// The deadline in nanoseconds of [`Instant`]. It never moves back.
     deadline: AtomicU64,
     /// The end of `max_hold`. No deadline goes beyond it.
-    limit: Instant,
+    max_hold_end: Instant,
     /// The end of `min_hold`, in nanoseconds of [`Instant`]. If the lease is released earlier, the
-    /// name rests until then.
-    rests_until: AtomicU64,
-    /// The end of a fixed lease, in nanoseconds of [`Instant`].
+    /// name is in cooldown until then.
+    min_hold_end: AtomicU64,
+    /// The end of a lease without automatic renewal, in nanoseconds of [`Instant`].
     ///
     /// The session of the lease may last longer, but no deadline goes beyond this end. Only
     /// renewing the lease moves it.
     fixed_end: AtomicU64,
     state: AtomicU8,
     since: Instant,
-    numbers: Arc<Counters>,
+    counters: Arc<Counters>,
     changed: Notify,
     /// Allows one release at a time. A second one would find no lease and report it as lost.
-    pub(super) turn: Mutex<()>,
+    pub(super) release_mutex: Mutex<()>,
 }
 
 impl HeldLease {
@@ -71,29 +72,29 @@ impl HeldLease {
         waiter: Arc<LockRequest>,
         grant: Grant,
         options: &LockOptions,
-        request_limit: Duration,
-        unanswered: bool,
+        request_timeout: Duration,
+        needs_tombstone: bool,
         now: Instant,
-        numbers: Arc<Counters>,
+        counters: Arc<Counters>,
     ) -> Self {
-        let limit = options.max_hold.map_or(Instant::NEVER, |max| now.plus(max));
+        let max_hold_end = options.max_hold.map_or(Instant::NEVER, |max| now.plus(max));
         let fixed_end =
             if options.renew { Instant::NEVER } else { deadline(grant.sent, options.ttl) };
         HeldLease {
             waiter,
             token: grant.token,
-            request_limit,
+            request_timeout,
             renews: options.renew,
-            unanswered,
-            deadline: AtomicU64::new(grant.deadline.min(limit).min(fixed_end).as_nanos()),
-            limit,
-            rests_until: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
+            needs_tombstone,
+            deadline: AtomicU64::new(grant.deadline.min(max_hold_end).min(fixed_end).as_nanos()),
+            max_hold_end,
+            min_hold_end: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
             fixed_end: AtomicU64::new(fixed_end.as_nanos()),
-            state: AtomicU8::new(State::Held as u8),
+            state: AtomicU8::new(LeaseState::Held as u8),
             since: now,
-            numbers,
+            counters,
             changed: Notify::new(),
-            turn: Mutex::new(()),
+            release_mutex: Mutex::new(()),
         }
     }
 
@@ -104,21 +105,21 @@ impl HeldLease {
 
     /// Counts a renewal that failed.
     pub(super) fn renewal_failed(&self) {
-        self.numbers.renewal_failed();
+        self.counters.renewal_failed();
     }
 
     pub(crate) fn deadline(&self) -> Instant {
         Instant::from_nanos(self.deadline.load(Ordering::Acquire))
     }
 
-    /// Returns how long the name would rest after a release.
-    pub(super) fn rest(&self, now: Instant) -> Duration {
-        now.until(Instant::from_nanos(self.rests_until.load(Ordering::Acquire)))
+    /// Returns the cooldown that a release at `now` would start.
+    pub(super) fn cooldown(&self, now: Instant) -> Duration {
+        now.until(Instant::from_nanos(self.min_hold_end.load(Ordering::Acquire)))
     }
 
-    /// Lets a release free the name at once.
+    /// Makes a release free the name at once.
     pub(crate) fn skip_min_hold(&self) {
-        self.rests_until.store(0, Ordering::Release);
+        self.min_hold_end.store(0, Ordering::Release);
     }
 
     /// Returns the same lease with other options. Their times count from now.
@@ -126,13 +127,21 @@ impl HeldLease {
         let deadline = self.deadline();
         let grant = Grant { token: self.token, sent: now, deadline, handed_over: true };
         let waiter = self.waiter.clone();
-        let numbers = self.numbers.clone();
-        HeldLease::new(waiter, grant, options, self.request_limit, self.unanswered, now, numbers)
+        let counters = self.counters.clone();
+        HeldLease::new(
+            waiter,
+            grant,
+            options,
+            self.request_timeout,
+            self.needs_tombstone,
+            now,
+            counters,
+        )
     }
 
     /// Returns true if a renewal can still move the deadline.
     pub(crate) fn can_extend(&self) -> bool {
-        self.deadline() < self.limit
+        self.deadline() < self.max_hold_end
     }
 
     /// Returns the request that makes the lease last for `ttl` from now. It never shortens the
@@ -140,60 +149,62 @@ impl HeldLease {
     pub(crate) fn renewal(&self, ttl: Duration, now: Instant) -> Renewal {
         let mut renewal = Renewal::new(self.waiter.clone(), self.token);
         let ttl_until = |end| now.until(end) + 2 * margin(now.until(end));
-        // No later request takes time back, so a long renewal stops at `max_hold`.
-        let ttl = ttl.min(ttl_until(self.limit).max(self.waiter.ttl));
-        // The request covers the deadline, because a new primary may have missed a longer renewal.
-        let longer = deadline(now, ttl) < self.deadline();
-        renewal.ttl = if longer { ttl_until(self.deadline()) } else { ttl };
+        // No later request can shorten the lease, so don't ask for time beyond `max_hold`.
+        let ttl = ttl.min(ttl_until(self.max_hold_end).max(self.waiter.ttl));
+        // The request must reach the current deadline, because a new primary may have missed a
+        // longer renewal.
+        let is_deadline_later = deadline(now, ttl) < self.deadline();
+        renewal.ttl = if is_deadline_later { ttl_until(self.deadline()) } else { ttl };
         renewal
     }
 
     /// Moves the deadline after a successful renewal that was sent at `sent`. A lease that has
     /// ended stays ended.
-    pub(crate) fn extend(&self, ttl: Duration, sent: Instant, term: Validity, now: Instant) {
+    pub(crate) fn extend(&self, ttl: Duration, sent: Instant, validity: Validity, now: Instant) {
         let wanted = deadline(sent, ttl);
         self.fixed_end.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
-        // The request may have asked for more. If that counted, each renewal would add a margin.
-        self.extend_to(term.deadline(sent, ttl).min(wanted), now);
+        // The request may have asked for more. If that extra time counted, each renewal would add a
+        // margin to the deadline.
+        self.extend_to(validity.deadline(sent, ttl).min(wanted), now);
     }
 
     /// Moves the deadline to `until`, or as close to it as the options allow.
     pub(crate) fn extend_to(&self, until: Instant, now: Instant) {
         let fixed_end = Instant::from_nanos(self.fixed_end.load(Ordering::Acquire));
-        let deadline = until.min(self.limit).min(fixed_end);
-        // A lease past its deadline is lost for good, even if the backend still knows it.
-        if self.state_at(now) == State::Held {
+        let deadline = until.min(self.max_hold_end).min(fixed_end);
+        // A lease past its deadline is lost permanently, even if the backend still knows it.
+        if self.state_at(now) == LeaseState::Held {
             self.deadline.fetch_max(deadline.as_nanos(), Ordering::AcqRel);
         }
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> LeaseState {
         self.state_at(Instant::now())
     }
 
     /// Returns the state at `now`, and marks a lease past its deadline as lost.
-    pub(crate) fn state_at(&self, now: Instant) -> State {
-        if self.marked() == State::Held && now >= self.deadline() {
-            self.lose(Loss::Expired);
+    pub(crate) fn state_at(&self, now: Instant) -> LeaseState {
+        if self.stored_state() == LeaseState::Held && now >= self.deadline() {
+            self.lose(LossReason::Expired);
         }
-        self.marked()
+        self.stored_state()
     }
 
-    fn marked(&self) -> State {
+    fn stored_state(&self) -> LeaseState {
         match self.state.load(Ordering::Acquire) {
-            0 => State::Held,
-            1 => State::Lost,
-            2 => State::Releasing,
-            _ => State::Released,
+            0 => LeaseState::Held,
+            1 => LeaseState::Lost,
+            2 => LeaseState::Releasing,
+            _ => LeaseState::Released,
         }
     }
 
     pub(crate) fn is_held(&self) -> bool {
-        self.state() == State::Held
+        self.state() == LeaseState::Held
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        self.state() == State::Lost
+        self.state() == LeaseState::Lost
     }
 
     /// Waits until the lease ends. Cancel-safe.
@@ -211,9 +222,9 @@ impl HeldLease {
             tokio::pin!(changed);
             changed.as_mut().enable();
             match self.state() {
-                State::Lost => return LeaseEnd::Lost,
-                State::Releasing | State::Released => return LeaseEnd::Released,
-                State::Held => {}
+                LeaseState::Lost => return LeaseEnd::Lost,
+                LeaseState::Releasing | LeaseState::Released => return LeaseEnd::Released,
+                LeaseState::Held => {}
             }
             let left = Instant::now().until(self.deadline());
             drop(timeout(left, changed).await);
@@ -222,41 +233,43 @@ impl HeldLease {
 
     /// Marks the lease as lost, unless it was released.
     ///
-    /// Only the watchdog logs the loss. A caller of this function may hold a lock that a reader of
-    /// the log needs.
-    pub(crate) fn lose(&self, how: Loss) {
-        if self.change(State::Held, State::Lost) {
-            self.numbers.lost(how);
-            self.numbers.used(self.since.until(Instant::now()));
+    /// Only the watchdog logs the loss. A caller of this function may hold a mutex that the user's
+    /// log handler needs.
+    pub(crate) fn lose(&self, reason: LossReason) {
+        if self.transition(LeaseState::Held, LeaseState::Lost) {
+            self.counters.record_loss(reason);
+            self.counters.record_hold(self.since.until(Instant::now()));
             self.changed.notify_waiters();
         }
     }
 
-    /// Changes a held lease to [`State::Releasing`]. Returns the state before the change.
-    pub(super) fn begin_release(&self) -> State {
+    /// Changes a held lease to [`LeaseState::Releasing`]. Returns the state before the change.
+    pub(super) fn begin_release(&self) -> LeaseState {
         let now = Instant::now();
         let state = self.state_at(now);
-        if state == State::Held {
-            if !self.change(State::Held, State::Releasing) {
+        if state == LeaseState::Held {
+            if !self.transition(LeaseState::Held, LeaseState::Releasing) {
                 return self.begin_release();
             }
-            self.numbers.used(self.since.until(now));
+            self.counters.record_hold(self.since.until(now));
             self.changed.notify_waiters();
         }
         state
     }
 
-    pub(super) fn released(&self, verdict: ReleaseReply) {
-        let end = if verdict == ReleaseReply::Released { State::Released } else { State::Lost };
-        if self.change(State::Releasing, end) {
-            if end == State::Lost {
-                self.numbers.lost(Loss::Revoked);
+    /// Ends a release with the backend's reply.
+    pub(super) fn finish_release(&self, reply: ReleaseReply) {
+        let end =
+            if reply == ReleaseReply::Released { LeaseState::Released } else { LeaseState::Lost };
+        if self.transition(LeaseState::Releasing, end) {
+            if end == LeaseState::Lost {
+                self.counters.record_loss(LossReason::Revoked);
             }
             self.changed.notify_waiters();
         }
     }
 
-    fn change(&self, from: State, to: State) -> bool {
+    fn transition(&self, from: LeaseState, to: LeaseState) -> bool {
         self.state
             .compare_exchange(from as u8, to as u8, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()

@@ -1,4 +1,4 @@
-//! The waiters and leases of one client, and the instants at which the leases need attention.
+//! The waiters and leases of one client, and the schedule of its watchdog.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
@@ -10,21 +10,20 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
-use super::held_lease::{HeldLease, State};
+use super::counters::LossReason;
+use super::held_lease::{HeldLease, LeaseState};
 use crate::backend::EventSink;
-use crate::diagnostics::stats::Loss;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::messages::{RenewReply, Renewal};
-use crate::protocol::owner::OwnerId;
+use crate::protocol::owner::{OwnerId, TaskId};
 use crate::protocol::timing::claim_window;
 use crate::protocol::waiter::Notification;
-use crate::runtime::caller::Caller;
 use crate::runtime::clock::Instant;
 
-/// The shortest pause between two renewals of a lease.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
-/// The longest pause after a failed renewal.
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// The shortest delay between two renewals of a lease.
+const MIN_RENEWAL_DELAY: Duration = Duration::from_millis(5);
+/// The longest delay after a failed renewal.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The waiters and leases of one client, by owner id.
 ///
@@ -36,28 +35,23 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(crate) struct Registry {
     entries: Mutex<Entries>,
-    /// Wakes the watchdog if its alarm is too late or if it must stop.
-    pub(super) bell: Notify,
+    /// Wakes the watchdog when a lease is due before its alarm, or when it must stop.
+    pub(super) wake_watchdog: Notify,
 }
 
 impl Registry {
-    /// Adds a waiter. The returned inbox receives its notices.
+    /// Adds a waiter. The returned inbox receives its notifications.
     pub(crate) fn add_waiter(&self, owner: OwnerId) -> Arc<Inbox> {
         let inbox = Arc::new(Inbox::default());
-        self.entries().by_owner.insert(owner, Entry::LockRequest(inbox.clone()));
+        self.entries().by_owner.insert(owner, Entry::Waiter(inbox.clone()));
         inbox
     }
 
     /// Turns a waiter into a holder.
-    pub(crate) fn add_lease(
-        &self,
-        held: &Arc<HeldLease>,
-        renewals: RenewPolicy,
-        handed_over: bool,
-    ) {
-        let replaced = self.entries().add_lease(held, renewals, handed_over, Instant::now());
-        if replaced.is_early {
-            self.bell.notify_one();
+    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, policy: RenewPolicy, handed_over: bool) {
+        let added = self.entries().add_lease(held, policy, handed_over, Instant::now());
+        if added.is_before_alarm {
+            self.wake_watchdog.notify_one();
         }
     }
 
@@ -67,9 +61,9 @@ impl Registry {
         let _entry = self.entries().remove(owner);
     }
 
-    /// Adjusts the registry to a deadline that the holder moved.
-    pub(crate) fn renewed(&self, held: &Arc<HeldLease>) {
-        self.entries().renewed(held);
+    /// Reschedules a lease that its holder has renewed by hand.
+    pub(crate) fn reschedule_renewed(&self, held: &Arc<HeldLease>) {
+        self.entries().reschedule_renewed(held);
     }
 
     pub(crate) fn leases(&self) -> Vec<Arc<HeldLease>> {
@@ -77,13 +71,13 @@ impl Registry {
         entries.by_owner.values().filter_map(|entry| entry.lease().cloned()).collect()
     }
 
-    /// Returns true if the unit of this caller holds a lease.
-    pub(crate) fn holds(&self, caller: &Caller) -> bool {
-        let is_theirs = |held: &Arc<HeldLease>| held.waiter.metadata.caller.is_same_unit(caller);
+    /// Returns true if this task holds a lease.
+    pub(crate) fn has_lease_of(&self, task_id: TaskId) -> bool {
+        let is_theirs = |held: &Arc<HeldLease>| held.waiter.metadata.task_id == Some(task_id);
         self.entries().by_owner.values().filter_map(Entry::lease).any(is_theirs)
     }
 
-    /// Wakes all waiters. They then find the client closed.
+    /// Wakes all waiters, so that they see that the client is closed.
     pub(crate) fn wake_waiters(&self) {
         self.entries().inboxes().for_each(|inbox| inbox.waker.wake());
     }
@@ -91,7 +85,7 @@ impl Registry {
     /// Ends the watchdog.
     pub(crate) fn stop(&self) {
         self.entries().is_stopped = true;
-        self.bell.notify_one();
+        self.wake_watchdog.notify_one();
     }
 
     pub(super) fn entries(&self) -> MutexGuard<'_, Entries> {
@@ -103,20 +97,20 @@ impl Registry {
 
 impl EventSink for Registry {
     fn granted(&self, owner: OwnerId, token: u64) {
-        if let Some(Entry::LockRequest(inbox)) = self.entries().by_owner.get(&owner) {
+        if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
             inbox.token.fetch_max(token, Ordering::AcqRel);
             inbox.waker.wake();
         }
     }
 
     fn changed(&self, owner: OwnerId) {
-        if let Some(Entry::LockRequest(inbox)) = self.entries().by_owner.get(&owner) {
-            inbox.change();
+        if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
+            inbox.mark_changed();
         }
     }
 
     fn all_changed(&self) {
-        self.entries().inboxes().for_each(Inbox::change);
+        self.entries().inboxes().for_each(Inbox::mark_changed);
     }
 
     fn extended(&self, owner: OwnerId, until: Instant) {
@@ -126,19 +120,20 @@ impl EventSink for Registry {
     }
 
     fn revoked(&self, owner: OwnerId) {
-        // A waiter that gets its grant only now finds out at its first renewal.
+        // If the waiter hasn't taken its grant yet, it finds out at its first renewal.
         let held = self.entries().by_owner.get(&owner).and_then(|entry| entry.lease().cloned());
         if let Some(held) = held {
-            held.lose(Loss::Revoked);
+            held.lose(LossReason::Revoked);
         }
     }
 
     fn is_waiting(&self, owner: OwnerId) -> bool {
-        matches!(self.entries().by_owner.get(&owner), Some(Entry::LockRequest(_)))
+        matches!(self.entries().by_owner.get(&owner), Some(Entry::Waiter(_)))
     }
 }
 
-/// The backend's notices to one waiter. The task that reads from the backend wakes it directly.
+/// The backend's notifications to one waiter. The task that reads from the backend wakes the waiter
+/// directly.
 #[derive(Default)]
 pub(crate) struct Inbox {
     /// The highest token of a grant, or 0 if there is none.
@@ -148,12 +143,12 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    fn change(&self) {
+    fn mark_changed(&self) {
         self.changed.store(true, Ordering::Release);
         self.waker.wake();
     }
 
-    /// Waits for the next notice. Cancel-safe. Only one task may wait.
+    /// Waits for the next notification. Cancel-safe. Only one task may wait.
     pub(crate) async fn next(&self) -> Notification {
         let mut is_registered = false;
         poll_fn(|cx| {
@@ -174,7 +169,7 @@ impl Inbox {
     }
 }
 
-/// The renewals that the watchdog makes for a lease.
+/// Says how often the watchdog renews a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewPolicy {
     Always,
@@ -188,66 +183,66 @@ pub(crate) enum RenewPolicy {
 #[derive(Default)]
 pub(super) struct Entries {
     by_owner: HashMap<OwnerId, Entry>,
-    /// The leases, ordered by the instant at which they need attention.
-    order: BTreeSet<(Instant, OwnerId)>,
+    /// The leases, ordered by the instant at which they are due.
+    schedule: BTreeSet<(Instant, OwnerId)>,
     /// The instant at which the watchdog wakes up.
     alarm: Instant,
     pub(super) is_stopped: bool,
 }
 
 enum Entry {
-    LockRequest(Arc<Inbox>),
-    Lease(Lease),
+    Waiter(Arc<Inbox>),
+    Lease(ScheduledLease),
 }
 
-struct Lease {
+struct ScheduledLease {
     held: Arc<HeldLease>,
-    renewals: RenewPolicy,
-    /// The instant at which the lease needs attention.
-    next: Instant,
-    /// The number of renewals sent.
-    round: u64,
+    policy: RenewPolicy,
+    /// The instant of the next renewal, or the deadline if no renewal follows.
+    due: Instant,
+    renewals_sent: u64,
 }
 
 impl Entry {
     fn lease(&self) -> Option<&Arc<HeldLease>> {
         match self {
             Entry::Lease(lease) => Some(&lease.held),
-            Entry::LockRequest(_) => None,
+            Entry::Waiter(_) => None,
         }
     }
 }
 
 /// The result of adding a lease.
-pub(super) struct Replaced {
+pub(super) struct AddedLease {
+    /// The replaced entry, to be dropped after the registry is unlocked.
     _waiter: Option<Entry>,
-    /// True if the lease needs attention before the watchdog's alarm.
-    is_early: bool,
+    /// True if the lease is due before the watchdog's alarm.
+    is_before_alarm: bool,
 }
 
-/// The watchdog's next work.
+/// The leases that the watchdog must renew or clean up now.
 #[derive(Default)]
-pub(super) struct Work {
-    pub(super) renew: Vec<(Renewal, Round)>,
+pub(super) struct DueLeases {
+    pub(super) renew: Vec<(Renewal, RenewalId)>,
     pub(super) lost: Vec<Arc<HeldLease>>,
 }
 
-/// One renewal of one lease.
+/// Identifies one renewal of one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Round {
+pub(super) struct RenewalId {
     pub(super) owner: OwnerId,
     number: u64,
 }
 
-/// The answers to renewals that were sent together.
-pub(super) struct Answers {
+/// The replies to renewals that were sent together.
+pub(super) struct BatchReply {
     pub(super) sent: Instant,
-    pub(super) rounds: Vec<Round>,
+    pub(super) renewal_ids: Vec<RenewalId>,
     pub(super) results: Result<Vec<Result<RenewReply>>>,
 }
 
 /// A renewal that failed.
-pub(super) struct Failure {
+pub(super) struct RenewalFailure {
     pub(super) held: Arc<HeldLease>,
     pub(super) left: Duration,
     pub(super) error: Error,
@@ -256,7 +251,7 @@ pub(super) struct Failure {
 impl Entries {
     fn inboxes(&self) -> impl Iterator<Item = &Inbox> {
         self.by_owner.values().filter_map(|entry| match entry {
-            Entry::LockRequest(inbox) => Some(&**inbox),
+            Entry::Waiter(inbox) => Some(&**inbox),
             Entry::Lease(_) => None,
         })
     }
@@ -264,41 +259,45 @@ impl Entries {
     fn add_lease(
         &mut self,
         held: &Arc<HeldLease>,
-        renewals: RenewPolicy,
+        policy: RenewPolicy,
         handed_over: bool,
         now: Instant,
-    ) -> Replaced {
+    ) -> AddedLease {
         let deadline = held.deadline();
         let ttl = held.waiter.ttl;
-        let pause = if handed_over { claim_pause(ttl, now.until(deadline)) } else { pace(held) };
-        let next = if renewals == RenewPolicy::Never || !held.can_extend() {
+        let delay = if handed_over {
+            delay_after_handover(ttl, now.until(deadline))
+        } else {
+            renewal_interval(held)
+        };
+        let next = if policy == RenewPolicy::Never || !held.can_extend() {
             deadline
         } else {
-            now.plus(pause).min(deadline)
+            now.plus(delay).min(deadline)
         };
         let owner = held.waiter.owner;
         let waiter = self.remove(owner);
-        let lease = Lease { held: held.clone(), renewals, next, round: 0 };
+        let lease = ScheduledLease { held: held.clone(), policy, due: next, renewals_sent: 0 };
         self.by_owner.insert(owner, Entry::Lease(lease));
-        self.order.insert((next, owner));
-        let is_early = next < self.alarm;
+        self.schedule.insert((next, owner));
+        let is_before_alarm = next < self.alarm;
         self.alarm = self.alarm.min(next);
-        Replaced { _waiter: waiter, is_early }
+        AddedLease { _waiter: waiter, is_before_alarm }
     }
 
     fn remove(&mut self, owner: OwnerId) -> Option<Entry> {
         let entry = self.by_owner.remove(&owner);
         if let Some(Entry::Lease(lease)) = &entry {
-            self.order.remove(&(lease.next, owner));
+            self.schedule.remove(&(lease.due, owner));
         }
         entry
     }
 
-    fn renewed(&mut self, held: &HeldLease) {
+    fn reschedule_renewed(&mut self, held: &HeldLease) {
         if let Some(lease) = self.lease(held.waiter.owner)
-            && lease.renewals == RenewPolicy::Never
+            && lease.policy == RenewPolicy::Never
         {
-            self.move_to(held.waiter.owner, held.deadline());
+            self.reschedule(held.waiter.owner, held.deadline());
         }
     }
 
@@ -307,134 +306,134 @@ impl Entries {
     /// An alarm in the future stays, even if its lease has ended. Most leases are short, and moving
     /// the alarm for each of them would wake the watchdog each time.
     pub(super) fn set_alarm(&mut self, now: Instant) -> Instant {
-        let first = self.order.first().map_or(Instant::NEVER, |(next, _)| *next);
+        let first = self.schedule.first().map_or(Instant::NEVER, |(next, _)| *next);
         self.alarm = if self.alarm > now { self.alarm.min(first) } else { first };
         self.alarm
     }
 
     /// Returns the renewals that are due and the leases that were lost. Removes all leases that
     /// have ended.
-    pub(super) fn collect(&mut self, now: Instant) -> Work {
-        let mut work = Work::default();
-        while let Some(&(next, owner)) = self.order.first()
+    pub(super) fn take_due(&mut self, now: Instant) -> DueLeases {
+        let mut due = DueLeases::default();
+        while let Some(&(next, owner)) = self.schedule.first()
             && next <= now
         {
             let Some(lease) = self.lease(owner) else {
-                self.order.pop_first();
+                self.schedule.pop_first();
                 continue;
             };
             let deadline = lease.held.deadline();
             let state = lease.held.state_at(now);
-            if state != State::Held {
-                if state == State::Lost {
-                    work.lost.push(lease.held.clone());
+            if state != LeaseState::Held {
+                if state == LeaseState::Lost {
+                    due.lost.push(lease.held.clone());
                 }
                 self.remove(owner);
-            } else if lease.renewals == RenewPolicy::Never || !lease.held.can_extend() {
-                self.move_to(owner, deadline);
+            } else if lease.policy == RenewPolicy::Never || !lease.held.can_extend() {
+                self.reschedule(owner, deadline);
             } else {
-                lease.round += 1;
-                work.renew.push((
+                lease.renewals_sent += 1;
+                due.renew.push((
                     lease.held.renewal(lease.held.waiter.ttl, now),
-                    Round { owner, number: lease.round },
+                    RenewalId { owner, number: lease.renewals_sent },
                 ));
-                // The next attempt follows even without an answer. So a server that stalls still
-                // gets a renewal shortly before the deadline.
-                let limit = lease.held.request_limit.min(now.until(deadline) / 3);
-                self.move_to(owner, now.plus(limit.max(SHORTEST_PAUSE)).min(deadline));
+                // The next attempt follows even without a reply. So a server that stalls still gets
+                // a renewal shortly before the deadline.
+                let timeout = lease.held.request_timeout.min(now.until(deadline) / 3);
+                self.reschedule(owner, now.plus(timeout.max(MIN_RENEWAL_DELAY)).min(deadline));
             }
         }
-        work
+        due
     }
 
-    /// Processes the answers to renewals and returns the failures.
+    /// Processes the replies to renewals and returns the failures.
     ///
-    /// The caller logs the failures after it has unlocked the registry, because a reader of the log
-    /// may need it.
-    pub(super) fn judge(&mut self, answers: Answers, now: Instant) -> Vec<Failure> {
-        let Answers { sent, rounds, results } = answers;
+    /// The caller logs the failures after it has unlocked the registry, because the user's log
+    /// handler may need the registry.
+    pub(super) fn apply_replies(&mut self, reply: BatchReply, now: Instant) -> Vec<RenewalFailure> {
+        let BatchReply { sent, renewal_ids, results } = reply;
         let mut results = results.map(Vec::into_iter);
         let mut failures = Vec::new();
-        for round in rounds {
+        for id in renewal_ids {
             let result = match &mut results {
                 Ok(results) => results.next().unwrap_or_else(|| {
                     Err(Error::new(ErrorKind::Internal, "a renewal has no result"))
                 }),
                 Err(error) => Err(Error::new(error.kind(), error.to_string())),
             };
-            failures.extend(self.judge_one(round, sent, result, now));
+            failures.extend(self.apply_reply(id, sent, result, now));
         }
         failures
     }
 
-    fn judge_one(
+    fn apply_reply(
         &mut self,
-        round: Round,
+        id: RenewalId,
         sent: Instant,
         result: Result<RenewReply>,
         now: Instant,
-    ) -> Option<Failure> {
-        let lease = self.lease(round.owner)?;
+    ) -> Option<RenewalFailure> {
+        let lease = self.lease(id.owner)?;
         let held = lease.held.clone();
         let mut failure = None;
         let next = match result {
-            Ok(RenewReply::Renewed(term)) => {
-                held.extend(held.waiter.ttl, sent, term, now);
-                if lease.renewals == RenewPolicy::Once {
-                    lease.renewals = RenewPolicy::Never;
+            Ok(RenewReply::Renewed(validity)) => {
+                held.extend(held.waiter.ttl, sent, validity, now);
+                if lease.policy == RenewPolicy::Once {
+                    lease.policy = RenewPolicy::Never;
                 }
-                if lease.renewals == RenewPolicy::Never || !held.can_extend() {
+                if lease.policy == RenewPolicy::Never || !held.can_extend() {
                     held.deadline()
                 } else {
-                    sent.plus(pace(&held)).max(now)
+                    sent.plus(renewal_interval(&held)).max(now)
                 }
             }
             Ok(RenewReply::Lost) => {
-                held.lose(Loss::Revoked);
+                held.lose(LossReason::Revoked);
                 now
             }
-            // A later renewal is under way.
-            Err(_) if lease.round != round.number => return None,
+            // A later renewal is in flight.
+            Err(_) if lease.renewals_sent != id.number => return None,
             Err(error) => {
                 let left = now.until(held.deadline());
-                failure = Some(Failure { held: held.clone(), left, error });
-                now.plus((held.waiter.ttl / 30).clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+                failure = Some(RenewalFailure { held: held.clone(), left, error });
+                now.plus((held.waiter.ttl / 30).clamp(MIN_RENEWAL_DELAY, MAX_RETRY_DELAY))
             }
         };
-        self.move_to(round.owner, next.min(held.deadline()));
+        self.reschedule(id.owner, next.min(held.deadline()));
         failure
     }
 
-    fn lease(&mut self, owner: OwnerId) -> Option<&mut Lease> {
+    fn lease(&mut self, owner: OwnerId) -> Option<&mut ScheduledLease> {
         match self.by_owner.get_mut(&owner) {
             Some(Entry::Lease(lease)) => Some(lease),
             _ => None,
         }
     }
 
-    fn move_to(&mut self, owner: OwnerId, next: Instant) {
+    fn reschedule(&mut self, owner: OwnerId, next: Instant) {
         if let Some(lease) = self.lease(owner) {
-            let before = std::mem::replace(&mut lease.next, next);
-            self.order.remove(&(before, owner));
-            self.order.insert((next, owner));
+            let before = std::mem::replace(&mut lease.due, next);
+            self.schedule.remove(&(before, owner));
+            self.schedule.insert((next, owner));
         }
     }
 }
 
 /// Returns the time from one renewal to the next: a third of the ttl, minus up to a tenth.
 ///
-/// The difference keeps leases that began together from being renewed together forever.
-fn pace(held: &HeldLease) -> Duration {
+/// The jitter keeps leases that began together from being renewed together forever.
+fn renewal_interval(held: &HeldLease) -> Duration {
     let ttl = held.waiter.ttl;
     ttl / 3 - held.waiter.owner.jitter(ttl / 30)
 }
 
-/// Returns the pause between a handover and the renewal that extends the claim window to a full
+/// Returns the delay between a handover and the renewal that extends the claim window to a full
 /// ttl.
 ///
-/// The pause saves a short hold the renewal. An old claim is renewed at once, because a stalled
-/// server would cost the lease.
-fn claim_pause(ttl: Duration, left: Duration) -> Duration {
+/// A lease that is released within the delay needs no renewal. With little of the window left,
+/// there is no delay, because a short stall of the server would lose the lease.
+fn delay_after_handover(ttl: Duration, left: Duration) -> Duration {
     let window = claim_window(ttl);
     if left < window * 2 / 3 { Duration::ZERO } else { window / 10 }
 }

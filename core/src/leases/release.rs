@@ -9,139 +9,141 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::held_lease::{HeldLease, State};
-use super::{Shared, SharedRef};
+use super::client_inner::{ClientInner, ClientRef};
+use super::held_lease::{HeldLease, LeaseState};
 use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
 use crate::runtime::clock::{Instant, with_timeout};
 
-/// The pause after a failed request. Each further failure doubles it.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The delay after a failed request. Each further failure doubles it.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// The longest time that a caller waits for its withdrawal.
 ///
-/// The caller must return within 50 ms of its time limit. Timers count whole milliseconds, and
-/// waking the caller's thread takes time too.
-pub(crate) const WITHDRAWAL: Duration = Duration::from_millis(35);
+/// The caller must return within 50 ms of its timeout. Timers count whole milliseconds, and waking
+/// the caller's thread takes time too.
+pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
 
-/// Releases a lease and waits for the verdict, but at most `limit`.
+/// Releases a lease and waits for the reply, but at most `timeout`.
 ///
 /// After that, the release continues in the background until the lease ends by itself.
 pub(crate) async fn release(
-    shared: &Arc<Shared>,
+    client: &Arc<ClientInner>,
     held: &Arc<HeldLease>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<ReleaseReply> {
-    match begin(shared, held) {
-        State::Held | State::Releasing => {}
-        State::Released => return Ok(ReleaseReply::Released),
-        State::Lost => return Ok(ReleaseReply::Lost),
+    match begin_release(client, held) {
+        LeaseState::Held | LeaseState::Releasing => {}
+        LeaseState::Released => return Ok(ReleaseReply::Released),
+        LeaseState::Lost => return Ok(ReleaseReply::Lost),
     }
-    let problem = Arc::<Problem>::default();
-    let work = end_lease(shared, held, problem.clone());
-    match with_timeout(limit, Finished::new(shared, work)).await {
-        Some(verdict) => verdict,
-        None => {
-            Err(problem.take().unwrap_or_else(|| Error::no_reply(limit).of_lock(&held.waiter.name)))
-        }
+    let last_error = Arc::<LastError>::default();
+    let work = release_with_retries(client, held, last_error.clone());
+    match with_timeout(timeout, SpawnOnDrop::new(client, work)).await {
+        Some(reply) => reply,
+        None => Err(last_error
+            .take()
+            .unwrap_or_else(|| Error::no_reply(timeout).of_lock(&held.waiter.name))),
     }
 }
 
 /// Releases a lease in the background, unless it has ended or its release has begun.
-pub(crate) fn release_in_background(shared: &Arc<Shared>, held: &Arc<HeldLease>) {
-    if begin(shared, held) == State::Held {
-        shared.spawn(end_lease(shared, held, Arc::default()));
+pub(crate) fn release_in_background(client: &Arc<ClientInner>, held: &Arc<HeldLease>) {
+    if begin_release(client, held) == LeaseState::Held {
+        client.spawn_cleanup(release_with_retries(client, held, Arc::default()));
     }
 }
 
-/// Changes a held lease to [`State::Releasing`] and returns the state before.
-fn begin(shared: &Shared, held: &HeldLease) -> State {
+/// Changes a held lease to [`LeaseState::Releasing`] and returns its previous state.
+fn begin_release(client: &ClientInner, held: &HeldLease) -> LeaseState {
     let state = held.begin_release();
     // The watchdog cleans up after a lost lease.
-    if state != State::Lost {
-        shared.registry.forget(held.waiter.owner);
+    if state != LeaseState::Lost {
+        client.registry.forget(held.waiter.owner);
     }
     state
 }
 
-/// Sends release requests until the backend answers or the deadline passes.
-fn end_lease(
-    shared: &Arc<Shared>,
+/// Sends release requests until the backend replies or the deadline passes.
+fn release_with_retries(
+    client: &Arc<ClientInner>,
     held: &Arc<HeldLease>,
-    problem: Arc<Problem>,
+    last_error: Arc<LastError>,
 ) -> impl Future<Output = Result<ReleaseReply>> + Send + 'static {
-    let (shared, held) = (SharedRef::new(shared.clone()), held.clone());
+    let (client, held) = (ClientRef::new(client.clone()), held.clone());
     async move {
-        let _turn = held.turn.lock().await;
+        let _guard = held.release_mutex.lock().await;
         match held.state() {
-            State::Released => return Ok(ReleaseReply::Released),
-            State::Lost => return Ok(ReleaseReply::Lost),
-            State::Held | State::Releasing => {}
+            LeaseState::Released => return Ok(ReleaseReply::Released),
+            LeaseState::Lost => return Ok(ReleaseReply::Lost),
+            LeaseState::Held | LeaseState::Releasing => {}
         }
-        // Even right before the deadline there is time for one request. Its answer tells if the
+        // Even right before the deadline there is time for one request. Its reply tells if the
         // release came in time.
-        let least = Instant::now().plus(shared.settings.request_timeout);
-        let end = End {
+        let after_one_request = Instant::now().plus(client.settings.request_timeout);
+        let release_loop = ReleaseLoop {
             waiter: &held.waiter,
             lease: Some(&held),
-            mark: held.unanswered,
-            limit: held.request_limit,
-            until: held.deadline().max(least),
+            tombstone: held.needs_tombstone,
+            timeout: held.request_timeout,
+            until: held.deadline().max(after_one_request),
         };
-        let verdict = end.ask(&shared, &problem).await?;
-        held.released(verdict);
-        Ok(verdict)
+        let reply = release_loop.run(&client, &last_error).await?;
+        held.finish_release(reply);
+        Ok(reply)
     }
 }
 
 /// The withdrawal of a waiter that gives up.
 pub(crate) struct Withdrawal {
     pub(crate) waiter: Arc<LockRequest>,
-    /// The look under way.
-    pub(crate) look: Option<ReplyFuture<AcquireReply>>,
-    /// True if the withdrawal must leave a mark, because a request may still arrive.
-    pub(crate) mark: bool,
-    pub(crate) request_limit: Duration,
+    /// The acquire request whose reply is pending.
+    pub(crate) in_flight: Option<ReplyFuture<AcquireReply>>,
+    /// True if the withdrawal must leave a tombstone, because a request may still arrive.
+    pub(crate) tombstone: bool,
+    pub(crate) request_timeout: Duration,
 }
 
 impl Withdrawal {
-    /// Withdraws and waits a moment for the answer. After that, the withdrawal continues in the
+    /// Withdraws and waits a moment for the reply. After that, the withdrawal continues in the
     /// background.
-    pub(crate) async fn run(self, shared: &Arc<Shared>) {
-        let _ = with_timeout(WITHDRAWAL, Finished::new(shared, self.end(shared))).await;
+    pub(crate) async fn run(self, client: &Arc<ClientInner>) {
+        let work = SpawnOnDrop::new(client, self.into_future(client));
+        let _ = with_timeout(WITHDRAWAL_TIMEOUT, work).await;
     }
 
-    pub(crate) fn run_in_background(self, shared: &Arc<Shared>) {
-        shared.spawn(self.end(shared));
+    pub(crate) fn run_in_background(self, client: &Arc<ClientInner>) {
+        client.spawn_cleanup(self.into_future(client));
     }
 
-    fn end(
+    fn into_future(
         self,
-        shared: &Arc<Shared>,
+        client: &Arc<ClientInner>,
     ) -> impl Future<Output = Result<ReleaseReply>> + Send + use<> + 'static {
-        let shared = SharedRef::new(shared.clone());
+        let client = ClientRef::new(client.clone());
         let until = Instant::now()
-            .plus(shared.settings.backend_kind.poll_schedule().waiter_ttl(self.waiter.ttl));
+            .plus(client.settings.backend_kind.poll_schedule().waiter_ttl(self.waiter.ttl));
         async move {
-            let Withdrawal { waiter, look, mark, request_limit: limit } = self;
-            let answered = match look {
-                Some(look) => matches!(with_timeout(limit, look).await, Some(Ok(_))),
+            let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout } = self;
+            let has_reply = match in_flight {
+                Some(in_flight) => matches!(with_timeout(timeout, in_flight).await, Some(Ok(_))),
                 None => true,
             };
-            let mark = mark || !answered;
-            let end = End { waiter: &waiter, lease: None, mark, limit, until };
-            let verdict = end.ask(&shared, &Problem::default()).await;
-            shared.registry.forget(waiter.owner);
-            verdict
+            let tombstone = tombstone || !has_reply;
+            let release_loop =
+                ReleaseLoop { waiter: &waiter, lease: None, tombstone, timeout, until };
+            let reply = release_loop.run(&client, &LastError::default()).await;
+            client.registry.forget(waiter.owner);
+            reply
         }
     }
 }
 
 /// The error of the last request that failed.
 #[derive(Default)]
-struct Problem(Mutex<Option<Error>>);
+struct LastError(Mutex<Option<Error>>);
 
-impl Problem {
+impl LastError {
     fn set(&self, error: Error) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
     }
@@ -151,85 +153,86 @@ impl Problem {
     }
 }
 
-/// The requests that end one owner id in the backend.
-struct End<'a> {
+/// Sends and retries the request that releases a lease or withdraws a waiter.
+struct ReleaseLoop<'a> {
     waiter: &'a Arc<LockRequest>,
     /// The lease, or `None` for a waiter.
     lease: Option<&'a HeldLease>,
-    mark: bool,
-    /// The time limit of one request.
-    limit: Duration,
+    tombstone: bool,
+    /// The timeout of one request.
+    timeout: Duration,
+    /// The instant after which no retry is sent.
     until: Instant,
 }
 
-impl End<'_> {
-    /// Sends requests until the backend answers, refuses for good, or the time is over.
-    async fn ask(self, shared: &Shared, problem: &Problem) -> Result<ReleaseReply> {
-        let End { waiter, lease, mark, mut limit, until } = self;
-        let mut pause = FIRST_PAUSE;
+impl ReleaseLoop<'_> {
+    /// Sends requests until the backend replies, an error is permanent, or `until` is reached.
+    async fn run(self, client: &ClientInner, last_error: &LastError) -> Result<ReleaseReply> {
+        let ReleaseLoop { waiter, lease, tombstone, mut timeout, until } = self;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
-            let rest = lease.map(|held| (held.token, held.rest(Instant::now())));
-            let request = match rest {
+            let cooldown = lease.map(|held| (held.token, held.cooldown(Instant::now())));
+            let request = match cooldown {
                 Some((token, left)) if !left.is_zero() => {
-                    shared.backend.release_after(waiter, token, mark, left)
+                    client.backend.release_after(waiter, token, tombstone, left)
                 }
-                _ => shared.backend.release(waiter, lease.map(|held| held.token), mark),
+                _ => client.backend.release(waiter, lease.map(|held| held.token), tombstone),
             };
-            let error = match with_timeout(limit, request).await {
-                Some(Ok(verdict)) => return Ok(verdict),
+            let error = match with_timeout(timeout, request).await {
+                Some(Ok(reply)) => return Ok(reply),
                 Some(Err(error)) if !error.is_transient() => {
                     return Err(error.of_lock(&waiter.name));
                 }
                 Some(Err(error)) => error,
                 None => {
-                    let error = Error::no_reply(limit);
-                    limit = (limit * 2).min(shared.settings.request_timeout);
+                    let error = Error::no_reply(timeout);
+                    timeout = (timeout * 2).min(client.settings.request_timeout);
                     error
                 }
             };
             let error = error.of_lock(&waiter.name);
-            if Instant::now().plus(pause) >= until {
+            if Instant::now().plus(backoff) >= until {
                 return Err(error);
             }
-            problem.set(error);
-            sleep(pause).await;
-            pause = (pause * 2).min(limit);
+            last_error.set(error);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(timeout);
         }
     }
 }
 
-/// Work that the caller polls. It continues in the background if the caller stops.
-struct Finished<'a, F: Future<Output = Result<ReleaseReply>> + Send + 'static> {
-    shared: &'a Arc<Shared>,
+/// A release that the caller polls. If it is dropped early, it continues in the background.
+struct SpawnOnDrop<'a, F: Future<Output = Result<ReleaseReply>> + Send + 'static> {
+    client: &'a Arc<ClientInner>,
     work: Option<Pin<Box<F>>>,
 }
 
-impl<'a, F: Future<Output = Result<ReleaseReply>> + Send + 'static> Finished<'a, F> {
-    fn new(shared: &'a Arc<Shared>, work: F) -> Self {
-        Finished { shared, work: Some(Box::pin(work)) }
+impl<'a, F: Future<Output = Result<ReleaseReply>> + Send + 'static> SpawnOnDrop<'a, F> {
+    fn new(client: &'a Arc<ClientInner>, work: F) -> Self {
+        SpawnOnDrop { client, work: Some(Box::pin(work)) }
     }
 }
 
-impl<F: Future<Output = Result<ReleaseReply>> + Send + 'static> Future for Finished<'_, F> {
+impl<F: Future<Output = Result<ReleaseReply>> + Send + 'static> Future for SpawnOnDrop<'_, F> {
     type Output = Result<ReleaseReply>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let work = self.work.as_mut().expect("polled after its end");
-        let verdict = ready!(work.as_mut().poll(cx));
+        let reply = ready!(work.as_mut().poll(cx));
         self.work = None;
-        Poll::Ready(verdict)
+        Poll::Ready(reply)
     }
 }
 
-impl<F: Future<Output = Result<ReleaseReply>> + Send + 'static> Drop for Finished<'_, F> {
+impl<F: Future<Output = Result<ReleaseReply>> + Send + 'static> Drop for SpawnOnDrop<'_, F> {
     fn drop(&mut self) {
         let Some(work) = self.work.take() else { return };
-        if self.shared.is_forked() {
+        if self.client.is_forked() {
             // The work belongs to the parent process. Dropping it could wait forever for one of the
             // parent's threads.
             std::mem::forget(work);
         } else {
-            self.shared.spawn(work);
+            self.client.spawn_cleanup(work);
         }
     }
 }

@@ -9,17 +9,19 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::held_lease::HeldLease;
-use super::registry::{Answers, Failure, Registry, Round};
+use super::registry::{BatchReply, Registry, RenewalFailure, RenewalId};
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::protocol::messages::Renewal;
 use crate::runtime::clock::{Alarm, Instant, with_timeout};
 
-/// Large enough to make the time of a round trip negligible. Small enough for a server to answer in
-/// time.
-const LARGEST_BATCH: usize = 2_000;
+/// The most renewals in one request: enough to amortize the round trip, and few enough for the
+/// server to reply in time.
+const MAX_BATCH_SIZE: usize = 2_000;
+/// The delay after a failure of the alarm, which keeps the watchdog from spinning.
+const TIMER_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-type Batch = Pin<Box<dyn Future<Output = Option<Answers>> + Send>>;
+type PendingRequest = Pin<Box<dyn Future<Output = Option<BatchReply>> + Send>>;
 
 /// Runs the watchdog until [`Registry::stop`] ends it.
 pub(super) async fn run(
@@ -28,7 +30,7 @@ pub(super) async fn run(
     mut alarm: Alarm,
     request_timeout: Duration,
 ) {
-    let mut batches: FuturesUnordered<Batch> = FuturesUnordered::new();
+    let mut in_flight: FuturesUnordered<PendingRequest> = FuturesUnordered::new();
     loop {
         let next = {
             let mut entries = registry.entries();
@@ -38,23 +40,23 @@ pub(super) async fn run(
             entries.set_alarm(Instant::now())
         };
         tokio::select! {
-            alarmed = alarm.until(next) => if let Err(error) = alarmed {
+            fired = alarm.until(next) => if let Err(error) = fired {
                 tracing::error!(%error, "the timer of the watchdog failed");
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                tokio::time::sleep(TIMER_RETRY_DELAY).await;
             },
-            () = registry.bell.notified() => {}
-            Some(answers) = batches.next() => if let Some(answers) = answers {
-                let failures = registry.entries().judge(answers, Instant::now());
+            () = registry.wake_watchdog.notified() => {}
+            Some(reply) = in_flight.next() => if let Some(reply) = reply {
+                let failures = registry.entries().apply_replies(reply, Instant::now());
                 failures.iter().for_each(log_failure);
             },
         }
-        let work = registry.entries().collect(Instant::now());
-        for due in by_shard(&*backend, work.renew) {
-            batches.push(renew(&*backend, due, request_timeout));
+        let due = registry.entries().take_due(Instant::now());
+        for batch in batches_by_shard(&*backend, due.renew) {
+            in_flight.push(renew(&*backend, batch, request_timeout));
         }
-        for held in work.lost {
+        for held in due.lost {
             log_loss(&held);
-            batches.push(clean_up(&*backend, &held, request_timeout));
+            in_flight.push(clean_up(&*backend, &held, request_timeout));
         }
     }
 }
@@ -64,8 +66,8 @@ pub(super) async fn run(
 /// It logs the latest losses first, because the process may be about to exit. Call it on the
 /// engine's thread, where the watchdog runs.
 pub(super) fn finish(registry: &Registry) {
-    let work = registry.entries().collect(Instant::now());
-    work.lost.iter().for_each(|held| log_loss(held));
+    let due = registry.entries().take_due(Instant::now());
+    due.lost.iter().for_each(|held| log_loss(held));
     registry.stop();
 }
 
@@ -73,8 +75,8 @@ fn log_loss(held: &HeldLease) {
     tracing::warn!(lock = %held.waiter.name, token = held.token.get(), "lease lost");
 }
 
-fn log_failure(failure: &Failure) {
-    let Failure { held, left, error } = failure;
+fn log_failure(failure: &RenewalFailure) {
+    let RenewalFailure { held, left, error } = failure;
     held.renewal_failed();
     tracing::warn!(
         lock = %held.waiter.name, left_ms = left.as_millis() as u64, %error,
@@ -84,14 +86,17 @@ fn log_failure(failure: &Failure) {
 
 /// Splits renewals into batches, each for one shard.
 ///
-/// The backend answers a batch as a whole. With separate batches, a silent shard doesn't delay the
-/// leases of the others.
-fn by_shard(backend: &dyn Backend, due: Vec<(Renewal, Round)>) -> Vec<Vec<(Renewal, Round)>> {
-    let mut shards: Vec<(usize, Vec<(Renewal, Round)>)> = Vec::new();
+/// The backend replies to a batch as a whole. With separate batches, a silent shard doesn't delay
+/// the leases of the others.
+fn batches_by_shard(
+    backend: &dyn Backend,
+    due: Vec<(Renewal, RenewalId)>,
+) -> Vec<Vec<(Renewal, RenewalId)>> {
+    let mut shards: Vec<(usize, Vec<(Renewal, RenewalId)>)> = Vec::new();
     for renewal in due {
         let shard = backend.shard(&renewal.0.waiter.name);
         let has_room =
-            |(known, batch): &&mut (usize, Vec<_>)| *known == shard && batch.len() < LARGEST_BATCH;
+            |(index, batch): &&mut (usize, Vec<_>)| *index == shard && batch.len() < MAX_BATCH_SIZE;
         match shards.iter_mut().find(has_room) {
             Some((_, batch)) => batch.push(renewal),
             None => shards.push((shard, vec![renewal])),
@@ -100,22 +105,26 @@ fn by_shard(backend: &dyn Backend, due: Vec<(Renewal, Round)>) -> Vec<Vec<(Renew
     shards.into_iter().map(|(_, batch)| batch).collect()
 }
 
-fn renew(backend: &dyn Backend, due: Vec<(Renewal, Round)>, limit: Duration) -> Batch {
-    let (renewals, rounds) = due.into_iter().unzip();
+fn renew(
+    backend: &dyn Backend,
+    due: Vec<(Renewal, RenewalId)>,
+    timeout: Duration,
+) -> PendingRequest {
+    let (renewals, renewal_ids) = due.into_iter().unzip();
     let sent = Instant::now();
     let request = backend.renew(renewals);
     Box::pin(async move {
         let results =
-            with_timeout(limit, request).await.unwrap_or_else(|| Err(Error::no_reply(limit)));
-        Some(Answers { sent, rounds, results })
+            with_timeout(timeout, request).await.unwrap_or_else(|| Err(Error::no_reply(timeout)));
+        Some(BatchReply { sent, renewal_ids, results })
     })
 }
 
 /// Releases a lost lease once, so that waiters needn't wait for its ttl.
-fn clean_up(backend: &dyn Backend, held: &HeldLease, limit: Duration) -> Batch {
-    let request = backend.release(&held.waiter, Some(held.token), held.unanswered);
+fn clean_up(backend: &dyn Backend, held: &HeldLease, timeout: Duration) -> PendingRequest {
+    let request = backend.release(&held.waiter, Some(held.token), held.needs_tombstone);
     Box::pin(async move {
-        let _ = with_timeout(limit, request).await;
+        let _ = with_timeout(timeout, request).await;
         None
     })
 }

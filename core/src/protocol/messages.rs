@@ -4,20 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::name::Name;
-use crate::protocol::owner::OwnerId;
+use crate::protocol::owner::{OwnerId, OwnerMetadata};
 use crate::protocol::timing::Validity;
-use crate::runtime::caller::OwnerMetadata;
 use crate::token::Token;
 
 /// The limit of a shared lease.
 pub(crate) const NO_LIMIT: u32 = u32::MAX;
 
-/// Returns a limit as `inspect` shows it.
+/// Returns a limit as `inspect` shows it: `None` for a shared lease.
 pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
     (limit != NO_LIMIT).then_some(limit)
 }
 
-/// An acquire that waits for its turn. It has its own owner id, which its lease keeps.
+/// The lock that one waiter asks for. The waiter's lease keeps the same owner id.
 #[derive(Debug)]
 pub(crate) struct LockRequest {
     pub(crate) owner: OwnerId,
@@ -29,54 +28,54 @@ pub(crate) struct LockRequest {
     pub(crate) metadata: OwnerMetadata,
 }
 
-/// The kind of a waiter's look.
+/// The kind of an acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
-    /// Asks for a place in the queue. You can send it again: an owner id gets only one place.
+    /// Takes the lock or joins the queue. It is idempotent: an owner id gets only one queue entry.
     Enqueue,
-    /// Looks again. An owner id that has no place doesn't get one.
+    /// Checks for a grant and renews the heartbeat. It never creates a queue entry.
     Poll,
-    /// Takes the lock if it is free and no waiter waits. Never queues.
+    /// Takes the lock if it is free and has no waiters. Never queues.
     Try,
 }
 
-/// The result of a look.
+/// The reply to an acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireReply {
     /// The waiter has the lock.
     Granted(Token, Validity),
-    /// The waiter waits.
+    /// The waiter is in the queue.
     Queued(Queued),
     /// The lock isn't free (only for [`AcquireMode::Try`]).
     Busy,
-    /// The owner id has ended for good. The waiter starts again with a new one.
+    /// The owner id has ended permanently. The waiter starts again with a new one.
     Gone,
     /// The queue is full for now.
     Full,
 }
 
-/// The answer to a waiter that has to wait.
+/// The reply to a waiter that has to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
-    /// The time until a lease may end that keeps this waiter out. `None` if that lease never
-    /// ends by itself.
+    /// The time until the lease that blocks this waiter may expire. `None` if that lease never ends
+    /// by itself.
     pub(crate) remaining: Option<Duration>,
     /// The smallest token that a later grant can have.
     pub(crate) min_token: u64,
-    /// True if no waiter is known to wait before this one.
+    /// True if no other waiter is known to be ahead in the queue.
     pub(crate) first: bool,
-    /// The holder is a foreign client, which won't wake the waiter.
+    /// True if the holder uses another library, so its release won't wake the waiter.
     pub(crate) foreign: bool,
 }
 
-/// The result of a release.
+/// The reply to a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReleaseReply {
     /// The lease was released, by this request or an earlier one.
     Released,
     /// The lease had ended before.
     Lost,
-    /// The backend no longer knows.
+    /// The backend can no longer tell if the lease was released or lost.
     Unknown,
 }
 
@@ -96,11 +95,11 @@ impl Renewal {
     }
 }
 
-/// The result of a renewal.
+/// The reply to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewReply {
     /// The lease was renewed.
     Renewed(Validity),
-    /// The lease has ended. This answer is final.
+    /// The lease has ended. This reply is final.
     Lost,
 }

@@ -2,36 +2,39 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The id of a waiter and its lease: 128 random bits, new for each place in the queue.
+/// The id of a waiter and its lease: 128 random bits, new for each queue entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct OwnerId(u128);
 
 impl OwnerId {
-    pub(crate) fn random() -> Self {
-        OwnerId(u128::from_ne_bytes(random_bytes()))
+    pub(crate) fn from_bits(random_bits: u128) -> Self {
+        OwnerId(random_bits)
     }
 
-    /// Returns a random id that begins with this time in microseconds.
-    pub(crate) fn with_ticket(ticket: u64) -> Self {
-        let random = u128::from_ne_bytes(random_bytes());
-        OwnerId(u128::from(ticket) << Self::TICKET_AT | random >> (128 - Self::TICKET_AT))
+    /// Returns an id that begins with a ticket: a time in microseconds, by which waiters are
+    /// ordered.
+    pub(crate) fn from_ticket(ticket: u64, random_bits: u128) -> Self {
+        OwnerId(
+            u128::from(ticket) << Self::TICKET_SHIFT | random_bits >> (128 - Self::TICKET_SHIFT),
+        )
     }
 
-    /// Returns the time at the beginning of the id.
+    /// Returns the ticket of an id that [`from_ticket`](OwnerId::from_ticket) created.
     pub(crate) fn ticket(self) -> u64 {
-        (self.0 >> Self::TICKET_AT) as u64
+        (self.0 >> Self::TICKET_SHIFT) as u64
     }
 
     /// The number of bits after the 13 hexadecimal digits of the ticket.
-    const TICKET_AT: u32 = 19 * 4;
+    const TICKET_SHIFT: u32 = 19 * 4;
 
-    /// Returns a part of the span that differs between owner ids.
+    /// Returns a fraction of `max` that differs between owner ids.
     ///
-    /// This is jitter without another request to the system for random bytes.
-    pub(crate) fn jitter(self, span: Duration) -> Duration {
-        span.mul_f64(f64::from(self.0 as u32) / f64::from(u32::MAX))
+    /// It reuses the random bits of the id, which saves a system call.
+    pub(crate) fn jitter(self, max: Duration) -> Duration {
+        max.mul_f64(f64::from(self.0 as u32) / f64::from(u32::MAX))
     }
 }
 
@@ -63,8 +66,8 @@ impl FromStr for OwnerId {
 pub(crate) struct ClientId(u64);
 
 impl ClientId {
-    pub(crate) fn random() -> Self {
-        ClientId(u64::from_ne_bytes(random_bytes()))
+    pub(crate) fn from_bits(random_bits: u64) -> Self {
+        ClientId(random_bits)
     }
 }
 
@@ -85,11 +88,48 @@ impl FromStr for ClientId {
     }
 }
 
-fn random_bytes<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    // Without entropy, two owners could get the same id, and no lock would be safe.
-    getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
-    bytes
+/// The id of a thread or task, which is unique across processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TaskId {
+    /// A random id of the task's process.
+    pub(crate) process: ClientId,
+    pub(crate) number: u64,
+}
+
+impl fmt::Display for TaskId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:x}", self.process, self.number)
+    }
+}
+
+/// The description of a waiter that `inspect` shows.
+///
+/// Backends store it as one text: `text`, a line break, the task id and the trace. The `text` of a
+/// user never contains a line break.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnerMetadata {
+    pub(crate) text: Arc<str>,
+    pub(crate) task_id: Option<TaskId>,
+    /// The value of a `traceparent` header.
+    pub(crate) trace: Option<Arc<str>>,
+}
+
+impl fmt::Display for OwnerMetadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)?;
+        match self.task_id {
+            Some(task_id) => write!(f, "\n{task_id}")?,
+            None if self.trace.is_some() => f.write_str("\n-")?,
+            None => {}
+        }
+        self.trace.as_ref().map_or(Ok(()), |trace| write!(f, " {trace}"))
+    }
+}
+
+impl From<&str> for OwnerMetadata {
+    fn from(text: &str) -> Self {
+        OwnerMetadata { text: text.into(), task_id: None, trace: None }
+    }
 }
 
 #[cfg(test)]
@@ -97,15 +137,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g6_owner_ids_are_32_hex_digits_and_come_back_from_them() {
+    fn g6_owner_ids_round_trip_through_32_hex_digits() {
         let id = OwnerId::random();
         assert_eq!(id.to_string().len(), 32);
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_ne!(id, OwnerId::random());
-        let shares: Vec<_> =
+        let jitters: Vec<_> =
             (0..100).map(|_| OwnerId::random().jitter(Duration::from_secs(1))).collect();
-        assert!(shares.iter().all(|share| *share <= Duration::from_secs(1)));
-        assert!(shares.iter().max() > shares.iter().min());
+        assert!(jitters.iter().all(|jitter| *jitter <= Duration::from_secs(1)));
+        assert!(jitters.iter().max() > jitters.iter().min());
         for bad in ["", "1", &"g".repeat(32), &"1".repeat(33)] {
             assert_eq!(bad.parse::<OwnerId>(), Err(()), "{bad}");
         }

@@ -1,4 +1,4 @@
-//! SQL statements that make your database keep the holders of a lock apart until the commit.
+//! SQL statements that make your database serialize the transactions of a lock's holders.
 //!
 //! They work even if the lock expires too early.
 //!
@@ -15,8 +15,8 @@
 //!
 //! The statement keeps the lock's row locked until the commit, so a newer holder waits.
 //!
-//! It fails if a newer holder came first. The message then contains [`CONSTRAINT_NAME`]. Roll back, release
-//! the lock and start again: your transaction has done nothing yet.
+//! It fails if a newer holder came first. The message then contains [`CONSTRAINT_NAME`]. Roll back,
+//! release the lock and start again: your transaction has done nothing yet.
 //!
 //! The bindings do all of that with one call.
 //!
@@ -29,7 +29,7 @@ use std::time::Duration;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 
-/// The name of the constraint that rejects a late holder.
+/// The name of the constraint that rejects a stale holder.
 ///
 /// All drivers include this name in their message, while their error codes differ.
 pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
@@ -97,19 +97,19 @@ impl Dialect {
     /// limit, the connection's own settings decide. On MySQL and SQLite they always do.
     pub fn fence_sql(self, limit: Option<Duration>) -> String {
         let table = "INSERT INTO fencelock_fence";
-        let newest = "ON CONFLICT (name) DO UPDATE SET token = \
+        let on_conflict = "ON CONFLICT (name) DO UPDATE SET token = \
                       CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END";
         match (self, limit) {
             (Dialect::Postgresql, Some(limit)) => format!(
                 "{table} AS f (name, token) SELECT CAST(:name AS text), CAST(:token AS bigint) FROM \
                  (SELECT set_config('fencelock.was', current_setting('lock_timeout'), true), \
-                 set_config('lock_timeout', '{}', true)) AS wait {newest} \
+                 set_config('lock_timeout', '{}', true)) AS wait {on_conflict} \
                  RETURNING set_config('lock_timeout', current_setting('fencelock.was'), true)",
                 // 0 would mean no limit.
                 limit.as_millis().clamp(1, i32::MAX as u128)
             ),
             (Dialect::Postgresql | Dialect::Sqlite, _) => {
-                format!("{table} AS f (name, token) VALUES (:name, :token) {newest}")
+                format!("{table} AS f (name, token) VALUES (:name, :token) {on_conflict}")
             }
             (Dialect::Mysql, limit) => {
                 let seconds = limit.map(|limit| limit.as_secs_f64().ceil());
@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_the_table_of_today() {
+    fn the_docs_show_the_current_table_definition() {
         let page = include_str!("../../docs/transactions.md");
         assert!(page.contains(Dialect::Postgresql.create_table()));
     }
 
     #[test]
-    fn a_limit_of_the_wait_is_never_rounded_to_none() {
+    fn a_lock_timeout_is_never_rounded_down_to_zero() {
         let moment = Some(Duration::from_micros(1));
         assert!(Dialect::Postgresql.fence_sql(moment).contains("'lock_timeout', '1'"));
         assert!(Dialect::Mysql.fence_sql(moment).contains("timeout=1 "));

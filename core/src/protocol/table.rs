@@ -1,4 +1,4 @@
-//! The steps of a lock on a plain data structure.
+//! The operations of a lock, on a plain data structure.
 //!
 //! The backends without a server use them, and tests compare the Redis scripts with them.
 
@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
+use crate::protocol::instant::Instant;
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, NO_LIMIT, Queued, ReleaseReply, RenewReply, shown_limit,
 };
-use crate::protocol::owner::{ClientId, OwnerId};
+use crate::protocol::owner::{ClientId, OwnerId, OwnerMetadata};
 use crate::protocol::timing::{PollSchedule, Validity, claim_window};
-use crate::runtime::caller::OwnerMetadata;
-use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The state of one name while it has a holder or a waiter.
@@ -24,17 +23,18 @@ pub(crate) struct LockRecord {
     pub(crate) queue: VecDeque<QueueEntry>,
 }
 
-/// The owner of a lease or of a place in the queue.
+/// The owner of a lease or of a queue entry.
 #[derive(Clone)]
 pub(crate) struct Owner {
     pub(crate) id: OwnerId,
     pub(crate) client: ClientId,
-    /// Zero once the lease was released and its name rests.
+    /// Zero once the lease was released and its name is in cooldown.
     pub(crate) ttl: Duration,
     pub(crate) limit: u32,
     pub(crate) metadata: OwnerMetadata,
 }
 
+/// A lease, or the cooldown that follows it.
 pub(crate) struct Holder {
     pub(crate) owner: Owner,
     pub(crate) token: Token,
@@ -42,22 +42,27 @@ pub(crate) struct Holder {
     pub(crate) until: Instant,
 }
 
+/// A waiter in the queue.
 pub(crate) struct QueueEntry {
     pub(crate) owner: Owner,
     pub(crate) since: Instant,
+    /// The instant at which the waiter's last heartbeat expires.
     pub(crate) alive_until: Instant,
 }
 
-/// The clock, tokens and clients that a step needs.
+/// The clock, tokens and clients that the operations on a [`LockRecord`] need.
 pub(crate) trait TableEnv {
     fn now(&self) -> Instant;
     /// Returns a token above all earlier ones.
     fn next_token(&mut self) -> Token;
     /// Returns the smallest token that a later grant can have.
     fn min_token(&self) -> u64;
-    /// Returns false if the client's process has ended. Its leases and places then end at once.
+    /// Returns false if the client's process has ended. Its leases and queue entries then end at
+    /// once.
     fn is_alive(&mut self, client: ClientId) -> bool;
+    /// Notifies a waiter of a handover.
     fn granted(&mut self, to: &Owner, token: Token);
+    /// Notifies a holder of a forced release.
     fn revoked(&mut self, from: &Owner);
 }
 
@@ -74,13 +79,13 @@ impl Owner {
 }
 
 impl Holder {
-    pub(crate) fn rests(&self) -> bool {
+    pub(crate) fn is_in_cooldown(&self) -> bool {
         self.owner.ttl.is_zero()
     }
 
-    /// Returns true if the lease still counts. A name keeps resting even if the client has left.
-    fn lasts(&self, around: &mut impl TableEnv) -> bool {
-        around.now() < self.until && (self.rests() || around.is_alive(self.owner.client))
+    /// Returns true if the lease still occupies the name. A cooldown outlasts its client.
+    fn is_active(&self, env: &mut impl TableEnv) -> bool {
+        env.now() < self.until && (self.is_in_cooldown() || env.is_alive(self.owner.client))
     }
 }
 
@@ -92,84 +97,86 @@ impl LockRecord {
 
     pub(crate) fn acquire(
         &mut self,
-        me: Owner,
+        requester: Owner,
         mode: AcquireMode,
-        around: &mut impl TableEnv,
+        env: &mut impl TableEnv,
     ) -> AcquireReply {
-        let now = around.now();
-        let alive_until = now.plus(PollSchedule::FAST.waiter_ttl(me.ttl));
-        self.expire(around);
-        if let Some(holder) = self.holders.iter_mut().find(|h| h.owner.id == me.id) {
-            if holder.rests() {
+        let now = env.now();
+        let alive_until = now.plus(PollSchedule::FAST.waiter_ttl(requester.ttl));
+        self.expire(env);
+        if let Some(holder) = self.holders.iter_mut().find(|h| h.owner.id == requester.id) {
+            if holder.is_in_cooldown() {
                 return AcquireReply::Gone;
             }
-            holder.until = holder.until.max(now.plus(me.ttl));
+            holder.until = holder.until.max(now.plus(requester.ttl));
             return AcquireReply::Granted(holder.token, Validity::FullTtl);
         }
-        match self.queue.iter_mut().find(|c| c.owner.id == me.id) {
+        match self.queue.iter_mut().find(|entry| entry.owner.id == requester.id) {
             Some(waiter) => waiter.alive_until = alive_until,
             None if mode == AcquireMode::Poll => return AcquireReply::Gone,
             None => {}
         }
-        // Waiters in the queue go first, even if a newcomer would find room.
-        if let Some(token) = self.let_in(Some(me.id), around) {
+        // Waiters in the queue go first, even if the limit would admit a new request.
+        if let Some(token) = self.grant_to_waiters(Some(requester.id), env) {
             return AcquireReply::Granted(token, Validity::FullTtl);
         }
-        if self.queue.is_empty() && self.has_room(me.limit) {
-            let token = self.grant(me.clone(), me.ttl, around);
+        if self.queue.is_empty() && self.has_room(requester.limit) {
+            let token = self.grant(requester.clone(), requester.ttl, env);
             return AcquireReply::Granted(token, Validity::FullTtl);
         }
         if mode == AcquireMode::Try {
             return AcquireReply::Busy;
         }
-        let remaining = self.room_at(me.limit).map(|at| now.until(at));
-        let rank = match self.queue.iter().position(|c| c.owner.id == me.id) {
-            Some(rank) => rank,
+        let remaining = self.earliest_room(requester.limit).map(|at| now.until(at));
+        let position = match self.queue.iter().position(|entry| entry.owner.id == requester.id) {
+            Some(position) => position,
             None => {
-                self.queue.push_back(QueueEntry { owner: me, since: now, alive_until });
+                self.queue.push_back(QueueEntry { owner: requester, since: now, alive_until });
                 self.queue.len() - 1
             }
         };
-        let min_token = around.min_token();
-        AcquireReply::Queued(Queued { remaining, min_token, first: rank == 0, foreign: false })
+        let min_token = env.min_token();
+        AcquireReply::Queued(Queued { remaining, min_token, first: position == 0, foreign: false })
     }
 
-    /// Ends a lease or a waiter. After a lease, the name rests for `rest`.
+    /// Releases a lease or withdraws a waiter. A released lease keeps the name taken for
+    /// `cooldown`.
     ///
-    /// No answer gets lost here, so no caller repeats a release to learn its result.
+    /// No reply gets lost here, so no caller repeats a release to learn its result.
     pub(crate) fn release(
         &mut self,
         owner: OwnerId,
         token: Option<Token>,
-        rest: Duration,
-        around: &mut impl TableEnv,
+        cooldown: Duration,
+        env: &mut impl TableEnv,
     ) -> ReleaseReply {
-        self.queue.retain(|c| c.owner.id != owner);
-        let now = around.now();
-        let held = self.holders.iter_mut().find(|h| h.owner.id == owner && !h.rests());
-        let mut verdict = ReleaseReply::Lost;
+        self.queue.retain(|entry| entry.owner.id != owner);
+        let now = env.now();
+        let held = self.holders.iter_mut().find(|h| h.owner.id == owner && !h.is_in_cooldown());
+        let mut reply = ReleaseReply::Lost;
         if let Some(held) = held {
-            let is_ours = now < held.until && token.is_none_or(|token| token == held.token);
-            if is_ours {
-                verdict = ReleaseReply::Released;
+            let is_valid = now < held.until && token.is_none_or(|token| token == held.token);
+            if is_valid {
+                reply = ReleaseReply::Released;
             }
             held.owner.ttl = Duration::ZERO;
-            held.until = if is_ours { now.plus(rest) } else { now };
+            held.until = if is_valid { now.plus(cooldown) } else { now };
         }
-        self.expire(around);
-        self.let_in(None, around);
-        verdict
+        self.expire(env);
+        self.grant_to_waiters(None, env);
+        reply
     }
 
     pub(crate) fn renew(
         &mut self,
         owner: OwnerId,
         ttl: Duration,
-        around: &impl TableEnv,
+        env: &impl TableEnv,
     ) -> RenewReply {
-        let now = around.now();
-        let is_ours = |h: &&mut Holder| h.owner.id == owner && !h.rests() && now < h.until;
-        match self.holders.iter_mut().find(is_ours) {
+        let now = env.now();
+        let is_valid =
+            |h: &&mut Holder| h.owner.id == owner && !h.is_in_cooldown() && now < h.until;
+        match self.holders.iter_mut().find(is_valid) {
             Some(holder) => {
                 holder.until = holder.until.max(now.plus(ttl));
                 RenewReply::Renewed(Validity::FullTtl)
@@ -179,23 +186,25 @@ impl LockRecord {
     }
 
     /// Ends all leases. Returns false if there were none.
-    pub(crate) fn force_release(&mut self, around: &mut impl TableEnv) -> bool {
-        self.expire(around);
-        let former = std::mem::take(&mut self.holders);
-        for holder in &former {
-            around.revoked(&holder.owner);
+    pub(crate) fn force_release(&mut self, env: &mut impl TableEnv) -> bool {
+        self.expire(env);
+        let revoked = std::mem::take(&mut self.holders);
+        for holder in &revoked {
+            env.revoked(&holder.owner);
         }
-        self.let_in(None, around);
-        !former.is_empty()
+        self.grant_to_waiters(None, env);
+        !revoked.is_empty()
     }
 
-    pub(crate) fn info(&self, name: &Name, around: &mut impl TableEnv) -> LockInfo {
-        let now = around.now();
+    pub(crate) fn info(&self, name: &Name, env: &mut impl TableEnv) -> LockInfo {
+        let now = env.now();
         let mut holders = Vec::new();
         for holder in &self.holders {
-            if holder.lasts(around) {
+            if holder.is_active(env) {
+                let state =
+                    if holder.is_in_cooldown() { LockState::Cooldown } else { LockState::Held };
                 holders.push(HolderInfo {
-                    state: if holder.rests() { LockState::Cooldown } else { LockState::Held },
+                    state,
                     owner: holder.owner.id.to_string(),
                     token: Some(holder.token),
                     held: Some(holder.since.until(now)),
@@ -208,7 +217,7 @@ impl LockRecord {
         }
         let mut queue = Vec::new();
         for waiter in &self.queue {
-            if waiter.alive_until > now && around.is_alive(waiter.owner.client) {
+            if waiter.alive_until > now && env.is_alive(waiter.owner.client) {
                 queue.push(WaiterInfo {
                     owner: waiter.owner.id.to_string(),
                     waiting: waiter.since.until(now),
@@ -220,58 +229,64 @@ impl LockRecord {
         LockInfo::new(name.as_str(), holders, queue)
     }
 
-    fn expire(&mut self, around: &mut impl TableEnv) {
-        self.holders.retain(|holder| holder.lasts(around));
+    fn expire(&mut self, env: &mut impl TableEnv) {
+        self.holders.retain(|holder| holder.is_active(env));
     }
 
     /// Returns the smallest limit among all current leases and a new one with this limit.
-    fn least_limit(&self, limit: u32) -> usize {
+    fn lowest_limit(&self, limit: u32) -> usize {
         self.holders.iter().map(|h| h.owner.limit).fold(limit, u32::min) as usize
     }
 
     fn has_room(&self, limit: u32) -> bool {
-        self.holders.len() < self.least_limit(limit)
+        self.holders.len() < self.lowest_limit(limit)
     }
 
-    /// Returns the instant at which there may be room for this limit, if no lease is renewed.
-    fn room_at(&self, limit: u32) -> Option<Instant> {
+    /// Returns the instant at which enough leases expire for a waiter with this limit, unless they
+    /// are renewed.
+    fn earliest_room(&self, limit: u32) -> Option<Instant> {
         let mut ends: Vec<_> = self.holders.iter().map(|holder| holder.until).collect();
         ends.sort_unstable();
-        ends.get(ends.len().saturating_sub(self.least_limit(limit))).copied()
+        ends.get(ends.len().saturating_sub(self.lowest_limit(limit))).copied()
     }
 
-    /// Grants the lock to the first waiters while there is room, and drops dead ones on the way.
+    /// Grants the lock to the first waiters while the limits allow it, and removes dead waiters.
     ///
-    /// `me` is certainly alive, because it is asking right now. The function returns its token.
+    /// `requester` is certainly alive, because it sent this request. If it gets the lock, the
+    /// function returns its token.
     ///
     /// The others get only the claim window. So a dead waiter doesn't block the lock for its
     /// whole ttl.
-    fn let_in(&mut self, me: Option<OwnerId>, around: &mut impl TableEnv) -> Option<Token> {
-        let mut mine = None;
+    fn grant_to_waiters(
+        &mut self,
+        requester: Option<OwnerId>,
+        env: &mut impl TableEnv,
+    ) -> Option<Token> {
+        let mut requester_token = None;
         while self.has_room(NO_LIMIT)
             && let Some(head) = self.queue.front()
         {
-            let is_me = me == Some(head.owner.id);
+            let is_requester = requester == Some(head.owner.id);
             let is_alive =
-                is_me || head.alive_until > around.now() && around.is_alive(head.owner.client);
+                is_requester || head.alive_until > env.now() && env.is_alive(head.owner.client);
             if is_alive && !self.has_room(head.owner.limit) {
                 break;
             }
             let Some(QueueEntry { owner, .. }) = self.queue.pop_front() else { break };
-            if is_me {
+            if is_requester {
                 let ttl = owner.ttl;
-                mine = Some(self.grant(owner, ttl, around));
+                requester_token = Some(self.grant(owner, ttl, env));
             } else if is_alive {
-                let token = self.grant(owner.clone(), claim_window(owner.ttl), around);
-                around.granted(&owner, token);
+                let token = self.grant(owner.clone(), claim_window(owner.ttl), env);
+                env.granted(&owner, token);
             }
         }
-        mine
+        requester_token
     }
 
-    fn grant(&mut self, owner: Owner, period: Duration, around: &mut impl TableEnv) -> Token {
-        let token = around.next_token();
-        let since = around.now();
+    fn grant(&mut self, owner: Owner, period: Duration, env: &mut impl TableEnv) -> Token {
+        let token = env.next_token();
+        let since = env.now();
         self.holders.push(Holder { owner, token, since, until: since.plus(period) });
         token
     }
@@ -282,10 +297,10 @@ mod tests {
     use super::*;
     use crate::backend::testing::{granted, ms};
 
-    /// A clock that stands still, and clients that never die.
-    struct Still;
+    /// An environment with a frozen clock and clients that never die.
+    struct FrozenEnv;
 
-    impl TableEnv for Still {
+    impl TableEnv for FrozenEnv {
         fn now(&self) -> Instant {
             Instant::default()
         }
@@ -305,12 +320,12 @@ mod tests {
     #[test]
     fn g1_no_late_request_shortens_a_lease() {
         let (id, client) = (OwnerId::random(), ClientId::random());
-        let me = Owner { id, client, ttl: ms(100), limit: 1, metadata: "".into() };
-        let mut entry = LockRecord::default();
-        granted(entry.acquire(me.clone(), AcquireMode::Enqueue, &mut Still));
-        entry.renew(id, ms(900), &Still);
-        entry.renew(id, me.ttl, &Still);
-        granted(entry.acquire(me, AcquireMode::Poll, &mut Still));
-        assert_eq!(entry.holders[0].until, Still.now().plus(ms(900)));
+        let requester = Owner { id, client, ttl: ms(100), limit: 1, metadata: "".into() };
+        let mut record = LockRecord::default();
+        granted(record.acquire(requester.clone(), AcquireMode::Enqueue, &mut FrozenEnv));
+        record.renew(id, ms(900), &FrozenEnv);
+        record.renew(id, requester.ttl, &FrozenEnv);
+        granted(record.acquire(requester, AcquireMode::Poll, &mut FrozenEnv));
+        assert_eq!(record.holders[0].until, FrozenEnv.now().plus(ms(900)));
     }
 }

@@ -1,10 +1,10 @@
-//! Deadlines with their margin, and the pace of waiters.
+//! Deadlines with their margin, and the poll schedule of waiters.
 //!
 //! Only this module turns a granted period into a local deadline (guarantee G2).
 
 use std::time::Duration;
 
-use crate::runtime::clock::Instant;
+use crate::protocol::instant::Instant;
 
 /// Returns the time to subtract from a period, because clocks run at different rates.
 pub(crate) fn margin(period: Duration) -> Duration {
@@ -18,22 +18,21 @@ pub(crate) fn deadline(sent: Instant, period: Duration) -> Instant {
     sent.plus(period.saturating_sub(margin(period)))
 }
 
-/// Returns the claim window (W): the time that a handover grants at first.
+/// Returns the claim window: the time that a handover grants at first.
 ///
-/// It is short, so that a dead waiter is soon passed over.
+/// It is short, so that a dead waiter doesn't block the lock for long.
 pub(crate) fn claim_window(ttl: Duration) -> Duration {
     ttl.min(Duration::from_secs(5))
 }
 
-/// The term of a grant or a renewal.
+/// The time for which a grant or a renewal is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Validity {
     /// A full ttl, counted from an instant before the request was sent.
     FullTtl,
     /// Until this instant, with the margin already subtracted.
     ///
-    /// Backends with sessions use it, because they know more about a session than one request
-    /// tells.
+    /// Backends with sessions use it, because the session decides how long their leases last.
     Until(Instant),
 }
 
@@ -47,7 +46,7 @@ impl Validity {
     }
 }
 
-/// The pace of a waiter. It depends on the cost of a look in its backend.
+/// The poll interval and the waiter ttl. Both depend on the cost of a poll in the backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PollSchedule {
     max_poll_interval: Duration,
@@ -55,31 +54,32 @@ pub(crate) struct PollSchedule {
 }
 
 impl PollSchedule {
-    /// The pace if a look is cheap.
+    /// The schedule for backends where a poll is cheap.
     pub(crate) const FAST: PollSchedule = PollSchedule {
         max_poll_interval: Duration::from_secs(2),
         max_waiter_ttl: Duration::from_secs(6),
     };
-    /// The pace if each look is a write that a majority of servers must confirm.
+    /// The schedule for backends where each poll is a write that a majority of servers must
+    /// confirm.
     ///
-    /// A sign of life outlives an election between two looks.
+    /// The waiter ttl is long enough to survive an election between two polls.
     pub(crate) const SLOW: PollSchedule = PollSchedule {
         max_poll_interval: Duration::from_secs(10),
         max_waiter_ttl: Duration::from_secs(25),
     };
 
-    /// Returns the time between two looks of a waiter (P). Each look is also a sign of life.
+    /// Returns the time between two polls of a waiter. Each poll is also its heartbeat.
     pub(crate) fn poll_interval(self, ttl: Duration) -> Duration {
         (ttl / 3).min(self.max_poll_interval)
     }
 
-    /// Returns how long a sign of life counts (D). It outlasts two looks, so one may get lost.
+    /// Returns how long a heartbeat is valid. It outlasts two polls, so one poll may get lost.
     pub(crate) fn waiter_ttl(self, ttl: Duration) -> Duration {
         ttl.min(self.max_waiter_ttl)
     }
 
-    /// Returns the time limit of one request for a lock of this ttl. Two attempts fit into a sign
-    /// of life.
+    /// Returns the timeout of one request for a lock of this ttl. Two attempts fit into the waiter
+    /// ttl.
     pub(crate) fn request_limit(self, ttl: Duration, request_timeout: Duration) -> Duration {
         self.poll_interval(ttl).min(request_timeout)
     }
@@ -103,33 +103,33 @@ mod tests {
     }
 
     #[test]
-    fn g4_windows_and_paces_stay_inside_their_bounds() {
-        for (ttl, window, look, life) in [
+    fn g4_claim_windows_and_poll_intervals_stay_within_their_bounds() {
+        for (ttl, window, poll_interval, waiter_ttl) in [
             (ms(30_000), ms(5_000), ms(2_000), ms(6_000)),
             (ms(6_000), ms(5_000), ms(2_000), ms(6_000)),
             (ms(3_000), ms(3_000), ms(1_000), ms(3_000)),
         ] {
             assert_eq!(claim_window(ttl), window);
-            assert_eq!(PollSchedule::FAST.poll_interval(ttl), look);
-            assert_eq!(PollSchedule::FAST.waiter_ttl(ttl), life);
-            assert!(PollSchedule::FAST.request_limit(ttl, ms(2_000)) * 2 < life);
+            assert_eq!(PollSchedule::FAST.poll_interval(ttl), poll_interval);
+            assert_eq!(PollSchedule::FAST.waiter_ttl(ttl), waiter_ttl);
+            assert!(PollSchedule::FAST.request_limit(ttl, ms(2_000)) * 2 < waiter_ttl);
         }
     }
 
     #[test]
-    fn g4_a_sparing_sign_of_life_outlives_an_election_between_two_looks() {
-        for (ttl, look, life) in [
+    fn g4_the_slow_waiter_ttl_outlasts_an_election_between_two_polls() {
+        for (ttl, poll_interval, waiter_ttl) in [
             (ms(60_000), ms(10_000), ms(25_000)),
             (ms(24_000), ms(8_000), ms(24_000)),
             (ms(3_000), ms(1_000), ms(3_000)),
         ] {
-            assert_eq!(PollSchedule::SLOW.poll_interval(ttl), look);
-            assert_eq!(PollSchedule::SLOW.waiter_ttl(ttl), life);
+            assert_eq!(PollSchedule::SLOW.poll_interval(ttl), poll_interval);
+            assert_eq!(PollSchedule::SLOW.waiter_ttl(ttl), waiter_ttl);
         }
     }
 
     #[test]
-    fn g2_a_term_counts_from_the_send_instant_unless_the_backend_says_until_when() {
+    fn g2_validity_counts_from_the_send_instant_unless_the_backend_gives_a_deadline() {
         let sent = Instant::from_nanos(1_000_000_000);
         assert_eq!(Validity::FullTtl.deadline(sent, ms(30_000)), sent.plus(ms(29_698)));
         let until = sent.plus(ms(700));

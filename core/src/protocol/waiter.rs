@@ -1,199 +1,205 @@
-//! The rules by which a waiter waits for its turn: events go in, actions come out.
+//! The state machine of a waiter: events go in, actions come out.
 //!
 //! This code does no I/O and reads no clock. It contains the rules for exclusion, deadlines and
 //! order (G1, G2, G5). Tests check them with plain numbers.
 
 use std::time::Duration;
 
-use crate::diagnostics::describe::timeout;
 use crate::error::{Error, Result};
 use crate::name::Name;
+use crate::protocol::instant::{Instant, STALL_THRESHOLD};
 use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
 use crate::protocol::timing::{PollSchedule, claim_window, deadline};
-use crate::runtime::clock::{Instant, STOPPED};
 use crate::token::Token;
 
-/// The shortest and longest pause between two looks while a foreign client holds the lock.
+/// The first poll interval while a client of another library holds the lock.
 ///
-/// Only the first in line looks this often. A foreign client wakes no waiter.
-const FOREIGN_POLL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
-/// The pause before a waiter asks a full queue again.
-const FULL_QUEUE: Duration = Duration::from_secs(2);
-/// The longest silence that a waiter tolerates from a backend that has answered before.
-const OUTAGE: Duration = Duration::from_secs(30);
-/// A backend that is silent for this long isn't just slow.
-const SILENCE: Duration = Duration::from_millis(250);
-/// The pause after an error. Each further error doubles it, up to a look period.
-const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+/// Such a client wakes no waiter. So the first waiter polls often, and doubles the interval each
+/// time.
+const MIN_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The delay before a waiter tries again to join a full queue.
+const FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
+/// The longest outage that a waiter tolerates from a backend that has replied before.
+const RETRY_BUDGET: Duration = Duration::from_secs(30);
+/// A shorter wait without any reply fails with `Timeout` instead of `Unavailable`, because the
+/// backend may just be slow.
+const MIN_UNAVAILABLE_WAIT: Duration = Duration::from_millis(250);
+/// The delay after an error. Each further error doubles it, up to the poll interval.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The time limits of one acquire and of its requests.
+/// The lock's name, and the timing of one acquire and its requests.
 #[derive(Clone, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct WaitConfig {
     pub(crate) name: Name,
     pub(crate) ttl: Duration,
-    pub(crate) pace: PollSchedule,
-    /// The caller's time limit.
+    pub(crate) schedule: PollSchedule,
+    /// The timeout of the whole acquire.
     pub(crate) timeout: Option<Duration>,
-    /// The time limit for the first answer.
-    pub(crate) connect: Duration,
-    /// The longest time for one request.
-    pub(crate) request: Duration,
+    /// The timeout for the first reply.
+    pub(crate) connect_timeout: Duration,
+    /// The upper bound for the timeout of one request.
+    pub(crate) request_timeout: Duration,
 }
 
-impl Limits {
-    /// Returns how long a waiter waits for an answer.
+impl WaitConfig {
+    /// Returns the timeout of the first request.
     ///
     /// A try has only one request, so it waits as long as possible. A grant that takes longer than
     /// the ttl doesn't count.
-    fn patience(&self, first: AcquireMode) -> Duration {
-        match first {
-            AcquireMode::Try => self.longest_patience(),
-            _ => self.pace.request_limit(self.ttl, self.request),
+    fn initial_request_timeout(&self, first_mode: AcquireMode) -> Duration {
+        match first_mode {
+            AcquireMode::Try => self.max_request_timeout(),
+            _ => self.schedule.request_limit(self.ttl, self.request_timeout),
         }
     }
 
-    fn longest_patience(&self) -> Duration {
-        self.ttl.min(self.request)
+    fn max_request_timeout(&self) -> Duration {
+        self.ttl.min(self.request_timeout)
     }
 }
 
-/// Something that happened to a waiter.
+/// An input of the [`WaitMachine`].
 #[derive(Debug)]
 pub(crate) enum Event {
     /// The waiter got an owner id.
     ///
-    /// The jitter lengthens the time between its looks, so that waiters don't look in step.
-    Begun { jitter: Duration },
-    /// The backend answered the request under way.
-    Answer(Result<AcquireReply>),
-    /// The backend reported something without a request.
+    /// The jitter lengthens its poll interval, so that waiters don't all poll at the same moment.
+    Started { jitter: Duration },
+    /// The backend replied to the request in flight.
+    Reply(Result<AcquireReply>),
+    /// The backend pushed a notification.
     Notification(Notification),
-    /// The time to wait is over.
-    Time,
+    /// The timer of [`Action::Wait`] fired.
+    Timer,
     /// The caller no longer wants the lock.
     Cancelled,
 }
 
-/// A notice from the backend to one waiter.
+/// A notification from the backend to one waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notification {
     /// The lock was granted with this token.
     Granted(u64),
-    /// A look may find something new.
+    /// The lock may have changed, so the waiter should poll.
     Changed,
-    /// Nothing new, but the client may be closed.
+    /// The waiter was woken without news, for example because its client is closing.
     Woken,
 }
 
 /// The next step of a waiter.
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Sends the look, if there is one, in place of the request under way. Then waits for an event
-    /// until this instant.
+    /// Sends a request in this mode, if there is one. It replaces the request in flight. Then waits
+    /// for an event until this instant.
     Wait(Option<AcquireMode>, Instant),
-    /// Holds the lock.
+    /// Takes the granted lease.
     Hold(Grant),
-    /// Begins again with a new owner id.
-    BeginAgain,
+    /// Restarts with a new owner id.
+    Restart,
     /// Reports that the lock is taken.
     Busy,
     /// Withdraws and reports the error.
     Fail(Error),
 }
 
-/// A lease that begins.
+/// A lease that the backend has just granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Grant {
     pub(crate) token: Token,
     /// The instant before the waiter sent the request from which the grant counts.
     pub(crate) sent: Instant,
     pub(crate) deadline: Instant,
-    /// The grant came by a handover, so it lasts only for a claim window.
+    /// True if the grant came by a handover, so it lasts only for a claim window.
     pub(crate) handed_over: bool,
 }
 
-/// The wait of one acquire, which may use several owner ids.
-pub(crate) struct Wait {
-    limits: Limits,
-    /// The request for a place in the queue: [`AcquireMode::Enqueue`] or [`AcquireMode::Try`].
-    first: AcquireMode,
+/// The state machine of one acquire, which may use several owner ids in a row.
+pub(crate) struct WaitMachine {
+    config: WaitConfig,
+    /// The mode of the first request of each owner id: [`AcquireMode::Enqueue`] or
+    /// [`AcquireMode::Try`].
+    first_mode: AcquireMode,
     started: Instant,
-    /// The time limit of one request. It doubles after each slower request: the server may be slow.
-    patience: Duration,
-    was_answered: bool,
-    /// The instant of the first missing answer since the backend last answered.
+    /// The timeout of one request. It doubles after each request that times out, because the server
+    /// may just be slow.
+    request_timeout: Duration,
+    /// True once the backend has replied to any request of this acquire.
+    has_reply: bool,
+    /// The start of the current outage: the first failed request since the last reply.
     ///
-    /// The time of that last answer doesn't count: a machine that was suspended sent no requests
-    /// meanwhile.
-    silent_since: Option<Instant>,
+    /// The outage doesn't count from that last reply, because this machine may have been suspended
+    /// since.
+    outage_start: Option<Instant>,
     last_error: Option<Error>,
-    attempt: Attempt,
+    owner: OwnerState,
 }
 
-/// The part of the wait that belongs to one owner id.
-struct Attempt {
-    outstanding: Option<(AcquireMode, Instant)>,
-    next_look: Instant,
-    /// True if a new look may find something that the request under way misses.
-    must_look: bool,
+/// The state that starts afresh with each owner id.
+struct OwnerState {
+    /// The request in flight, and the instant before it was sent.
+    in_flight: Option<(AcquireMode, Instant)>,
+    next_attempt: Instant,
+    /// True if the waiter must poll right after the request in flight, whose reply may be stale.
+    must_poll: bool,
     jitter: Duration,
     backoff: Duration,
-    /// The last answer "queued", and the instant before its request was sent.
+    /// The last `Queued` reply, and the instant before its request was sent.
     queued: Option<(Instant, Queued)>,
     /// The highest token that the backend pushed.
-    pushed: u64,
-    foreign_poll: Duration,
-    /// The instant at which the waiter wanted to wake up.
-    alarm: Instant,
+    pushed_token: u64,
+    foreign_poll_interval: Duration,
+    /// The instant at which the waiter's timer should fire.
+    wake_at: Instant,
     leftover: Leftover,
 }
 
-/// The records that the backend may have of an owner id that ends now.
+/// The records that the backend may still have of an owner id. A withdrawal removes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leftover {
-    /// Nothing.
+    /// No records, so the waiter needs no withdrawal.
     None,
-    /// A place in the queue or a grant.
-    Place,
-    /// Also a request that got no answer. The request can still arrive, so the withdrawal leaves a
-    /// mark.
+    /// A queue entry or a grant.
+    Entry,
+    /// Like `Entry`, and an unanswered request can still arrive. So the withdrawal leaves a
+    /// tombstone.
     Unanswered,
 }
 
-impl Attempt {
+impl OwnerState {
     fn new(jitter: Duration) -> Self {
-        Attempt {
-            outstanding: None,
-            next_look: Instant::from_nanos(0),
-            must_look: false,
+        OwnerState {
+            in_flight: None,
+            next_attempt: Instant::from_nanos(0),
+            must_poll: false,
             jitter,
-            backoff: FIRST_BACKOFF,
+            backoff: INITIAL_BACKOFF,
             queued: None,
-            pushed: 0,
-            foreign_poll: FOREIGN_POLL.0,
-            alarm: Instant::NEVER,
+            pushed_token: 0,
+            foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
+            wake_at: Instant::NEVER,
             leftover: Leftover::None,
         }
     }
 }
 
-impl Wait {
-    pub(crate) fn new(limits: Limits, first: AcquireMode, now: Instant) -> Self {
-        Wait {
-            patience: limits.patience(first),
-            limits,
-            first,
+impl WaitMachine {
+    pub(crate) fn new(config: WaitConfig, first_mode: AcquireMode, now: Instant) -> Self {
+        WaitMachine {
+            request_timeout: config.initial_request_timeout(first_mode),
+            config,
+            first_mode,
             started: now,
-            was_answered: false,
-            silent_since: None,
+            has_reply: false,
+            outage_start: None,
             last_error: None,
-            attempt: Attempt::new(Duration::ZERO),
+            owner: OwnerState::new(Duration::ZERO),
         }
     }
 
-    /// Returns the time limit of one request.
-    pub(crate) fn request_limit(&self) -> Duration {
-        self.patience
+    /// Returns the timeout of one request.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.request_timeout
     }
 
     /// Returns how long the wait has lasted.
@@ -203,223 +209,225 @@ impl Wait {
 
     /// Returns the records that the backend may have of the current owner id.
     pub(crate) fn leftover(&self) -> Leftover {
-        self.attempt.leftover
+        self.owner.leftover
     }
 
     /// Processes an event and returns the next action.
-    pub(crate) fn on(&mut self, event: Event, now: Instant) -> Action {
-        let end = match event {
-            Event::Begun { jitter } => {
-                self.attempt = Attempt::new(jitter);
+    pub(crate) fn handle(&mut self, event: Event, now: Instant) -> Action {
+        let action = match event {
+            Event::Started { jitter } => {
+                self.owner = OwnerState::new(jitter);
                 None
             }
-            Event::Answer(Ok(look)) => self.answered(look, now),
-            Event::Answer(Err(error)) => self.failed(error, now),
+            Event::Reply(Ok(reply)) => self.on_reply(reply, now),
+            Event::Reply(Err(error)) => self.on_error(error, now),
             Event::Notification(Notification::Granted(token)) => {
-                self.attempt.pushed = self.attempt.pushed.max(token);
-                self.claim(now)
+                self.owner.pushed_token = self.owner.pushed_token.max(token);
+                self.claim_pushed_grant(now)
             }
             Event::Notification(Notification::Changed) => {
-                self.attempt.must_look = true;
+                self.owner.must_poll = true;
                 None
             }
-            Event::Notification(Notification::Woken) | Event::Time => None,
-            Event::Cancelled => Some(Action::Fail(Error::cancelled(&self.limits.name))),
+            Event::Notification(Notification::Woken) | Event::Timer => None,
+            Event::Cancelled => Some(Action::Fail(Error::cancelled(&self.config.name))),
         };
-        end.unwrap_or_else(|| self.go_on(now))
+        action.unwrap_or_else(|| self.next_action(now))
     }
 
-    fn answered(&mut self, look: AcquireReply, now: Instant) -> Option<Action> {
-        let (_, sent) = self.attempt.outstanding.take()?;
-        self.was_answered = true;
-        self.silent_since = None;
+    fn on_reply(&mut self, reply: AcquireReply, now: Instant) -> Option<Action> {
+        let (_, sent) = self.owner.in_flight.take()?;
+        self.has_reply = true;
+        self.outage_start = None;
         self.last_error = None;
-        self.attempt.backoff = FIRST_BACKOFF;
-        if matches!(look, AcquireReply::Busy | AcquireReply::Gone)
-            && self.attempt.leftover == Leftover::Place
+        self.owner.backoff = INITIAL_BACKOFF;
+        if matches!(reply, AcquireReply::Busy | AcquireReply::Gone)
+            && self.owner.leftover == Leftover::Entry
         {
-            self.attempt.leftover = Leftover::None;
+            self.owner.leftover = Leftover::None;
         }
-        match look {
-            AcquireReply::Granted(token, term) => {
-                let deadline = term.deadline(sent, self.limits.ttl);
+        match reply {
+            AcquireReply::Granted(token, validity) => {
+                let deadline = validity.deadline(sent, self.config.ttl);
                 let left = now.until(deadline);
                 Some(if !left.is_zero() {
                     // The backend may have granted the lock by a handover, before this request.
-                    let handed_over = left < self.limits.ttl / 2;
+                    let handed_over = left < self.config.ttl / 2;
                     Action::Hold(Grant { token, sent, deadline, handed_over })
-                } else if self.first == AcquireMode::Try {
+                } else if self.first_mode == AcquireMode::Try {
                     Action::Busy
                 } else {
-                    Action::BeginAgain
+                    Action::Restart
                 })
             }
             AcquireReply::Queued(queued) => {
-                self.attempt.queued = Some((sent, queued));
-                self.attempt.next_look = now.plus(self.look_after(queued));
-                self.claim(now)
+                self.owner.queued = Some((sent, queued));
+                self.owner.next_attempt = now.plus(self.delay_until_poll(queued));
+                self.claim_pushed_grant(now)
             }
             AcquireReply::Busy => Some(Action::Busy),
-            AcquireReply::Gone => Some(Action::BeginAgain),
+            AcquireReply::Gone => Some(Action::Restart),
             AcquireReply::Full => {
-                self.attempt.next_look = now.plus(FULL_QUEUE + self.attempt.jitter);
+                self.owner.next_attempt = now.plus(FULL_QUEUE_DELAY + self.owner.jitter);
                 None
             }
         }
     }
 
-    /// Handles an error. The waiter tries again only if that can help.
-    fn failed(&mut self, error: Error, now: Instant) -> Option<Action> {
-        let (mode, _) = self.attempt.outstanding.take()?;
+    /// Handles an error. The waiter retries only if the error is transient.
+    fn on_error(&mut self, error: Error, now: Instant) -> Option<Action> {
+        let (mode, _) = self.owner.in_flight.take()?;
         if error.was_applied() {
-            self.attempt.leftover = Leftover::Unanswered;
+            self.owner.leftover = Leftover::Unanswered;
         } else if error.is_transient() {
-            return self.unanswered(mode, error, now, self.attempt.backoff);
-        } else if self.attempt.queued.is_none() && self.attempt.leftover == Leftover::Place {
-            // The backend answered and wrote nothing.
-            self.attempt.leftover = Leftover::None;
+            return self.on_unanswered(mode, error, now, self.owner.backoff);
+        } else if self.owner.queued.is_none() && self.owner.leftover == Leftover::Entry {
+            // The backend rejected the request and wrote nothing.
+            self.owner.leftover = Leftover::None;
         }
-        Some(Action::Fail(error.of_lock(&self.limits.name)))
+        Some(Action::Fail(error.of_lock(&self.config.name)))
     }
 
-    fn unanswered(
+    /// Handles a request whose outcome is unknown. Schedules a retry after `delay`, except for a
+    /// try.
+    fn on_unanswered(
         &mut self,
         mode: AcquireMode,
         error: Error,
         now: Instant,
-        pause: Duration,
+        delay: Duration,
     ) -> Option<Action> {
         if mode != AcquireMode::Poll {
-            self.attempt.leftover = Leftover::Unanswered;
+            self.owner.leftover = Leftover::Unanswered;
         }
         if mode == AcquireMode::Try {
-            return Some(Action::Fail(error.of_lock(&self.limits.name)));
+            return Some(Action::Fail(error.of_lock(&self.config.name)));
         }
-        self.silent_since.get_or_insert(now);
+        self.outage_start.get_or_insert(now);
         self.last_error = Some(error);
-        self.attempt.next_look = now.plus(pause);
-        self.attempt.backoff =
-            (self.attempt.backoff * 2).min(self.poll_interval().max(FIRST_BACKOFF));
+        self.owner.next_attempt = now.plus(delay);
+        self.owner.backoff =
+            (self.owner.backoff * 2).min(self.poll_interval().max(INITIAL_BACKOFF));
         None
     }
 
-    /// Returns a pushed grant that counts. If too little of its time is left, the waiter looks
-    /// again instead.
+    /// Takes a pushed grant if it is valid. If too little of its time is left, the waiter polls
+    /// instead.
     ///
-    /// A push counts only after an answer "queued", and only with a token that a later grant can
-    /// have. An older grant may have expired, and another waiter may hold the lock.
+    /// A push is valid only after a `Queued` reply, and only if its token reaches that reply's
+    /// `min_token`. An older grant may have expired, and another waiter may hold the lock.
     ///
-    /// The grant's time runs from the request of that answer, because the grant came later. The
-    /// arrival of the push tells nothing, because the push may have been under way for long.
-    fn claim(&mut self, now: Instant) -> Option<Action> {
-        let (sent, queued) = self.attempt.queued?;
+    /// The deadline counts from the request that got this reply, because the grant came later. It
+    /// can't count from the arrival of the push, which may have been delayed for any time.
+    fn claim_pushed_grant(&mut self, now: Instant) -> Option<Action> {
+        let (sent, queued) = self.owner.queued?;
         let token =
-            Token::new(self.attempt.pushed).filter(|token| token.get() >= queued.min_token)?;
-        let window = claim_window(self.limits.ttl);
+            Token::new(self.owner.pushed_token).filter(|token| token.get() >= queued.min_token)?;
+        let window = claim_window(self.config.ttl);
         let deadline = deadline(sent, window);
         if now.until(deadline) < window / 3 {
-            self.attempt.must_look = true;
+            self.owner.must_poll = true;
             return None;
         }
         Some(Action::Hold(Grant { token, sent, deadline, handed_over: true }))
     }
 
-    fn go_on(&mut self, now: Instant) -> Action {
-        let is_first_look = self.attempt.leftover == Leftover::None;
-        if !is_first_look {
-            // The process was stopped. Answers that arrived meanwhile come first, before any time
-            // limit.
-            if self.attempt.outstanding.is_some() && self.attempt.alarm.until(now) >= STOPPED {
-                self.attempt.alarm = now.plus(STOPPED);
-                return Action::Wait(None, self.attempt.alarm);
+    /// Applies the timeouts, and schedules the next request.
+    fn next_action(&mut self, now: Instant) -> Action {
+        let is_first_attempt = self.owner.leftover == Leftover::None;
+        if !is_first_attempt {
+            // If the process was stalled, read the replies that arrived meanwhile before applying
+            // any timeout.
+            if self.owner.in_flight.is_some() && self.owner.wake_at.until(now) >= STALL_THRESHOLD {
+                self.owner.wake_at = now.plus(STALL_THRESHOLD);
+                return Action::Wait(None, self.owner.wake_at);
             }
-            if let Some(error) = self.out_of_time(now) {
+            if let Some(error) = self.timeout_error(now) {
                 return Action::Fail(error);
             }
         }
-        let limit = self.patience;
-        if let Some((mode, _)) =
-            self.attempt.outstanding.take_if(|(_, sent)| now >= sent.plus(limit))
+        let timeout = self.request_timeout;
+        if let Some((mode, _)) = self.owner.in_flight.take_if(|(_, sent)| now >= sent.plus(timeout))
         {
-            self.patience = (limit * 2).min(self.limits.longest_patience());
-            let error = Error::no_reply(limit);
-            if let Some(end) = self.unanswered(mode, error, now, Duration::ZERO) {
-                return end;
+            self.request_timeout = (timeout * 2).min(self.config.max_request_timeout());
+            let error = Error::no_reply(timeout);
+            if let Some(action) = self.on_unanswered(mode, error, now, Duration::ZERO) {
+                return action;
             }
         }
-        let mut look = None;
-        let is_due = self.attempt.must_look || now >= self.attempt.next_look;
-        if self.attempt.outstanding.is_none() && is_due {
-            self.attempt.must_look = false;
-            let mode = if self.attempt.queued.is_some() { AcquireMode::Poll } else { self.first };
-            look = Some(mode);
-            self.attempt.outstanding = Some((mode, now));
-            if self.attempt.leftover == Leftover::None {
-                self.attempt.leftover = Leftover::Place;
+        let mut to_send = None;
+        let is_due = self.owner.must_poll || now >= self.owner.next_attempt;
+        if self.owner.in_flight.is_none() && is_due {
+            self.owner.must_poll = false;
+            let mode =
+                if self.owner.queued.is_some() { AcquireMode::Poll } else { self.first_mode };
+            to_send = Some(mode);
+            self.owner.in_flight = Some((mode, now));
+            if self.owner.leftover == Leftover::None {
+                self.owner.leftover = Leftover::Entry;
             }
         }
-        let due = match self.attempt.outstanding {
-            Some((_, sent)) => sent.plus(self.patience),
-            None => self.attempt.next_look,
+        let due = match self.owner.in_flight {
+            Some((_, sent)) => sent.plus(self.request_timeout),
+            None => self.owner.next_attempt,
         };
-        self.attempt.alarm = due.min(self.times_out_at()).min(self.gives_up_at());
-        Action::Wait(look, self.attempt.alarm)
+        self.owner.wake_at = due.min(self.times_out_at()).min(self.unavailable_at());
+        Action::Wait(to_send, self.owner.wake_at)
     }
 
     fn times_out_at(&self) -> Instant {
-        self.limits.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
+        self.config.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
     }
 
-    fn gives_up_at(&self) -> Instant {
-        match self.silent_since {
-            _ if !self.was_answered => self.started.plus(self.limits.connect),
-            Some(since) => since.plus(OUTAGE),
+    fn unavailable_at(&self) -> Instant {
+        match self.outage_start {
+            _ if !self.has_reply => self.started.plus(self.config.connect_timeout),
+            Some(since) => since.plus(RETRY_BUDGET),
             None => Instant::NEVER,
         }
     }
 
-    /// Returns the error of a wait that has reached a time limit.
+    /// Returns the error of a wait that has reached a timeout.
     ///
-    /// A backend that never answered counts as unavailable, even if the caller's time limit came
-    /// first.
-    fn out_of_time(&mut self, now: Instant) -> Option<Error> {
+    /// A backend that never replied counts as unavailable, even if the caller's timeout came first.
+    fn timeout_error(&mut self, now: Instant) -> Option<Error> {
         let waited = self.started.until(now);
         let timed_out = now >= self.times_out_at();
-        let is_hasty = self.limits.timeout.is_some_and(|timeout| timeout < SILENCE);
-        let may_be_slow = is_hasty && self.last_error.is_none();
-        if timed_out && (self.was_answered || may_be_slow) {
-            let error = timeout(&self.limits.name, self.limits.timeout.unwrap_or(waited));
+        let is_short_wait =
+            self.config.timeout.is_some_and(|timeout| timeout < MIN_UNAVAILABLE_WAIT);
+        let may_be_slow = is_short_wait && self.last_error.is_none();
+        if timed_out && (self.has_reply || may_be_slow) {
+            let error = Error::timeout(&self.config.name, self.config.timeout.unwrap_or(waited));
             return Some(match self.last_error.take() {
                 Some(source) => error.with_source(source),
                 None => error,
             });
         }
-        if timed_out || now >= self.gives_up_at() {
+        if timed_out || now >= self.unavailable_at() {
             let error = self.last_error.take().unwrap_or_else(|| Error::no_reply(waited));
-            return Some(error.of_lock(&self.limits.name));
+            return Some(error.of_lock(&self.config.name));
         }
         None
     }
 
     fn poll_interval(&self) -> Duration {
-        self.limits.pace.poll_interval(self.limits.ttl)
+        self.config.schedule.poll_interval(self.config.ttl)
     }
 
-    /// Returns the time from an answer "queued" to the next look.
-    fn look_after(&mut self, queued: Queued) -> Duration {
-        let period = self.poll_interval();
+    /// Returns the delay between a `Queued` reply and the next poll.
+    fn delay_until_poll(&mut self, queued: Queued) -> Duration {
+        let interval = self.poll_interval();
         if queued.first && queued.foreign {
-            let poll = self.attempt.foreign_poll;
-            self.attempt.foreign_poll = (poll * 2).min(FOREIGN_POLL.1);
-            return poll.min(period);
+            let poll = self.owner.foreign_poll_interval;
+            self.owner.foreign_poll_interval = (poll * 2).min(MAX_FOREIGN_POLL_INTERVAL);
+            return poll.min(interval);
         }
         match queued.remaining {
-            // A dead holder wakes no waiter.
-            Some(left) if queued.first && left < period => left + Duration::from_millis(1),
-            // The server has passed over only some of many dead waiters. The next look continues
-            // soon.
-            Some(Duration::ZERO) => FOREIGN_POLL.0.min(period),
-            _ => period + self.attempt.jitter,
+            // Poll when the holder's lease expires, because a dead holder wakes no waiter.
+            Some(left) if queued.first && left < interval => left + Duration::from_millis(1),
+            // The server has removed only some of many dead waiters. The next poll removes more.
+            Some(Duration::ZERO) => MIN_FOREIGN_POLL_INTERVAL.min(interval),
+            _ => interval + self.owner.jitter,
         }
     }
 }

@@ -6,52 +6,28 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+pub(crate) use crate::protocol::instant::Instant;
+use crate::protocol::instant::STALL_THRESHOLD;
 use crate::runtime::unix;
 pub(crate) use crate::runtime::unix::Alarm;
 
-/// An instant in nanoseconds since boot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Instant(u64);
-
 impl Instant {
-    pub(crate) const NEVER: Instant = Instant(u64::MAX);
-
     pub(crate) fn now() -> Self {
-        Instant(unix::nanos_since_boot())
-    }
-
-    pub(crate) const fn from_nanos(nanos: u64) -> Self {
-        Instant(nanos)
-    }
-
-    pub(crate) const fn as_nanos(self) -> u64 {
-        self.0
-    }
-
-    /// Adds a span. A result beyond the range is [`NEVER`](Instant::NEVER).
-    pub(crate) fn plus(self, span: Duration) -> Self {
-        Instant(self.0.saturating_add(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)))
-    }
-
-    /// Returns the time from `self` until `later`, or zero if `later` has passed.
-    pub(crate) fn until(self, later: Instant) -> Duration {
-        Duration::from_nanos(later.0.saturating_sub(self.0))
+        Instant::from_nanos(unix::nanos_since_boot())
     }
 }
 
-/// The delay from which a late wake-up means that the process was stopped. Answers that arrived
-/// meanwhile get the same time to be read.
-pub(crate) const STOPPED: Duration = Duration::from_millis(50);
-
-/// Waits for `work`, but at most `limit`.
+/// Waits for `work`, but at most `duration`.
 ///
-/// If the whole process was stopped, an answer that arrived meanwhile still counts.
-pub(crate) async fn with_timeout<F: Future>(limit: Duration, work: F) -> Option<F::Output> {
-    let end = Instant::now().plus(limit);
+/// If the whole process was stalled, a reply that arrived meanwhile still counts.
+pub(crate) async fn with_timeout<F: Future>(duration: Duration, work: F) -> Option<F::Output> {
+    let end = Instant::now().plus(duration);
     let mut work = pin!(work);
-    match timeout(limit, work.as_mut()).await {
+    match timeout(duration, work.as_mut()).await {
         Ok(output) => Some(output),
-        Err(_) if end.until(Instant::now()) >= STOPPED => timeout(STOPPED, work).await.ok(),
+        Err(_) if end.until(Instant::now()) >= STALL_THRESHOLD => {
+            timeout(STALL_THRESHOLD, work).await.ok()
+        }
         Err(_) => None,
     }
 }

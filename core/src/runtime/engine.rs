@@ -1,7 +1,7 @@
 //! The engine: one background thread per process for fencelock's own work.
 //!
 //! Connections, timers, renewals and background releases run on this thread. Your runtime may
-//! block, end, stand idle or pause its clock without losing a lease.
+//! block, shut down, be idle or pause its clock without losing a lease.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -14,9 +14,9 @@ use tokio::runtime::{Builder, EnterGuard, Handle, Id, Runtime};
 use tokio::task::{JoinHandle, unconstrained};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::runtime::fork::SameProcess;
+use crate::runtime::fork::CachedPid;
 pub use crate::runtime::fork::{PerProcess, id as process_id, report as report_process};
-use crate::runtime::pending;
+use crate::runtime::pending_releases;
 use crate::runtime::unix::blocked;
 pub use crate::runtime::unix::event_loop::EventLoop;
 
@@ -27,8 +27,8 @@ static ENGINE: PerProcess<Engine> = PerProcess::new();
 pub struct Engine {
     /// `None` only while the engine is dropped.
     runtime: Option<Runtime>,
-    /// True for a binding, which closes all clients when the process exits.
-    has_host: bool,
+    /// True if a binding started the engine. A binding closes all clients when the process exits.
+    is_for_binding: bool,
 }
 
 impl Engine {
@@ -59,36 +59,35 @@ impl Engine {
             .map_err(|e| {
                 Error::new(ErrorKind::Internal, "the system can't start a thread").with_source(e)
             })?;
-        Ok(Engine { runtime: Some(runtime), has_host: on_thread_start.is_some() })
+        Ok(Engine { runtime: Some(runtime), is_for_binding: on_thread_start.is_some() })
     }
 
-    /// Runs `work` to its end on the calling thread.
+    /// Runs `work` to completion on the calling thread.
     pub fn block_on<F: Future>(&self, work: F) -> F::Output {
         self.wait(pin!(work), None).expect("the wait has no limit")
     }
 
     /// Runs `work` on the calling thread for at most this long.
     ///
-    /// Returns `None` when the time is over. You can continue the work later, even on another
-    /// thread.
+    /// Returns `None` after the timeout. You can continue the work later, even on another thread.
     pub fn block_on_for<F: Future + ?Sized>(
         &self,
-        limit: Duration,
+        timeout: Duration,
         work: Pin<&mut F>,
     ) -> Option<F::Output> {
-        self.wait(work, Some(limit))
+        self.wait(work, Some(timeout))
     }
 
     fn wait<F: Future + ?Sized>(
         &self,
         work: Pin<&mut F>,
-        limit: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> Option<F::Output> {
-        let _same = SameProcess::begin();
-        let _inside = Entered::blocked(self.runtime());
-        // In async code, a blocking call has the budget of its task. This thread never renews that
-        // budget, so the work must run without one.
-        blocked::wait_for(pin!(unconstrained(work)), limit)
+        let _cached_pid = CachedPid::enter();
+        let _entered = RuntimeGuard::for_blocked_thread(self.runtime());
+        // In async code, a blocking call inherits the cooperative budget of its tokio task. The
+        // blocked thread never resets that budget, so the work must run without one.
+        blocked::wait_for(pin!(unconstrained(work)), timeout)
     }
 
     /// Runs `work` on the engine's thread.
@@ -99,7 +98,7 @@ impl Engine {
         self.runtime().spawn(work)
     }
 
-    /// Begins `work` on the calling thread, so its first request leaves at once.
+    /// Starts `work` on the calling thread, so its first request leaves at once.
     ///
     /// The engine's thread continues the work. Returns `None` if the work is already done.
     pub fn begin<F>(&self, work: F) -> Option<JoinHandle<()>>
@@ -108,22 +107,26 @@ impl Engine {
     {
         let mut work = Box::pin(work);
         let first = {
-            let _inside = Entered::blocked(self.runtime());
+            let _entered = RuntimeGuard::for_blocked_thread(self.runtime());
             // This poll needs no waker, because the engine polls the work again.
             pin!(unconstrained(work.as_mut())).poll(&mut Context::from_waker(Waker::noop()))
         };
         first.is_pending().then(|| self.spawn(work))
     }
 
-    /// Spawns the release of a lease or of a place in the queue.
+    /// Spawns a release or a withdrawal.
     ///
-    /// If the calling thread ends first, it waits for the answer. Otherwise the process would exit
+    /// If the calling thread exits first, it waits for the reply. Otherwise the process would exit
     /// at the end of `main` before the release is done.
-    pub(crate) fn release<F>(&self, work: F) -> JoinHandle<()>
+    pub(crate) fn spawn_release<F>(&self, work: F) -> JoinHandle<()>
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        if self.has_host { self.spawn(work) } else { self.spawn(pending::tracked(work)) }
+        if self.is_for_binding {
+            self.spawn(work)
+        } else {
+            self.spawn(pending_releases::tracked(work))
+        }
     }
 
     /// Runs `work` in the caller's task.
@@ -132,13 +135,13 @@ impl Engine {
     /// caller's runtime.
     pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
         let work = pin!(Some(work));
-        Inside { runtime: self.runtime(), work }.await
+        InRuntime { runtime: self.runtime(), work }.await
     }
 
     /// Runs `work` inside the engine's runtime. For work that doesn't wait; see
     /// [`call`](Engine::call).
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _inside = Entered::new(self.runtime());
+        let _entered = RuntimeGuard::new(self.runtime());
         work()
     }
 
@@ -156,7 +159,7 @@ impl Drop for Engine {
     }
 }
 
-/// The place that polls a call. It also reads the answers to it.
+/// The tokio runtime or the event loop that polls a call. It also reads the replies to that call.
 #[derive(Clone)]
 pub(crate) enum Executor {
     Runtime(Handle),
@@ -166,7 +169,7 @@ pub(crate) enum Executor {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExecutorId {
     Runtime(Id),
-    /// The number of the event loop.
+    /// The id of the event loop.
     Loop(u64),
 }
 
@@ -174,77 +177,82 @@ impl Executor {
     pub(crate) fn id(&self) -> ExecutorId {
         match self {
             Executor::Runtime(runtime) => ExecutorId::Runtime(runtime.id()),
-            Executor::Loop(event_loop) => ExecutorId::Loop(event_loop.number),
+            Executor::Loop(event_loop) => ExecutorId::Loop(event_loop.id),
         }
     }
 }
 
 thread_local! {
-    /// The caller's place, while this thread polls a call inside the engine's runtime.
-    static CALLER: RefCell<Option<Executor>> = const { RefCell::new(None) };
+    /// The caller's executor, while this thread polls a call inside the engine's runtime.
+    static CALLER_EXECUTOR: RefCell<Option<Executor>> = const { RefCell::new(None) };
 }
 
-/// Returns the place of the task that makes the current call.
+/// Returns the executor of the task that makes the current call.
 ///
 /// For the engine's own work and for blocked threads, that is the engine's runtime.
 pub(crate) fn caller_executor() -> Executor {
-    CALLER.with_borrow(Option::clone).unwrap_or_else(|| Executor::Runtime(Handle::current()))
+    CALLER_EXECUTOR
+        .with_borrow(Option::clone)
+        .unwrap_or_else(|| Executor::Runtime(Handle::current()))
 }
 
 /// A guard that keeps the current thread inside the engine's runtime.
-pub(super) struct Entered<'a> {
-    _inside: EnterGuard<'a>,
-    caller_before: Option<Executor>,
+pub(super) struct RuntimeGuard<'a> {
+    _entered: EnterGuard<'a>,
+    previous_caller: Option<Executor>,
 }
 
-impl<'a> Entered<'a> {
+impl<'a> RuntimeGuard<'a> {
     fn new(runtime: &'a Runtime) -> Self {
         let caller = Handle::try_current().ok();
-        let caller_before = match caller.filter(|caller| caller.id() != runtime.handle().id()) {
-            Some(caller) => CALLER.replace(Some(Executor::Runtime(caller))),
-            None => CALLER.with_borrow(Option::clone),
+        let previous_caller = match caller.filter(|caller| caller.id() != runtime.handle().id()) {
+            Some(caller) => CALLER_EXECUTOR.replace(Some(Executor::Runtime(caller))),
+            None => CALLER_EXECUTOR.with_borrow(Option::clone),
         };
-        Entered { _inside: runtime.enter(), caller_before }
+        RuntimeGuard { _entered: runtime.enter(), previous_caller }
     }
 
-    /// Enters the runtime for a blocked thread. The thread's own runtime may need this thread, so
-    /// it can't read for it.
-    fn blocked(runtime: &'a Runtime) -> Self {
-        Entered { _inside: runtime.enter(), caller_before: CALLER.take() }
+    /// Enters the runtime for a blocked thread. The caller's own runtime can't read the replies,
+    /// because it may need the blocked thread to run.
+    fn for_blocked_thread(runtime: &'a Runtime) -> Self {
+        RuntimeGuard { _entered: runtime.enter(), previous_caller: CALLER_EXECUTOR.take() }
     }
 
-    /// Enters the runtime for calls that this place polls.
-    pub(super) fn at(runtime: &'a Runtime, place: Executor) -> Self {
-        Entered { _inside: runtime.enter(), caller_before: CALLER.replace(Some(place)) }
+    /// Enters the runtime for calls that this executor polls.
+    pub(super) fn for_executor(runtime: &'a Runtime, executor: Executor) -> Self {
+        RuntimeGuard {
+            _entered: runtime.enter(),
+            previous_caller: CALLER_EXECUTOR.replace(Some(executor)),
+        }
     }
 }
 
-impl Drop for Entered<'_> {
+impl Drop for RuntimeGuard<'_> {
     fn drop(&mut self) {
-        CALLER.set(self.caller_before.take());
+        CALLER_EXECUTOR.set(self.previous_caller.take());
     }
 }
 
-/// Work that is polled and dropped inside the engine's runtime.
-struct Inside<'a, F> {
+/// A future that is polled and dropped inside the engine's runtime.
+struct InRuntime<'a, F> {
     runtime: &'a Runtime,
     work: Pin<&'a mut Option<F>>,
 }
 
-impl<F: Future> Future for Inside<'_, F> {
+impl<F: Future> Future for InRuntime<'_, F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let _inside = Entered::new(self.runtime);
-        let _same = SameProcess::begin();
+        let _entered = RuntimeGuard::new(self.runtime);
+        let _cached_pid = CachedPid::enter();
         let work = self.work.as_mut().as_pin_mut().expect("work is only dropped at the end");
         work.poll(cx)
     }
 }
 
-impl<F> Drop for Inside<'_, F> {
+impl<F> Drop for InRuntime<'_, F> {
     fn drop(&mut self) {
-        let _inside = Entered::new(self.runtime);
+        let _entered = RuntimeGuard::new(self.runtime);
         self.work.set(None);
     }
 }

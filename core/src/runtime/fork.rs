@@ -11,61 +11,61 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The id of this process if the host reports forks, or 0.
-static REPORTED: AtomicU32 = AtomicU32::new(0);
+static REPORTED_PID: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
-    /// The id of this process during [`SameProcess`], or 0.
-    static KNOWN: Cell<u32> = const { Cell::new(0) };
+    /// The id of this process while this thread has a [`CachedPid`], or 0.
+    static CACHED_PID: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Returns the id of this process.
 pub fn id() -> u32 {
-    // Asking the system takes 0.7 µs, and an acquire and its release need the id 18 times.
-    match REPORTED.load(Ordering::Relaxed) {
-        0 => match KNOWN.get() {
+    // The system call takes 0.7 µs, and an acquire and its release need the id 18 times.
+    match REPORTED_PID.load(Ordering::Relaxed) {
+        0 => match CACHED_PID.get() {
             0 => std::process::id(),
-            known => known,
+            cached => cached,
         },
         reported => reported,
     }
 }
 
-/// Reports a new process. [`id`] then never asks the system.
+/// Stores the id of a new process. [`id`] then makes no system call.
 ///
 /// For a host that calls this in every forked child before any other function.
 pub fn report() {
-    REPORTED.store(std::process::id(), Ordering::Relaxed);
+    REPORTED_PID.store(std::process::id(), Ordering::Relaxed);
 }
 
-/// While this value lives, its thread doesn't fork. [`id`] then asks the system only once.
-pub(crate) struct SameProcess {
-    known_before: u32,
+/// Caches the process id for this thread, which must not fork while this value lives.
+pub(crate) struct CachedPid {
+    previous: u32,
 }
 
-impl SameProcess {
-    pub(crate) fn begin() -> Self {
-        SameProcess { known_before: KNOWN.replace(id()) }
+impl CachedPid {
+    pub(crate) fn enter() -> Self {
+        CachedPid { previous: CACHED_PID.replace(id()) }
     }
 }
 
-impl Drop for SameProcess {
+impl Drop for CachedPid {
     fn drop(&mut self) {
-        KNOWN.set(self.known_before);
+        CACHED_PID.set(self.previous);
     }
 }
 
-/// A value that is the same in every process, such as a table.
+/// A lazily created value like `LazyLock`, but a fork during its creation can't hang the child.
 ///
 /// It is created before it is stored, so no thread ever waits for another one to create it. Two
 /// threads may create it at the same time.
 pub(crate) struct ForkSafeLazy<T> {
-    made: OnceLock<T>,
+    value: OnceLock<T>,
     make: fn() -> T,
 }
 
 impl<T> ForkSafeLazy<T> {
     pub(crate) const fn new(make: fn() -> T) -> Self {
-        ForkSafeLazy { made: OnceLock::new(), make }
+        ForkSafeLazy { value: OnceLock::new(), make }
     }
 }
 
@@ -73,11 +73,11 @@ impl<T> Deref for ForkSafeLazy<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        match self.made.get() {
+        match self.value.get() {
             Some(value) => value,
             None => {
                 let value = (self.make)();
-                self.made.get_or_init(|| value)
+                self.value.get_or_init(|| value)
             }
         }
     }
@@ -93,7 +93,7 @@ struct Slot<T> {
 }
 
 impl<T> PerProcess<T> {
-    /// Creates an empty slot.
+    /// Creates an instance without a value.
     pub const fn new() -> Self {
         PerProcess(OnceLock::new())
     }
@@ -101,12 +101,12 @@ impl<T> PerProcess<T> {
     /// Returns the value of this process, if there is one.
     pub fn existing(&self) -> Option<&T> {
         let pid = id();
-        let mut place = self;
-        while let Some(slot) = place.0.get() {
+        let mut link = self;
+        while let Some(slot) = link.0.get() {
             if slot.pid == pid {
                 return Some(&slot.value);
             }
-            place = &slot.next;
+            link = &slot.next;
         }
         None
     }
@@ -116,19 +116,19 @@ impl<T> PerProcess<T> {
     /// Two threads may both create one. The second value is then dropped.
     pub fn get_or_try_make<E>(&self, make: impl Fn() -> Result<T, E>) -> Result<&T, E> {
         let pid = id();
-        let mut place = self;
+        let mut link = self;
         loop {
-            let slot = match place.0.get() {
+            let slot = match link.0.get() {
                 Some(slot) => slot,
                 None => {
                     let slot = Box::new(Slot { pid, value: make()?, next: Self::new() });
-                    place.0.get_or_init(|| slot)
+                    link.0.get_or_init(|| slot)
                 }
             };
             if slot.pid == pid {
                 return Ok(&slot.value);
             }
-            place = &slot.next;
+            link = &slot.next;
         }
     }
 }

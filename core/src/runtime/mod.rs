@@ -1,8 +1,9 @@
-//! The clock, timers, threads and forks of this process.
+//! The clock, timers, randomness, threads and forks of this process.
 
 pub(crate) mod caller;
 pub(crate) mod clock;
 pub mod engine;
 pub(crate) mod fork;
-mod pending;
+mod pending_releases;
+mod random;
 pub(crate) mod unix;

@@ -17,30 +17,30 @@ use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::unix::make_pipe;
 use crate::token::Token;
 
-const WAKE: &str = "wake-";
+const PIPE_PREFIX: &str = "wake-";
 
-/// This client, until it leaves.
-pub(super) struct Present {
+/// The named pipe of this client, and the task that reads it.
+pub(super) struct ClientPipe {
     id: ClientId,
     events: Arc<dyn EventSink>,
     reader: Mutex<Option<AbortHandle>>,
 }
 
-impl Present {
+impl ClientPipe {
     pub(super) fn new(events: Arc<dyn EventSink>) -> Self {
-        Present { id: ClientId::random(), events, reader: Mutex::new(None) }
+        ClientPipe { id: ClientId::random(), events, reader: Mutex::new(None) }
     }
 
     pub(super) fn id(&self) -> ClientId {
         self.id
     }
 
-    /// Makes sure that this client's pipe exists. Call it before each step that acquires or renews
-    /// a lock.
+    /// Makes sure that this client's pipe exists. Call it before each operation that acquires or
+    /// renews a lock.
     ///
-    /// Cleanup programs remove old files, so each call also makes the pipe look new.
-    pub(super) fn announce(&self, files: &Files) -> io::Result<()> {
-        let file = wake_file(self.id);
+    /// Cleanup programs remove old files, so each call also updates the pipe's timestamps.
+    pub(super) fn ensure_exists(&self, files: &Files) -> io::Result<()> {
+        let file = pipe_name(self.id);
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         let now = Timestamps { last_access: now, last_modification: now };
         match utimensat(files.directory(), &file, &now, AtFlags::SYMLINK_NOFOLLOW) {
@@ -48,23 +48,23 @@ impl Present {
             Err(Errno::NOENT) => make_pipe(files.directory(), &file, PRIVATE_FILE)?,
             Err(error) => return Err(error.into()),
         }
-        // This process also opens the pipe for writing. Otherwise the pipe would end when a writer
-        // closes it.
+        // This process also opens the pipe for writing. Otherwise the reader would see the end of
+        // the file when a writer closes it.
         let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let pipe = openat(files.directory(), &file, flags, Mode::empty())?;
         let pipe = pipe::Receiver::from_file_unchecked(File::from(pipe))?;
-        let reader = tokio::spawn(deliver(pipe, self.events.clone())).abort_handle();
-        self.read_with(Some(reader));
+        let reader = tokio::spawn(read_notifications(pipe, self.events.clone())).abort_handle();
+        self.replace_reader(Some(reader));
         Ok(())
     }
 
     /// Removes the pipe. From now on, other clients treat this one as dead and drop its locks.
-    pub(super) fn leave(&self, directory: &str) {
-        self.read_with(None);
-        let _ = std::fs::remove_file(Path::new(directory).join(wake_file(self.id)));
+    pub(super) fn remove(&self, directory: &str) {
+        self.replace_reader(None);
+        let _ = std::fs::remove_file(Path::new(directory).join(pipe_name(self.id)));
     }
 
-    fn read_with(&self, reader: Option<AbortHandle>) {
+    fn replace_reader(&self, reader: Option<AbortHandle>) {
         let mut current = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(former) = std::mem::replace(&mut *current, reader) {
             former.abort();
@@ -72,19 +72,21 @@ impl Present {
     }
 }
 
-/// Returns false if the client's process has ended, and true in doubt.
+/// Returns false if the client's process has ended, and true if that is uncertain.
 ///
 /// A forked child keeps the pipe open, so the locks of its dead parent last until their ttl.
 pub(super) fn is_alive(files: &Files, id: ClientId) -> bool {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let pipe = openat(files.directory(), wake_file(id), flags, Mode::empty());
+    let pipe = openat(files.directory(), pipe_name(id), flags, Mode::empty());
     !matches!(pipe, Err(Errno::NXIO | Errno::NOENT))
 }
 
 /// Removes the pipes of dead clients.
-pub(super) fn sweep(files: &Files) -> io::Result<()> {
+pub(super) fn remove_dead_pipes(files: &Files) -> io::Result<()> {
     for name in files.all()? {
-        let Some(id) = name.strip_prefix(WAKE).and_then(|id| id.parse().ok()) else { continue };
+        let Some(id) = name.strip_prefix(PIPE_PREFIX).and_then(|id| id.parse().ok()) else {
+            continue;
+        };
         if !is_alive(files, id) {
             files.remove(&name)?;
         }
@@ -92,31 +94,31 @@ pub(super) fn sweep(files: &Files) -> io::Result<()> {
     Ok(())
 }
 
-fn wake_file(id: ClientId) -> String {
-    format!("{WAKE}{id}")
+fn pipe_name(id: ClientId) -> String {
+    format!("{PIPE_PREFIX}{id}")
 }
 
-pub(super) fn granted(owner: OwnerId, token: Token) -> String {
+pub(super) fn grant_notification(owner: OwnerId, token: Token) -> String {
     format!("{owner} {token}\n")
 }
 
-pub(super) fn revoked(owner: OwnerId) -> String {
+pub(super) fn revocation_notification(owner: OwnerId) -> String {
     format!("{owner} lost\n")
 }
 
-/// Sends a notice to a client. If that fails, the client finds out at its next look.
-pub(super) fn tell(files: &Files, id: ClientId, notice: &str) {
+/// Sends a notification to a client. If that fails, the client finds out at its next poll.
+pub(super) fn notify(files: &Files, id: ClientId, notification: &str) {
     // Opened for reading too. Otherwise a SIGPIPE would end this process if the reader dies right
     // now.
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    // The notice is short, so the pipe takes all of it or nothing.
-    if let Ok(pipe) = openat(files.directory(), wake_file(id), flags, Mode::empty()) {
-        let _ = File::from(pipe).write_all(notice.as_bytes());
+    // The notification is short, so the pipe takes all of it or nothing.
+    if let Ok(pipe) = openat(files.directory(), pipe_name(id), flags, Mode::empty()) {
+        let _ = File::from(pipe).write_all(notification.as_bytes());
     }
 }
 
-/// Reads the notices that other clients send to this one.
-async fn deliver(pipe: pipe::Receiver, events: Arc<dyn EventSink>) {
+/// Reads the notifications that other clients send to this one.
+async fn read_notifications(pipe: pipe::Receiver, events: Arc<dyn EventSink>) {
     let mut buffer = [0; 4096];
     let mut pending = Vec::new();
     loop {
@@ -132,17 +134,17 @@ async fn deliver(pipe: pipe::Receiver, events: Arc<dyn EventSink>) {
         pending.extend_from_slice(&buffer[..count]);
         while let Some(end) = pending.iter().position(|&byte| byte == b'\n') {
             let line: Vec<u8> = pending.drain(..=end).collect();
-            deliver_line(&String::from_utf8_lossy(&line[..end]), &*events);
+            dispatch_notification(&String::from_utf8_lossy(&line[..end]), &*events);
         }
     }
 }
 
-fn deliver_line(line: &str, events: &dyn EventSink) {
-    let Some((owner, what)) = line.split_once(' ') else { return };
+fn dispatch_notification(line: &str, events: &dyn EventSink) {
+    let Some((owner, event)) = line.split_once(' ') else { return };
     let Ok(owner) = owner.parse() else { return };
-    match what.parse() {
+    match event.parse() {
         Ok(token) => events.granted(owner, token),
-        Err(_) if what == "lost" => events.revoked(owner),
+        Err(_) if event == "lost" => events.revoked(owner),
         Err(_) => {}
     }
 }

@@ -1,4 +1,4 @@
-//! The directory: checked, opened, and used by one client at a time.
+//! Opens the lock directory, checks its permissions, and locks it for one client at a time.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -17,12 +17,14 @@ use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
-const DRAFT: &str = "draft";
+/// A long line is written to this file first, which is then renamed.
+const TEMP_FILE: &str = "draft";
 /// The largest write that is atomic, even if the process is killed in the middle.
-const PAGE: usize = 4096;
+const MAX_ATOMIC_WRITE: usize = 4096;
 pub(super) const PRIVATE_FILE: Mode = Mode::RUSR.union(Mode::WUSR);
-/// The pause between two attempts to lock the directory. Other clients hold it for one step only.
-const PAUSE: Duration = Duration::from_millis(1);
+/// The delay between two attempts to lock the directory. Other clients hold it for one operation
+/// only.
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// A directory of locks.
 pub(super) struct Directory {
@@ -44,23 +46,24 @@ impl Directory {
         &self.path
     }
 
-    /// Locks the directory and runs one step. Cancel-safe: the step runs to its end or not at all.
+    /// Locks the directory and runs one operation. Cancel-safe: the operation runs to its end or
+    /// not at all.
     ///
     /// The future holds no lock while it waits, because its caller may stop polling it.
     ///
-    /// A child that is forked during a step holds the lock too, but only until the parent's step
-    /// ends.
-    pub(super) async fn exclusively<T>(
+    /// A child that is forked during a operation holds the lock too, but only until the parent's
+    /// operation ends.
+    pub(super) async fn with_lock<T>(
         &self,
-        step: impl FnOnce(&Files) -> io::Result<T>,
+        operation: impl FnOnce(&Files) -> io::Result<T>,
     ) -> Result<T> {
         loop {
             {
                 let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
                 match flock(&files.0, FlockOperation::NonBlockingLockExclusive) {
-                    Ok(()) if files.are_there() => {
-                        let _unlock = Unlock(&files.0);
-                        return step(&files).map_err(|error| self.fault(error));
+                    Ok(()) if files.directory_exists() => {
+                        let _unlock = UnlockGuard(&files.0);
+                        return operation(&files).map_err(|error| self.to_error(error));
                     }
                     Ok(()) => {
                         // The directory was removed. Other clients lock the new one at the same
@@ -69,10 +72,10 @@ impl Directory {
                         continue;
                     }
                     Err(Errno::AGAIN) => {}
-                    Err(error) => return Err(self.fault(error.into())),
+                    Err(error) => return Err(self.to_error(error.into())),
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(LOCK_RETRY_DELAY).await;
         }
     }
 }
@@ -80,13 +83,13 @@ impl Directory {
 impl Files {
     fn open(path: &str) -> Result<Self> {
         open_checked(path).map(Files).map_err(|error| {
-            let why = match error {
-                Errno::LOOP | Errno::NOTDIR => "is a symbolic link or no directory",
+            let reason = match error {
+                Errno::LOOP | Errno::NOTDIR => "is a symbolic link or not a directory",
                 Errno::PERM => "belongs to another user, or others may write to it",
                 _ => "cannot be used",
             };
             let text = format!(
-                "the lock directory {path} {why}; it must be a directory of this user with mode 0700"
+                "the lock directory {path} {reason}; it must be a directory of this user with mode 0700"
             );
             let error = io::Error::from(error);
             match error.kind() {
@@ -98,7 +101,7 @@ impl Files {
         })
     }
 
-    fn are_there(&self) -> bool {
+    fn directory_exists(&self) -> bool {
         fstat(&self.0).is_ok_and(|stat| stat.st_nlink > 0)
     }
 
@@ -127,13 +130,13 @@ impl Files {
         let mut text = line.to_owned();
         text.push('\n');
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        if text.len() > PAGE {
-            let fd = openat(&self.0, DRAFT, flags | OFlags::TRUNC, PRIVATE_FILE)?;
+        if text.len() > MAX_ATOMIC_WRITE {
+            let fd = openat(&self.0, TEMP_FILE, flags | OFlags::TRUNC, PRIVATE_FILE)?;
             File::from(fd).write_all(text.as_bytes())?;
-            return Ok(renameat(&self.0, DRAFT, &self.0, file)?);
+            return Ok(renameat(&self.0, TEMP_FILE, &self.0, file)?);
         }
-        // Written in place, because some file systems wait for the disk after a rename. The rest of
-        // a longer old line can stay: `read` stops at the first line break.
+        // Written in place, because some file systems wait for the disk after a rename. The
+        // remainder of a longer old line can stay: `read` stops at the first line break.
         let fd = openat(&self.0, file, flags, PRIVATE_FILE)?;
         File::from(fd).write_all(text.as_bytes())
     }
@@ -146,7 +149,7 @@ impl Files {
     }
 
     /// Returns the files that contain a lock's state.
-    pub(super) fn of_names(&self) -> io::Result<Vec<String>> {
+    pub(super) fn lock_files(&self) -> io::Result<Vec<String>> {
         let is_hash = |name: &str| name.len() == 32 && name.bytes().all(|b| b.is_ascii_hexdigit());
         Ok(self.all()?.into_iter().filter(|name| is_hash(name)).collect())
     }
@@ -163,10 +166,10 @@ impl Files {
     }
 }
 
-/// Opens the directory. It must be no link, belong to this user and be closed to other users. The
-/// administrator is responsible for the folders above it.
+/// Opens the directory. It must not be a link. It must belong to this user and be closed to other
+/// users. The administrator is responsible for the folders above it.
 fn open_checked(path: &str) -> rustix::io::Result<OwnedFd> {
-    make(Path::new(path))?;
+    create_directory(Path::new(path))?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let handle = open(path, flags, Mode::empty())?;
     let stat = fstat(&handle)?;
@@ -177,7 +180,7 @@ fn open_checked(path: &str) -> rustix::io::Result<OwnedFd> {
     if is_private { Ok(handle) } else { Err(Errno::PERM) }
 }
 
-fn make(path: &Path) -> rustix::io::Result<()> {
+fn create_directory(path: &Path) -> rustix::io::Result<()> {
     match mkdirat(rustix::fs::CWD, path, Mode::RWXU) {
         Ok(()) | Err(Errno::EXIST) => Ok(()),
         Err(Errno::NOENT) => {
@@ -195,9 +198,9 @@ fn make(path: &Path) -> rustix::io::Result<()> {
     }
 }
 
-struct Unlock<'a>(&'a OwnedFd);
+struct UnlockGuard<'a>(&'a OwnedFd);
 
-impl Drop for Unlock<'_> {
+impl Drop for UnlockGuard<'_> {
     fn drop(&mut self) {
         let _ = flock(self.0, FlockOperation::Unlock);
     }

@@ -3,11 +3,11 @@
 //! | file | content |
 //! |---|---|
 //! | `token` | the last token of all names |
-//! | `wake-<id>` | a named pipe through which one client gets notices |
+//! | `wake-<id>` | a named pipe through which one client gets notifications |
 //! | `<hash>` | the state of one name, in the layout of [`text`] |
 //!
-//! Each step locks the directory (flock), reads the file of a name and changes its
-//! [`table`](super::table) entry. Then it writes the file back.
+//! Each operation locks the directory (flock), reads the file of a name and changes its
+//! [`LockRecord`]. Then it writes the file back.
 //!
 //! When a process dies for any reason, the pipes of its clients lose their reader. That ends the
 //! locks of these clients.
@@ -24,10 +24,10 @@ use std::time::Duration;
 use hmac_sha256::Hash;
 use percent_encoding::percent_decode_str;
 
-use self::client::Present;
+use self::client::ClientPipe;
 use self::directory::{Directory, Files};
 use self::stamp::{BootClock, Stamp};
-use self::text::Kept;
+use self::text::FileContent;
 use super::{Backend, ReplyFuture};
 use crate::backend::EventSink;
 use crate::config::url::BackendUrl;
@@ -48,78 +48,83 @@ mod directory;
 mod stamp;
 mod text;
 
-const TOKEN: &str = "token";
+const TOKEN_FILE: &str = "token";
 
 /// A client of one directory.
 pub(super) struct FileLocks {
-    shared: Arc<Shared>,
+    inner: Arc<FileLocksInner>,
 }
 
-struct Shared {
+struct FileLocksInner {
     directory: Directory,
-    me: Present,
+    pipe: ClientPipe,
     clock: BootClock,
 }
 
 impl FileLocks {
-    pub(super) async fn open(target: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
-        let directory = Directory::open(&path_of(target)?)?;
-        let shared =
-            Arc::new(Shared { directory, me: Present::new(events), clock: BootClock::find() });
-        let locks = FileLocks { shared };
-        locks.run(|step| client::sweep(step.files)).await?;
+    pub(super) async fn open(url: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
+        let directory = Directory::open(&directory_of(url)?)?;
+        let inner = Arc::new(FileLocksInner {
+            directory,
+            pipe: ClientPipe::new(events),
+            clock: BootClock::detect(),
+        });
+        let locks = FileLocks { inner };
+        locks.run(|locked| client::remove_dead_pipes(locked.files)).await?;
         Ok(locks)
     }
 
-    /// A cancelled step never runs later, so a release needn't leave a mark for late requests.
-    fn end(
+    /// Releases or withdraws. A cancelled operation never runs later, so it needs no tombstone.
+    fn release_owner(
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
-        rest: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
-        self.run(move |step| {
-            step.at(&waiter.name, |entry, around| entry.release(waiter.owner, token, rest, around))
+        self.run(move |locked| {
+            locked.update(&waiter.name, |record, env| {
+                record.release(waiter.owner, token, cooldown, env)
+            })
         })
     }
 
-    fn run<T, F>(&self, step: F) -> ReplyFuture<T>
+    fn run<T, F>(&self, operation: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
-        F: FnOnce(&mut Step<'_>) -> io::Result<T> + Send + 'static,
+        F: FnOnce(&mut LockedDirectory<'_>) -> io::Result<T> + Send + 'static,
     {
-        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         Box::pin(async move {
-            let Shared { directory, me, clock } = &*shared;
+            let FileLocksInner { directory, pipe, clock } = &*inner;
             directory
-                .exclusively(|files| {
-                    me.announce(files)?;
-                    step(&mut Step { files, me, clock: *clock })
+                .with_lock(|files| {
+                    pipe.ensure_exists(files)?;
+                    operation(&mut LockedDirectory { files, pipe, clock: *clock })
                 })
                 .await
         })
     }
 }
 
-impl Drop for Shared {
+impl Drop for FileLocksInner {
     fn drop(&mut self) {
-        self.me.leave(self.directory.path());
+        self.pipe.remove(self.directory.path());
     }
 }
 
-fn path_of(target: &BackendUrl) -> Result<String> {
-    let refused = |why: &str| {
-        Error::invalid(format!("the file URL {why}; it has the form file:///absolute/directory"))
+fn directory_of(url: &BackendUrl) -> Result<String> {
+    let invalid = |reason: &str| {
+        Error::invalid(format!("the file URL {reason}; it has the form file:///absolute/directory"))
     };
-    let path = target.after_scheme().strip_prefix("//").filter(|path| path.starts_with('/'));
-    let path = path.ok_or_else(|| refused("names a host, or no absolute directory"))?;
+    let path = url.after_scheme().strip_prefix("//").filter(|path| path.starts_with('/'));
+    let path = path.ok_or_else(|| invalid("names a host, or its path isn't absolute"))?;
     if path.contains(['?', '#']) {
-        return Err(refused("has options of its own"));
+        return Err(invalid("has options of its own"));
     }
-    // A line break at the end comes from reading the URL from a file. It is no part of the path.
+    // A line break at the end comes from reading the URL from a file. It isn't part of the path.
     let path = percent_decode_str(path.trim_ascii_end());
-    let path = path.decode_utf8().map_err(|_| refused("is not UTF-8"))?;
+    let path = path.decode_utf8().map_err(|_| invalid("is not UTF-8"))?;
     // The path must not end with a slash, or the system would follow a symbolic link there. `..`
     // removes the element before it, as in every URL.
     let mut directory = PathBuf::new();
@@ -129,15 +134,15 @@ fn path_of(target: &BackendUrl) -> Result<String> {
             component => directory.push(component),
         }
     }
-    directory.into_os_string().into_string().map_err(|_| refused("is not UTF-8"))
+    directory.into_os_string().into_string().map_err(|_| invalid("is not UTF-8"))
 }
 
 impl Backend for FileLocks {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
-        self.run(move |step| {
-            let me = Owner::new(&waiter, step.me.id());
-            step.at(&waiter.name, |entry, around| entry.acquire(me, mode, around))
+        self.run(move |locked| {
+            let owner = Owner::new(&waiter, locked.pipe.id());
+            locked.update(&waiter.name, |record, env| record.acquire(owner, mode, env))
         })
     }
 
@@ -147,7 +152,7 @@ impl Backend for FileLocks {
         token: Option<Token>,
         _tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        self.end(waiter, token, Duration::ZERO)
+        self.release_owner(waiter, token, Duration::ZERO)
     }
 
     fn release_after(
@@ -155,17 +160,18 @@ impl Backend for FileLocks {
         waiter: &Arc<LockRequest>,
         token: Token,
         _tombstone: bool,
-        left: Duration,
+        cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        self.end(waiter, Some(token), left)
+        self.release_owner(waiter, Some(token), cooldown)
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let shared = self.shared.clone();
-        self.run(move |step| {
+        let inner = self.inner.clone();
+        self.run(move |locked| {
             let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
-                step.at(&waiter.name, |entry, around| entry.renew(waiter.owner, *ttl, around))
-                    .map_err(|error| shared.directory.fault(error))
+                locked
+                    .update(&waiter.name, |record, env| record.renew(waiter.owner, *ttl, env))
+                    .map_err(|error| inner.directory.to_error(error))
             });
             Ok(renewed.collect())
         })
@@ -173,17 +179,17 @@ impl Backend for FileLocks {
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
-        self.run(move |step| step.at(&name, |entry, around| entry.info(&name, around)))
+        self.run(move |locked| locked.update(&name, |record, env| record.info(&name, env)))
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        self.run(|step| {
+        self.run(|locked| {
             let mut infos = BTreeMap::new();
-            for file in step.files.of_names()? {
-                // Other files in the directory are no locks.
-                let Ok(Some((name, _))) = step.read(&file, step.clock.now()) else { continue };
+            for file in locked.files.lock_files()? {
+                // Other files in the directory aren't locks.
+                let Ok(Some((name, _))) = locked.read(&file, locked.clock.now()) else { continue };
                 let Ok(name) = Name::new(&name) else { continue };
-                let info = step.at(&name, |entry, around| entry.info(&name, around))?;
+                let info = locked.update(&name, |record, env| record.info(&name, env))?;
                 if info.is_in_use() {
                     infos.insert(info.name.clone(), info);
                 }
@@ -194,7 +200,7 @@ impl Backend for FileLocks {
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let name = name.clone();
-        self.run(move |step| step.at(&name, |entry, around| entry.force_release(around)))
+        self.run(move |locked| locked.update(&name, |record, env| record.force_release(env)))
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
@@ -203,58 +209,59 @@ impl Backend for FileLocks {
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        self.shared.me.leave(self.shared.directory.path());
+        self.inner.pipe.remove(self.inner.directory.path());
         Box::pin(async { Ok(()) })
     }
 }
 
-/// One step of this client while it has the directory locked.
-struct Step<'a> {
+/// Access to the records of all names, while this client has the directory locked.
+struct LockedDirectory<'a> {
     files: &'a Files,
-    me: &'a Present,
+    pipe: &'a ClientPipe,
     clock: BootClock,
 }
 
-impl Step<'_> {
-    fn at<T>(
+impl LockedDirectory<'_> {
+    /// Reads the record of a name, runs one operation on it, and writes it back.
+    fn update<T>(
         &mut self,
         name: &Name,
-        step: impl FnOnce(&mut LockRecord, &mut Around<'_>) -> T,
+        operation: impl FnOnce(&mut LockRecord, &mut FileEnv<'_>) -> T,
     ) -> io::Result<T> {
         let files = self.files;
-        let file = file_of(name);
+        let file = file_name_of(name);
         let now = self.clock.now();
         let before = self.read(&file, now)?;
         let existed = before.is_some();
-        let mut entry = match before {
-            Some((kept, entry)) if kept == name.as_str() => entry,
+        let mut record = match before {
+            Some((stored_name, record)) if stored_name == name.as_str() => record,
             Some(_) => return Err(io::Error::other("two names share one hash")),
             None => LockRecord::default(),
         };
-        let last_token = files.read(TOKEN)?.and_then(|text| text.parse().ok());
-        let mut around = Around {
+        let last_token = files.read(TOKEN_FILE)?.and_then(|text| text.parse().ok());
+        let mut env = FileEnv {
             files,
             now: now.uptime,
             last_token: last_token.unwrap_or(0),
-            minted: false,
-            notices: Vec::new(),
+            has_new_token: false,
+            notifications: Vec::new(),
         };
-        let result = step(&mut entry, &mut around);
-        let Around { minted, last_token, notices, .. } = around;
+        let result = operation(&mut record, &mut env);
+        let FileEnv { has_new_token, last_token, notifications, .. } = env;
         // The token is written first. If the process dies in between, a token is skipped but never
         // given twice.
-        if minted {
-            files.write(TOKEN, &last_token.to_string())?;
+        if has_new_token {
+            files.write(TOKEN_FILE, &last_token.to_string())?;
         }
-        if entry.is_empty() {
+        if record.is_empty() {
             if existed {
                 files.remove(&file)?;
             }
         } else {
-            files.write(&file, &text::write(name.as_str(), &entry, now))?;
+            files.write(&file, &text::write(name.as_str(), &record, now))?;
         }
-        for (client, notice) in notices {
-            client::tell(files, client, &notice);
+        for (client, notification) in notifications {
+            client::notify(files, client, &notification);
         }
         Ok(result)
     }
@@ -262,35 +269,35 @@ impl Step<'_> {
     fn read(&self, file: &str, now: Stamp) -> io::Result<Option<(String, LockRecord)>> {
         match self.files.read(file)?.map(|line| text::read(&line, now)) {
             None => Ok(None),
-            Some(Kept::Entry(name, entry)) => Ok(Some((name, entry))),
-            Some(Kept::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
-            Some(Kept::Lost) => Err(io::ErrorKind::InvalidData.into()),
+            Some(FileContent::Record(name, record)) => Ok(Some((name, record))),
+            Some(FileContent::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
+            Some(FileContent::Invalid) => Err(io::ErrorKind::InvalidData.into()),
         }
     }
 }
 
 /// Returns the file name: 128 bits of the name's SHA-256. Any lock name gives a valid file name.
-fn file_of(name: &Name) -> String {
+fn file_name_of(name: &Name) -> String {
     let hash = Hash::hash(name.as_str().as_bytes());
     hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
-struct Around<'a> {
+struct FileEnv<'a> {
     files: &'a Files,
     now: Instant,
     last_token: u64,
-    minted: bool,
-    notices: Vec<(ClientId, String)>,
+    has_new_token: bool,
+    notifications: Vec<(ClientId, String)>,
 }
 
-impl TableEnv for Around<'_> {
+impl TableEnv for FileEnv<'_> {
     fn now(&self) -> Instant {
         self.now
     }
 
     fn next_token(&mut self) -> Token {
         self.last_token = self.min_token();
-        self.minted = true;
+        self.has_new_token = true;
         Token::at_least(self.last_token)
     }
 
@@ -303,17 +310,17 @@ impl TableEnv for Around<'_> {
     }
 
     fn granted(&mut self, to: &Owner, token: Token) {
-        self.notices.push((to.client, client::granted(to.id, token)));
+        self.notifications.push((to.client, client::grant_notification(to.id, token)));
     }
 
     fn revoked(&mut self, from: &Owner) {
-        self.notices.push((from.client, client::revoked(from.id)));
+        self.notifications.push((from.client, client::revocation_notification(from.id)));
     }
 }
 
 impl Directory {
     /// Converts an I/O error into the error that the caller of the lock gets.
-    fn fault(&self, error: io::Error) -> Error {
+    fn to_error(&self, error: io::Error) -> Error {
         let path = self.path();
         match error.kind() {
             io::ErrorKind::Unsupported => Error::new(
@@ -335,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g1_every_spelling_of_a_directory_is_the_same_one() {
+    fn g1_all_spellings_of_a_path_name_the_same_directory() {
         for url in [
             "file:///a/b c",
             "file:///a/b%20c",
@@ -343,8 +350,8 @@ mod tests {
             "file:///../a/./x/../b%20c/.",
             "FILE:///a/b%20c\n",
         ] {
-            let (target, _) = BackendUrl::parse(url).unwrap();
-            assert_eq!(path_of(&target).unwrap(), "/a/b c", "{url:?}");
+            let (parsed, _) = BackendUrl::parse(url).unwrap();
+            assert_eq!(directory_of(&parsed).unwrap(), "/a/b c", "{url:?}");
         }
     }
 }

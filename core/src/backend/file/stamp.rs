@@ -1,16 +1,16 @@
 //! The clock of the files. It ignores time namespaces, and carries `min_hold` over a reboot.
 //!
-//! Files keep times since boot, which mean nothing after the next boot. Leases and waiters end with
-//! their processes, but a released lease stays until its `min_hold` is over. So its file has a
-//! stamp, and the calendar time tells how much time has passed since a stamp of another boot.
+//! Files store times since boot, which mean nothing after the next boot. Leases and waiters end
+//! with their processes, but a released lease stays until its `min_hold` is over. So its file has a
+//! [`Stamp`]. After a reboot, the wall clock tells how much time has passed since that stamp.
 
-use std::fs::{read_link, read_to_string};
 use std::time::Duration;
 
 use hmac_sha256::Hash;
 
 use crate::protocol::table::LockRecord;
 use crate::runtime::clock::{Instant, unix_micros};
+use crate::runtime::unix::{boot_id, time_namespace_offsets};
 
 /// Identifies a boot. Zero stands for an unknown one.
 type BootId = u64;
@@ -24,17 +24,11 @@ pub(super) struct BootClock {
 }
 
 impl BootClock {
-    /// Finds the clock. Only Linux has boot ids and time namespaces.
-    pub(super) fn find() -> Self {
-        let read = |path| read_to_string(path).unwrap_or_default();
-        let namespace = |name| read_link(format!("/proc/self/ns/{name}")).ok();
-        // The offsets describe the namespace of this process's children, which may be another one.
-        let is_own = namespace("time") == namespace("time_for_children");
-        let offsets = if is_own { read("/proc/self/timens_offsets") } else { String::new() };
-        BootClock::parse(&read("/proc/sys/kernel/random/boot_id"), &offsets)
+    pub(super) fn detect() -> Self {
+        BootClock::parse(&boot_id(), &time_namespace_offsets())
     }
 
-    /// Reads the kernel's texts; see time_namespaces(7).
+    /// Parses the boot id and the clock offsets that the kernel reports; see time_namespaces(7).
     fn parse(boot_id: &str, offsets: &str) -> Self {
         let hash = Hash::hash(boot_id.as_bytes());
         let boot = hash.first_chunk().filter(|_| !boot_id.is_empty());
@@ -57,7 +51,7 @@ impl BootClock {
     }
 }
 
-/// One moment, as a time since boot and as a calendar time.
+/// One moment, as a time since boot and as a wall-clock time.
 #[derive(Clone, Copy)]
 pub(super) struct Stamp {
     pub(super) boot: BootId,
@@ -67,14 +61,15 @@ pub(super) struct Stamp {
 
 impl Stamp {
     /// Converts the times of released leases from the clock of `written` to this stamp's clock.
-    pub(super) fn convert(self, entry: &mut LockRecord, written: Stamp) {
+    pub(super) fn convert(self, record: &mut LockRecord, written: Stamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
             return;
         }
-        // If the calendar was set back, no time has passed. So the remaining time never grows.
+        // If the wall clock was set back, assume that no time has passed. So the remaining time
+        // never grows.
         let passed = Duration::from_micros(self.unix_micros.saturating_sub(written.unix_micros));
         let old_now = written.uptime.plus(passed);
-        for holder in entry.holders.iter_mut().filter(|holder| holder.rests()) {
+        for holder in record.holders.iter_mut().filter(|holder| holder.is_in_cooldown()) {
             let age = old_now.as_nanos().saturating_sub(holder.since.as_nanos());
             holder.since = Instant::from_nanos(self.uptime.as_nanos().saturating_sub(age));
             holder.until = self.uptime.plus(old_now.until(holder.until));
@@ -84,7 +79,7 @@ impl Stamp {
 
 #[cfg(test)]
 mod tests {
-    use super::super::text::{self, Kept};
+    use super::super::text::{self, FileContent};
     use super::*;
     use crate::protocol::owner::{ClientId, OwnerId};
 
@@ -95,8 +90,10 @@ mod tests {
     }
 
     fn read(line: &str, now: Stamp) -> LockRecord {
-        let Kept::Entry(_, entry) = text::read(line, now) else { panic!("rejected: {line}") };
-        entry
+        let FileContent::Record(_, record) = text::read(line, now) else {
+            panic!("rejected: {line}")
+        };
+        record
     }
 
     /// Returns a line without a stamp. Its lease lasts from an uptime of 1,000 s until 1,060 s.
@@ -105,7 +102,7 @@ mod tests {
         format!("fencelock 1 a 7 {} {} {owner} {client} {ttl} 1 m", 1_000 * SECOND, 1_060 * SECOND)
     }
 
-    /// Returns the file of that lease, released at once at the calendar time 5,000 s.
+    /// Returns the file of that lease, released at once at the wall-clock time 5,000 s.
     fn released(boot: BootId) -> String {
         let now = stamp(boot, 1_000, 5_000);
         text::write("a", &read(&line(0), now), now)
@@ -145,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn g1_the_calendar_does_not_change_min_hold_within_one_boot() {
+    fn g1_the_wall_clock_does_not_change_min_hold_within_one_boot() {
         for unix in [10, 9_000] {
             assert_eq!(seconds_left(&released(1), stamp(1, 1_010, unix)), 50);
         }
     }
 
     #[test]
-    fn g1_the_calendar_never_ends_a_held_lease() {
+    fn g1_the_wall_clock_never_ends_a_held_lease() {
         let line = format!("{} 0/{}/0", line(60 * SECOND), 1_000 * SECOND);
         assert_eq!(seconds_left(&line, stamp(0, 1_010, 9_000)), 50);
     }

@@ -3,7 +3,8 @@
 //! The line begins with `fencelock 1 <name>`. Eight fields follow for each holder and each
 //! waiter: token (0 for a waiter), since, until, owner id, client id, ttl, limit, metadata.
 //!
-//! A line with a released lease ends with a [`Stamp`]: `<boot id>/<uptime>/<microseconds since 1970>`.
+//! A line with a released lease ends with a [`Stamp`]:
+//! `<boot id>/<uptime>/<microseconds since 1970>`.
 //!
 //! Other times are in nanoseconds. Spaces, percent signs and control characters in the name and
 //! metadata are percent-encoded.
@@ -18,48 +19,51 @@ use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 /// The version of the layout. A file with a newer one is rejected, not misread.
-const LAYOUT: &str = "1";
-const FIELDS: usize = 8;
-const NOT_PLAIN: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+const LAYOUT_VERSION: &str = "1";
+const FIELDS_PER_OWNER: usize = 8;
+const ESCAPED_BYTES: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
-pub(super) enum Kept {
-    Entry(String, LockRecord),
+/// The result of parsing a file.
+pub(super) enum FileContent {
+    /// The name of the lock, and its record.
+    Record(String, LockRecord),
     NewerLayout,
-    Lost,
+    Invalid,
 }
 
-pub(super) fn write(name: &str, entry: &LockRecord, now: Stamp) -> String {
-    let holders = entry.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
-    let queue = entry.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
-    let mut line = format!("fencelock {LAYOUT} {}", utf8_percent_encode(name, NOT_PLAIN));
+pub(super) fn write(name: &str, record: &LockRecord, now: Stamp) -> String {
+    let holders = record.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
+    let queue = record.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
+    let mut line =
+        format!("fencelock {LAYOUT_VERSION} {}", utf8_percent_encode(name, ESCAPED_BYTES));
     for (Owner { id, client, ttl, limit, metadata }, token, since, until) in holders.chain(queue) {
         let (since, until, ttl) = (since.as_nanos(), until.as_nanos(), ttl.as_nanos());
         let metadata = metadata.to_string();
-        let metadata = utf8_percent_encode(&metadata, NOT_PLAIN);
+        let metadata = utf8_percent_encode(&metadata, ESCAPED_BYTES);
         line += &format!(" {token} {since} {until} {id} {client} {ttl} {limit} {metadata}");
     }
-    if entry.holders.iter().any(Holder::rests) {
+    if record.holders.iter().any(Holder::is_in_cooldown) {
         line += &format!(" {}/{}/{}", now.boot, now.uptime.as_nanos(), now.unix_micros);
     }
     line
 }
 
 /// Parses a line. The times of the result belong to the clock of `now`.
-pub(super) fn read(line: &str, now: Stamp) -> Kept {
+pub(super) fn read(line: &str, now: Stamp) -> FileContent {
     let fields: Vec<&str> = line.split(' ').collect();
     match fields.as_slice() {
-        ["fencelock", LAYOUT, name, rest @ ..] => {
-            let read = || Some((plain(name)?, entry(rest, now)?));
-            read().map_or(Kept::Lost, |(name, entry)| Kept::Entry(name, entry))
+        ["fencelock", LAYOUT_VERSION, name, rest @ ..] => {
+            let read = || Some((unescape(name)?, parse_record(rest, now)?));
+            read().map_or(FileContent::Invalid, |(name, record)| FileContent::Record(name, record))
         }
-        ["fencelock", layout, ..] if layout.parse::<u32>().is_ok() => Kept::NewerLayout,
-        _ => Kept::Lost,
+        ["fencelock", layout, ..] if layout.parse::<u32>().is_ok() => FileContent::NewerLayout,
+        _ => FileContent::Invalid,
     }
 }
 
-fn entry(fields: &[&str], now: Stamp) -> Option<LockRecord> {
-    let mut entry = LockRecord::default();
-    let mut owners = fields.chunks_exact(FIELDS);
+fn parse_record(fields: &[&str], now: Stamp) -> Option<LockRecord> {
+    let mut record = LockRecord::default();
+    let mut owners = fields.chunks_exact(FIELDS_PER_OWNER);
     for fields in &mut owners {
         let [token, since, until, id, client, ttl, limit, metadata] = fields else { return None };
         let owner = Owner {
@@ -67,34 +71,34 @@ fn entry(fields: &[&str], now: Stamp) -> Option<LockRecord> {
             client: client.parse().ok()?,
             ttl: Duration::from_nanos(ttl.parse().ok()?),
             limit: limit.parse().ok()?,
-            metadata: plain(metadata)?.as_str().into(),
+            metadata: unescape(metadata)?.as_str().into(),
         };
         let since = Instant::from_nanos(since.parse().ok()?);
         let until = Instant::from_nanos(until.parse().ok()?);
         match Token::new(token.parse().ok()?) {
-            Some(token) => entry.holders.push(Holder { owner, token, since, until }),
-            None => entry.queue.push_back(QueueEntry { owner, since, alive_until: until }),
+            Some(token) => record.holders.push(Holder { owner, token, since, until }),
+            None => record.queue.push_back(QueueEntry { owner, since, alive_until: until }),
         }
     }
     let written = match owners.remainder() {
-        [field] => stamp(field)?,
+        [field] => parse_stamp(field)?,
         // A line without a stamp was written no earlier than its last grant.
         [] => {
-            let grants = entry.holders.iter().map(|holder| holder.since);
+            let grants = record.holders.iter().map(|holder| holder.since);
             Stamp { uptime: grants.fold(now.uptime, Instant::max), ..now }
         }
         _ => return None,
     };
-    now.convert(&mut entry, written);
-    Some(entry)
+    now.convert(&mut record, written);
+    Some(record)
 }
 
-fn stamp(field: &str) -> Option<Stamp> {
+fn parse_stamp(field: &str) -> Option<Stamp> {
     let mut numbers = field.splitn(3, '/');
     let mut next = || numbers.next()?.parse().ok();
     Some(Stamp { boot: next()?, uptime: Instant::from_nanos(next()?), unix_micros: next()? })
 }
 
-fn plain(field: &str) -> Option<String> {
+fn unescape(field: &str) -> Option<String> {
     Some(percent_decode_str(field).decode_utf8().ok()?.into_owned())
 }

@@ -43,52 +43,58 @@ fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<HeldLease>
     ))
 }
 
-fn renewed() -> Arc<HeldLease> {
+fn auto_renewed_lease() -> Arc<HeldLease> {
     lease(1, LockOptions::new(), false)
 }
 
-fn entries(held: &Arc<HeldLease>, renewals: RenewPolicy) -> Entries {
+fn entries(held: &Arc<HeldLease>, policy: RenewPolicy) -> Entries {
     let mut entries = Entries::default();
-    entries.add_lease(held, renewals, false, at(0));
+    entries.add_lease(held, policy, false, at(0));
     entries
 }
 
 fn next(entries: &Entries) -> Instant {
-    entries.order.first().map_or(Instant::NEVER, |(next, _)| *next)
+    entries.schedule.first().map_or(Instant::NEVER, |(next, _)| *next)
 }
 
 /// Collects the work at `now`, which must be exactly one renewal.
-fn one_renewal(entries: &mut Entries, now: Instant) -> Round {
-    let work = entries.collect(now);
+fn one_renewal(entries: &mut Entries, now: Instant) -> RenewalId {
+    let work = entries.take_due(now);
     assert_eq!((work.renew.len(), work.lost.len()), (1, 0));
     work.renew[0].1
 }
 
-fn answer(entries: &mut Entries, round: Round, sent: u64, result: Result<RenewReply>, now: u64) {
-    let answers = Answers { sent: at(sent), rounds: vec![round], results: Ok(vec![result]) };
-    entries.judge(answers, at(now));
+fn deliver_reply(
+    entries: &mut Entries,
+    round: RenewalId,
+    sent: u64,
+    result: Result<RenewReply>,
+    now: u64,
+) {
+    let reply = BatchReply { sent: at(sent), renewal_ids: vec![round], results: Ok(vec![result]) };
+    entries.apply_replies(reply, at(now));
 }
 
-fn ours() -> Result<RenewReply> {
+fn success() -> Result<RenewReply> {
     Ok(RenewReply::Renewed(Validity::FullTtl))
 }
 
 #[test]
 fn g2_a_lease_is_renewed_after_a_third_of_its_ttl_and_its_deadline_moves() {
-    let held = renewed();
+    let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     assert_eq!(next(&entries), at(10_000));
-    assert!(entries.collect(at(9_999)).renew.is_empty());
+    assert!(entries.take_due(at(9_999)).renew.is_empty());
     let round = one_renewal(&mut entries, at(10_000));
-    answer(&mut entries, round, 10_000, ours(), 10_900);
+    deliver_reply(&mut entries, round, 10_000, success(), 10_900);
     assert_eq!(held.deadline(), at(10_000 + 29_698));
     assert_eq!(next(&entries), at(20_000));
 }
 
 #[test]
-fn g2_jitter_only_shortens() {
+fn g2_jitter_only_shortens_the_renewal_interval() {
     for _ in 0..100 {
-        let held = renewed();
+        let held = auto_renewed_lease();
         let waiter = LockRequest { owner: OwnerId::random(), ..waiter_of(&held) };
         let grant =
             Grant { token: held.token, sent: at(0), deadline: held.deadline(), handed_over: false };
@@ -102,7 +108,7 @@ fn g2_jitter_only_shortens() {
             at(0),
             Arc::default(),
         );
-        assert!(pace(&held) > ms(8_999) && pace(&held) <= ms(10_000));
+        assert!(renewal_interval(&held) > ms(8_999) && renewal_interval(&held) <= ms(10_000));
     }
 }
 
@@ -118,8 +124,8 @@ fn waiter_of(held: &HeldLease) -> LockRequest {
 }
 
 #[test]
-fn g2_without_an_answer_renewals_continue_until_the_deadline_and_then_the_lease_is_lost() {
-    let held = renewed();
+fn g2_without_a_reply_renewals_continue_until_the_deadline_and_then_the_lease_is_lost() {
+    let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     let mut now = next(&entries);
     let mut last = now;
@@ -128,69 +134,78 @@ fn g2_without_an_answer_renewals_continue_until_the_deadline_and_then_the_lease_
         last = now;
         now = next(&entries);
         let left = last.until(at(29_698));
-        assert!(last.until(now) <= ms(2_000).min((left / 3).max(SHORTEST_PAUSE)));
+        assert!(last.until(now) <= ms(2_000).min((left / 3).max(MIN_RENEWAL_DELAY)));
     }
-    assert!(last.until(at(29_698)) <= SHORTEST_PAUSE, "a stalled server gets a late renewal too");
-    assert_eq!(held.state_at(at(29_697)), State::Held);
-    let work = entries.collect(now);
+    assert!(
+        last.until(at(29_698)) <= MIN_RENEWAL_DELAY,
+        "a stalled server gets a late renewal too"
+    );
+    assert_eq!(held.state_at(at(29_697)), LeaseState::Held);
+    let work = entries.take_due(now);
     assert_eq!((work.renew.len(), work.lost.len()), (0, 1));
-    assert_eq!(held.state_at(at(0)), State::Lost);
+    assert_eq!(held.state_at(at(0)), LeaseState::Lost);
     assert_eq!(next(&entries), Instant::NEVER);
 }
 
 #[test]
-fn g2_a_late_answer_counts_although_a_later_renewal_is_under_way() {
-    let held = renewed();
+fn g2_a_late_reply_counts_although_a_later_renewal_is_in_flight() {
+    let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     let first = one_renewal(&mut entries, at(10_000));
     let second = one_renewal(&mut entries, at(12_000));
-    answer(&mut entries, first, 10_000, Err(Error::unavailable("x")), 12_050);
+    deliver_reply(&mut entries, first, 10_000, Err(Error::unavailable("x")), 12_050);
     assert_eq!(next(&entries), at(14_000), "the later renewal may still succeed");
-    answer(&mut entries, first, 10_000, ours(), 12_100);
+    deliver_reply(&mut entries, first, 10_000, success(), 12_100);
     assert_eq!(held.deadline(), at(10_000 + 29_698));
-    answer(&mut entries, second, 12_000, ours(), 12_200);
+    deliver_reply(&mut entries, second, 12_000, success(), 12_200);
     assert_eq!(held.deadline(), at(12_000 + 29_698));
 }
 
 #[test]
-fn g1_an_answer_that_arrives_after_the_deadline_does_not_count() {
-    let held = renewed();
+fn g1_a_reply_that_arrives_after_the_deadline_does_not_count() {
+    let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     let round = one_renewal(&mut entries, at(12_000));
-    answer(&mut entries, round, 12_000, ours(), 29_698);
-    assert_eq!(held.state_at(at(29_698)), State::Lost);
+    deliver_reply(&mut entries, round, 12_000, success(), 29_698);
+    assert_eq!(held.state_at(at(29_698)), LeaseState::Lost);
     assert_eq!(held.deadline(), at(29_698));
 }
 
 #[test]
 fn g2_one_error_does_not_end_the_renewals() {
-    let held = renewed();
+    let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     let round = one_renewal(&mut entries, at(10_000));
-    answer(&mut entries, round, 10_000, Err(Error::unavailable("x")), 10_010);
+    deliver_reply(&mut entries, round, 10_000, Err(Error::unavailable("x")), 10_010);
     assert_eq!(next(&entries), at(10_260));
     let round = one_renewal(&mut entries, at(10_260));
-    answer(&mut entries, round, 10_260, ours(), 10_261);
+    deliver_reply(&mut entries, round, 10_260, success(), 10_261);
     assert_eq!(held.deadline(), at(10_260 + 29_698));
 }
 
 #[test]
-fn g2_each_result_of_a_batch_is_judged_alone() {
+fn g2_each_result_of_a_batch_applies_to_its_own_lease() {
     let leases = [1, 2, 3].map(|number| lease(number, LockOptions::new(), false));
     let mut entries = Entries::default();
     for held in &leases {
         entries.add_lease(held, RenewPolicy::Always, false, at(0));
     }
-    let rounds: Vec<_> =
-        entries.collect(at(10_000)).renew.into_iter().map(|(_, round)| round).collect();
-    assert_eq!(rounds.iter().map(|round| round.owner).collect::<Vec<_>>(), [1, 2, 3].map(owner));
-    let results = vec![ours(), Ok(RenewReply::Lost), Err(Error::unavailable("a slow shard"))];
-    entries.judge(Answers { sent: at(10_000), rounds, results: Ok(results) }, at(10_001));
+    let renewal_ids: Vec<_> =
+        entries.take_due(at(10_000)).renew.into_iter().map(|(_, round)| round).collect();
+    assert_eq!(
+        renewal_ids.iter().map(|round| round.owner).collect::<Vec<_>>(),
+        [1, 2, 3].map(owner)
+    );
+    let results = vec![success(), Ok(RenewReply::Lost), Err(Error::unavailable("a slow shard"))];
+    entries.apply_replies(
+        BatchReply { sent: at(10_000), renewal_ids, results: Ok(results) },
+        at(10_001),
+    );
     let [kept, gone, failed] = &leases;
     assert_eq!(kept.deadline(), at(39_698));
-    assert_eq!(gone.state_at(at(10_001)), State::Lost);
-    assert_eq!((failed.state_at(at(10_001)), failed.deadline()), (State::Held, at(29_698)));
-    assert_eq!(entries.collect(at(10_001)).lost.len(), 1, "the lost lease is cleaned up at once");
+    assert_eq!(gone.state_at(at(10_001)), LeaseState::Lost);
+    assert_eq!((failed.state_at(at(10_001)), failed.deadline()), (LeaseState::Held, at(29_698)));
+    assert_eq!(entries.take_due(at(10_001)).lost.len(), 1, "the lost lease is cleaned up at once");
 }
 
 #[test]
@@ -198,19 +213,19 @@ fn g2_a_fixed_lease_is_never_renewed_and_ends_at_its_ttl() {
     let held = lease(1, LockOptions::new().renew(false), false);
     let mut entries = entries(&held, RenewPolicy::Never);
     assert_eq!(next(&entries), at(29_698));
-    assert_eq!(entries.collect(at(29_698)).lost.len(), 1);
+    assert_eq!(entries.take_due(at(29_698)).lost.len(), 1);
 }
 
 #[test]
 fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
     for renews in [true, false] {
         let held = lease(1, LockOptions::new().renew(renews), true);
-        let renewals = if renews { RenewPolicy::Always } else { RenewPolicy::Once };
+        let policy = if renews { RenewPolicy::Always } else { RenewPolicy::Once };
         let mut entries = Entries::default();
-        entries.add_lease(&held, renewals, true, at(0));
+        entries.add_lease(&held, policy, true, at(0));
         assert_eq!(next(&entries), at(500), "a short hold costs no renewal");
         let round = one_renewal(&mut entries, at(500));
-        answer(&mut entries, round, 500, ours(), 501);
+        deliver_reply(&mut entries, round, 500, success(), 501);
         assert_eq!(held.deadline(), at(500 + 29_698));
         // A fixed lease gets only this one renewal.
         assert_eq!(next(&entries), if renews { at(10_500) } else { at(30_198) });
@@ -218,7 +233,7 @@ fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
 }
 
 #[test]
-fn g2_a_claim_that_is_old_already_is_renewed_at_once() {
+fn g2_a_handover_with_little_time_left_is_renewed_at_once() {
     let held = lease(1, LockOptions::new(), true);
     let mut entries = Entries::default();
     entries.add_lease(&held, RenewPolicy::Always, true, at(1_900));
@@ -231,22 +246,26 @@ fn g2_max_hold_caps_every_deadline() {
     let mut entries = entries(&held, RenewPolicy::Always);
     for sent in [10_000, 20_000] {
         let round = one_renewal(&mut entries, at(sent));
-        answer(&mut entries, round, sent, ours(), sent);
+        deliver_reply(&mut entries, round, sent, success(), sent);
     }
     assert_eq!(held.deadline(), at(45_000));
     assert_eq!(next(&entries), at(45_000), "there is nothing more to renew");
-    assert_eq!(entries.collect(at(45_000)).lost.len(), 1);
+    assert_eq!(entries.take_due(at(45_000)).lost.len(), 1);
 }
 
 #[test]
 fn g7_a_released_lease_is_neither_renewed_nor_cleaned_up() {
-    let held = renewed();
+    let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     let round = one_renewal(&mut entries, at(10_000));
     entries.remove(held.waiter.owner);
-    answer(&mut entries, round, 10_000, Ok(RenewReply::Lost), 10_001);
-    assert_eq!(held.state_at(at(10_001)), State::Held, "a late answer says nothing of it");
-    let work = entries.collect(at(99_000));
+    deliver_reply(&mut entries, round, 10_000, Ok(RenewReply::Lost), 10_001);
+    assert_eq!(
+        held.state_at(at(10_001)),
+        LeaseState::Held,
+        "a late reply doesn't affect a released lease"
+    );
+    let work = entries.take_due(at(99_000));
     assert!(work.renew.is_empty() && work.lost.is_empty());
 }
 
@@ -257,12 +276,12 @@ fn short_leases_do_not_move_the_alarm() {
     for round in 0..5 {
         let held = lease(round, LockOptions::new(), false);
         let added = entries.add_lease(&held, RenewPolicy::Always, false, at(round));
-        assert_eq!(added.is_early, round == 0, "only the first must set the alarm");
+        assert_eq!(added.is_before_alarm, round == 0, "only the first must set the alarm");
         entries.remove(held.waiter.owner);
         assert_eq!(entries.set_alarm(at(round)), at(10_000));
     }
     let early = lease(9, LockOptions::new(), true);
-    assert!(entries.add_lease(&early, RenewPolicy::Always, true, at(5)).is_early);
+    assert!(entries.add_lease(&early, RenewPolicy::Always, true, at(5)).is_before_alarm);
     assert_eq!(entries.set_alarm(at(5)), at(505));
     // The alarm goes off although its lease has ended. No lease is left to set the next one.
     entries.remove(early.waiter.owner);
@@ -276,11 +295,11 @@ fn g2_a_lease_in_a_session_is_never_renewed_and_a_fixed_one_ends_at_its_ttl() {
         let mut entries = entries(&held, RenewPolicy::Never);
         held.extend_to(at(60_000), at(10));
         assert_eq!(held.deadline(), at(end));
-        let work = entries.collect(at(29_697));
+        let work = entries.take_due(at(29_697));
         assert_eq!((work.renew.len(), work.lost.len()), (0, 0));
-        entries.collect(at(29_698));
-        let work = entries.collect(at(end));
-        assert_eq!(held.state_at(at(end)), State::Lost);
+        entries.take_due(at(29_698));
+        let work = entries.take_due(at(end));
+        assert_eq!(held.state_at(at(end)), LeaseState::Lost);
         assert!(work.renew.is_empty());
     }
 }
@@ -296,7 +315,7 @@ fn g2_renewing_a_fixed_lease_gives_it_another_full_ttl_in_its_session() {
 
 #[test]
 fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
-    let held = renewed();
+    let held = auto_renewed_lease();
     held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     let promised = held.deadline();
     // A quorum replies with the end of the time that the request asked for.
@@ -309,11 +328,11 @@ fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
 #[test]
 fn g4_a_long_renewal_asks_for_little_more_than_max_hold() {
     let held = lease(1, LockOptions::new().max_hold(ms(60_000)), false);
-    let asked = held.renewal(ms(600_000), at(0)).ttl;
+    let requested = held.renewal(ms(600_000), at(0)).ttl;
     held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     assert_eq!(held.deadline(), at(60_000));
     assert!(
-        Validity::FullTtl.deadline(at(0), asked) >= at(60_000) && asked < ms(62_000),
-        "{asked:?}"
+        Validity::FullTtl.deadline(at(0), requested) >= at(60_000) && requested < ms(62_000),
+        "{requested:?}"
     );
 }

@@ -1,4 +1,4 @@
-//! macOS. rustix lacks its clock and its named pipes, so they come from nix.
+//! The clock and named pipes of macOS. rustix lacks both, so they come from nix.
 
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -13,6 +13,18 @@ pub(crate) fn nanos_since_boot() -> u64 {
     // Apple derives CLOCK_MONOTONIC from the wall clock, so that clock can step back.
     let now = ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW).now();
     Duration::from(now.expect("macOS has this clock since 10.12")).as_nanos() as u64
+}
+
+/// Returns an empty text, which stands for an unknown boot.
+#[cfg(feature = "file")]
+pub(crate) fn boot_id() -> String {
+    String::new()
+}
+
+/// Returns an empty text, because macOS has no time namespaces.
+#[cfg(feature = "file")]
+pub(crate) fn time_namespace_offsets() -> String {
+    String::new()
 }
 
 /// Creates a named pipe in a directory.
@@ -36,10 +48,11 @@ pub(crate) fn set_tcp_user_timeout(
     Ok(())
 }
 
-/// Can't be created without `eventfd`, so the engine reads the replies for blocked threads.
-pub(crate) enum Bell {}
+/// A placeholder, because macOS lacks `eventfd`. So the engine reads the replies for blocked
+/// threads.
+pub(crate) enum WakeupFd {}
 
-impl Bell {
+impl WakeupFd {
     pub(crate) fn new() -> Option<Self> {
         None
     }
@@ -48,16 +61,16 @@ impl Bell {
         match *self {}
     }
 
-    pub(crate) fn ring(&self) {
+    pub(crate) fn wake(&self) {
         match *self {}
     }
 
-    pub(crate) fn silence(&self) {
+    pub(crate) fn reset(&self) {
         match *self {}
     }
 }
 
-/// Can't be created without `epoll`, so the engine reads the replies for event loops.
+/// A placeholder, because macOS lacks `epoll`. So the engine reads the replies for event loops.
 pub(crate) enum Poller {}
 
 impl Poller {

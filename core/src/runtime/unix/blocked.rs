@@ -1,7 +1,7 @@
-//! Threads that wait for work and read the answers themselves.
+//! Blocks a thread on a future, and lets that thread read the replies itself.
 //!
-//! If the engine's thread read an answer, it would then have to wake the blocked thread. A blocked
-//! thread that reads its own answer saves that second wake-up.
+//! If the engine's thread read a reply, it would then have to wake the blocked thread. A blocked
+//! thread that reads its own reply saves that second wake-up.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -14,7 +14,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::runtime::fork::PerProcess;
-use crate::runtime::unix::Bell;
+use crate::runtime::unix::WakeupFd;
 
 /// A connection that a blocked thread can read.
 pub(crate) trait ReadSource: Send + Sync {
@@ -25,20 +25,20 @@ pub(crate) trait ReadSource: Send + Sync {
 }
 
 thread_local! {
-    static THREAD: PerProcess<Arc<Blocked>> = const { PerProcess::new() };
+    static THREAD: PerProcess<Arc<BlockedThread>> = const { PerProcess::new() };
     /// The current thread, while it waits in [`wait_for`].
-    static WAITING: RefCell<Option<Arc<Blocked>>> = const { RefCell::new(None) };
+    static BLOCKED_THREAD: RefCell<Option<Arc<BlockedThread>>> = const { RefCell::new(None) };
 }
 
-/// Polls `work` on the current thread until it is done or the time is over.
+/// Polls `work` on the current thread until it is done or the timeout expires.
 pub(in crate::runtime) fn wait_for<F: Future>(
     mut work: Pin<&mut F>,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> Option<F::Output> {
     let thread = THREAD.with(|thread| thread.get().clone());
-    let _waiting = Waiting::begin(&thread);
+    let _blocking = BlockingGuard::begin(&thread);
     let waker = Waker::from(thread.clone());
-    let end = limit.and_then(|limit| Instant::now().checked_add(limit));
+    let end = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     loop {
         thread.state.store(AWAKE, Ordering::SeqCst);
         if let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -52,69 +52,72 @@ pub(in crate::runtime) fn wait_for<F: Future>(
     }
 }
 
+// The states of a blocked thread. It sleeps in `park` if `PARKED`, and in `poll` if `READING`.
 const AWAKE: u8 = 0;
 const WOKEN: u8 = 1;
 const PARKED: u8 = 2;
 const READING: u8 = 3;
 
-/// A thread that can wait for work. Its waker ends the sleep.
-struct Blocked {
+/// The state of a thread that can block on a future. It is also that future's waker.
+struct BlockedThread {
     thread: Thread,
     state: AtomicU8,
     /// Wakes the thread while it reads a source.
-    bell: Option<Bell>,
+    wakeup: Option<WakeupFd>,
     source: Mutex<Option<Arc<dyn ReadSource>>>,
 }
 
-impl Default for Blocked {
+impl Default for BlockedThread {
     fn default() -> Self {
-        Blocked {
+        BlockedThread {
             thread: thread::current(),
             state: AtomicU8::new(AWAKE),
-            bell: Bell::new(),
+            wakeup: WakeupFd::new(),
             source: Mutex::new(None),
         }
     }
 }
 
-impl Blocked {
+impl BlockedThread {
     fn source(&self) -> MutexGuard<'_, Option<Arc<dyn ReadSource>>> {
         self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn begin_sleep(&self, how: u8) -> bool {
-        self.state.compare_exchange(AWAKE, how, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+    fn begin_sleep(&self, state: u8) -> bool {
+        self.state.compare_exchange(AWAKE, state, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
 
-    /// Sleeps until the waker is called, the source has data, or the time is over.
-    fn sleep(&self, limit: Option<Duration>) {
+    /// Sleeps until the waker is called, the source has data, or the timeout expires.
+    fn sleep(&self, timeout: Option<Duration>) {
         let source = self.source().clone();
         match source {
-            Some(source) => self.read(source, limit),
-            None if self.begin_sleep(PARKED) => match limit {
-                Some(limit) => thread::park_timeout(limit),
+            Some(source) => self.read(source, timeout),
+            None if self.begin_sleep(PARKED) => match timeout {
+                Some(timeout) => thread::park_timeout(timeout),
                 None => thread::park(),
             },
             None => {}
         }
     }
 
-    fn read(&self, source: Arc<dyn ReadSource>, limit: Option<Duration>) {
+    fn read(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        let Some(bell) = &self.bell else { return };
+        let Some(wakeup) = &self.wakeup else { return };
         if !self.begin_sleep(READING) {
             return;
         }
-        let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
-        let (socket, rung) = (source.socket(), bell.as_fd());
-        let mut ready = [PollFd::new(&socket, PollFlags::IN), PollFd::new(&rung, PollFlags::IN)];
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        let (socket, wakeup_fd) = (source.socket(), wakeup.as_fd());
+        let mut ready =
+            [PollFd::new(&socket, PollFlags::IN), PollFd::new(&wakeup_fd, PollFlags::IN)];
         // A signal or an error ends the sleep too. The caller then polls the work again.
-        let _ = poll(&mut ready, limit.as_ref());
-        // The answer wakes this thread, which is awake already. So it must not ring its own bell.
+        let _ = poll(&mut ready, timeout.as_ref());
+        // Reading the reply calls this thread's waker. The state `AWAKE` spares that call a system
+        // call.
         self.state.store(AWAKE, Ordering::SeqCst);
-        let [is_readable, is_rung] = ready.map(|fd| !fd.revents().is_empty());
-        if is_rung {
-            bell.silence();
+        let [is_readable, is_woken] = ready.map(|fd| !fd.revents().is_empty());
+        if is_woken {
+            wakeup.reset();
         }
         if is_readable {
             source.read();
@@ -122,7 +125,7 @@ impl Blocked {
     }
 }
 
-impl Wake for Blocked {
+impl Wake for BlockedThread {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -131,8 +134,8 @@ impl Wake for Blocked {
         match self.state.swap(WOKEN, Ordering::SeqCst) {
             PARKED => self.thread.unpark(),
             READING => {
-                if let Some(bell) = &self.bell {
-                    bell.ring();
+                if let Some(wakeup) = &self.wakeup {
+                    wakeup.wake();
                 }
             }
             _ => {}
@@ -141,37 +144,37 @@ impl Wake for Blocked {
 }
 
 /// Marks the current thread as blocked.
-struct Waiting {
-    /// The blocked call around this one, if there is one.
-    outer: Option<Arc<Blocked>>,
+struct BlockingGuard {
+    /// The enclosing blocking call, if calls are nested.
+    outer: Option<Arc<BlockedThread>>,
 }
 
-impl Waiting {
-    fn begin(thread: &Arc<Blocked>) -> Self {
-        Waiting { outer: WAITING.replace(Some(thread.clone())) }
+impl BlockingGuard {
+    fn begin(thread: &Arc<BlockedThread>) -> Self {
+        BlockingGuard { outer: BLOCKED_THREAD.replace(Some(thread.clone())) }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for BlockingGuard {
     fn drop(&mut self) {
         if let Some(outer) = &self.outer {
-            // Its waker may have been called in the meantime.
+            // The outer call may have been woken meanwhile, so it must poll again.
             outer.state.store(WOKEN, Ordering::SeqCst);
         }
-        WAITING.set(self.outer.take());
+        BLOCKED_THREAD.set(self.outer.take());
     }
 }
 
 /// Lets one blocked thread read a source until this value is dropped.
-pub(crate) struct DirectRead(Arc<Blocked>);
+pub(crate) struct DirectRead(Arc<BlockedThread>);
 
 impl DirectRead {
     /// Makes the current thread read `source` while it sleeps.
     ///
     /// Returns `None` if the thread isn't blocked or already reads another source.
     pub(crate) fn begin(source: impl FnOnce() -> Arc<dyn ReadSource>) -> Option<Self> {
-        let thread = WAITING.with_borrow(Option::clone)?;
-        if thread.bell.is_some() {
+        let thread = BLOCKED_THREAD.with_borrow(Option::clone)?;
+        if thread.wakeup.is_some() {
             let mut reads = thread.source();
             if reads.is_none() {
                 *reads = Some(source());
@@ -184,7 +187,8 @@ impl DirectRead {
 
     /// Returns true if the current thread reads the source.
     pub(crate) fn is_here(&self) -> bool {
-        WAITING.with_borrow(|thread| thread.as_ref().is_some_and(|it| Arc::ptr_eq(it, &self.0)))
+        BLOCKED_THREAD
+            .with_borrow(|thread| thread.as_ref().is_some_and(|it| Arc::ptr_eq(it, &self.0)))
     }
 }
 

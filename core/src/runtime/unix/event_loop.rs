@@ -1,6 +1,6 @@
-//! Event loops of a host that read the answers to their own calls.
+//! Lets the event loop of a host, such as Node's, read the replies to its own calls.
 //!
-//! If the engine's thread read an answer, it would then have to wake the event loop.
+//! If the engine's thread read a reply, it would then have to wake the event loop.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -16,24 +16,24 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::runtime::engine::{Engine, Entered, Executor, process_id};
-use crate::runtime::fork::SameProcess;
+use crate::runtime::engine::{Engine, Executor, RuntimeGuard, process_id};
+use crate::runtime::fork::CachedPid;
 use crate::runtime::unix::Poller;
 
-/// The engine continues a call that its event loop hasn't finished after one to two of these
-/// periods. The event loop may be busy, and then the lease would not be renewed.
-const PATIENCE: Duration = Duration::from_millis(5);
-/// The engine looks after an event loop until it makes no calls for this many periods.
-const QUIET_PERIODS: u32 = 20;
+/// The engine takes over a call that its event loop hasn't finished within one to two of these
+/// intervals. Otherwise a busy event loop could delay the call until its lease expires.
+const TAKEOVER_INTERVAL: Duration = Duration::from_millis(5);
+/// The engine stops supervising an event loop after this many intervals without a call.
+const MAX_IDLE_INTERVALS: u32 = 20;
 
-/// An event loop of a host, such as Node's. It runs its own calls and reads the answers to them.
+/// An event loop of a host, such as Node's. It runs its own calls and reads the replies to them.
 pub struct EventLoop {
     engine: &'static Engine,
     poller: Poller,
     sources: Mutex<Sources>,
     calls: Mutex<Calls>,
-    /// Tells this event loop from all others, even from those that have ended.
-    pub(in crate::runtime) number: u64,
+    /// The id of this event loop. No other event loop of the process ever has the same id.
+    pub(in crate::runtime) id: u64,
     /// The process that the event loop belongs to. A forked child has a copy that it must not use,
     /// because both share the poller and the connections.
     process: u32,
@@ -41,37 +41,37 @@ pub struct EventLoop {
 
 #[derive(Default)]
 struct Sources {
-    by_number: HashMap<u64, (OwnedFd, Arc<Read>)>,
-    last: u64,
+    by_id: HashMap<u64, (OwnedFd, Arc<ReadFn>)>,
+    last_id: u64,
 }
 
 /// Reads a source. Returns false if no call needs the source any more.
-pub(crate) type Read = dyn Fn() -> bool + Send + Sync;
+pub(crate) type ReadFn = dyn Fn() -> bool + Send + Sync;
 
-/// The calls that the engine hasn't looked at yet.
+/// The calls that the engine may have to take over: those of this interval and of the previous one.
 #[derive(Default)]
 struct Calls {
     new: Vec<Arc<Call>>,
     old: Vec<Arc<Call>>,
-    /// True while a task of the engine looks after them.
-    has_guard: bool,
+    /// True while the engine runs [`supervise`] for these calls.
+    is_supervised: bool,
 }
 
 impl EventLoop {
-    /// Creates the part of an event loop that the host can watch.
+    /// Creates a poller, whose descriptor the host adds to its own event loop.
     ///
     /// # Errors
     ///
-    /// The system has no free descriptor or no `epoll`. The engine can read for such a host.
+    /// The system has no free descriptor or no `epoll`. The engine then reads the replies instead.
     pub fn new(engine: &'static Engine) -> io::Result<Arc<Self>> {
-        static LAST: AtomicU64 = AtomicU64::new(0);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let poller = Poller::new()?;
         Ok(Arc::new(EventLoop {
             engine,
             poller,
             sources: Mutex::default(),
             calls: Mutex::default(),
-            number: LAST.fetch_add(1, Ordering::Relaxed),
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             process: process_id(),
         }))
     }
@@ -81,47 +81,48 @@ impl EventLoop {
         self.process == process_id()
     }
 
-    /// Returns the descriptor that is readable when an answer has arrived. The event loop then calls
+    /// Returns the descriptor that is readable when a reply has arrived. The event loop then calls
     /// [`turn`](EventLoop::turn).
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         self.poller.as_fd()
     }
 
-    /// Reads the answers that have arrived, and continues the calls that waited for them.
+    /// Reads the replies that have arrived, and continues the calls that waited for them.
     pub fn turn(self: &Arc<Self>) {
         if !self.is_here() {
             return;
         }
         self.run(|| {
-            for number in self.poller.ready() {
-                let source = self.sources().by_number.get(&number).map(|(_, read)| read.clone());
+            for id in self.poller.ready() {
+                let source = self.sources().by_id.get(&id).map(|(_, read)| read.clone());
                 let Some(read) = source else { continue };
                 // The host may be written in C, which a panic must not reach.
                 if !catch_unwind(AssertUnwindSafe(|| read())).unwrap_or(false) {
-                    self.forget(number);
+                    self.unregister(id);
                 }
             }
         });
     }
 
-    /// Makes the descriptor readable when the host's `bell` is. A turn then calls `silence`.
+    /// Makes the descriptor readable whenever the host's `wakeup` descriptor is. A turn then calls
+    /// `reset`.
     ///
     /// # Errors
     ///
     /// The system has no free descriptor.
-    pub fn add_bell(
+    pub fn add_wakeup(
         self: &Arc<Self>,
-        bell: BorrowedFd<'_>,
-        silence: impl Fn() + Send + Sync + 'static,
+        wakeup: BorrowedFd<'_>,
+        reset: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<()> {
         let read = move || {
-            silence();
+            reset();
             true
         };
-        self.add(bell, Arc::new(read)).map(drop)
+        self.add(wakeup, Arc::new(read)).map(drop)
     }
 
-    /// Begins `work` on the thread of the event loop, so its first request leaves at once.
+    /// Starts `work` on the thread of the event loop, so its first request leaves at once.
     pub fn begin(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         if !self.is_here() {
             drop(Engine::current().map(|engine| engine.begin(work)));
@@ -132,17 +133,17 @@ impl EventLoop {
             is_woken: AtomicBool::new(false),
             engine: self.engine,
         });
-        self.run(|| call.step());
-        if call.is_over() {
+        self.run(|| call.poll_once());
+        if call.is_done() {
             return;
         }
         let mut calls = self.calls();
         calls.new.push(call.clone());
-        if !std::mem::replace(&mut calls.has_guard, true) {
-            drop(self.engine.spawn(guard(Arc::downgrade(self))));
+        if !std::mem::replace(&mut calls.is_supervised, true) {
+            drop(self.engine.spawn(supervise(Arc::downgrade(self))));
         }
         drop(calls);
-        // Another thread may have woken the call after its first step.
+        // Another thread may have woken the call after its first poll.
         if call.is_woken.load(Ordering::SeqCst) {
             call.move_to_engine();
         }
@@ -150,15 +151,17 @@ impl EventLoop {
 
     /// Runs `first`, and then the calls that it wakes.
     fn run(self: &Arc<Self>, first: impl FnOnce()) {
-        let _inside = Entered::at(self.engine.runtime(), Executor::Loop(self.clone()));
-        let _same = SameProcess::begin();
-        let outer = WOKEN.replace(Some(VecDeque::new()));
+        let _entered =
+            RuntimeGuard::for_executor(self.engine.runtime(), Executor::Loop(self.clone()));
+        let _cached_pid = CachedPid::enter();
+        let outer = WOKEN_CALLS.replace(Some(VecDeque::new()));
         first();
-        let next = || WOKEN.with_borrow_mut(|woken| woken.as_mut().and_then(VecDeque::pop_front));
+        let next =
+            || WOKEN_CALLS.with_borrow_mut(|woken| woken.as_mut().and_then(VecDeque::pop_front));
         while let Some(call) = next() {
-            call.step();
+            call.poll_once();
         }
-        WOKEN.set(outer);
+        WOKEN_CALLS.set(outer);
     }
 
     /// Lets the event loop call `read` when the socket is readable, until `read` returns false or
@@ -166,26 +169,26 @@ impl EventLoop {
     pub(crate) fn watch(
         self: &Arc<Self>,
         socket: BorrowedFd<'_>,
-        read: Arc<Read>,
+        read: Arc<ReadFn>,
     ) -> io::Result<SocketRegistration> {
-        let number = self.add(socket, read)?;
-        Ok(SocketRegistration { event_loop: Arc::downgrade(self), number, process: process_id() })
+        let id = self.add(socket, read)?;
+        Ok(SocketRegistration { event_loop: Arc::downgrade(self), id, process: process_id() })
     }
 
-    fn add(&self, socket: BorrowedFd<'_>, read: Arc<Read>) -> io::Result<u64> {
-        // This is a separate descriptor, so that the poller can forget the socket after its owner
-        // has closed it.
+    fn add(&self, socket: BorrowedFd<'_>, read: Arc<ReadFn>) -> io::Result<u64> {
+        // Duplicate the descriptor, so that the poller can remove the socket after its owner has
+        // closed it.
         let socket = socket.try_clone_to_owned()?;
         let mut sources = self.sources();
-        sources.last += 1;
-        let number = sources.last;
-        self.poller.add(&socket, number)?;
-        sources.by_number.insert(number, (socket, read));
-        Ok(number)
+        sources.last_id += 1;
+        let id = sources.last_id;
+        self.poller.add(&socket, id)?;
+        sources.by_id.insert(id, (socket, read));
+        Ok(id)
     }
 
-    fn forget(&self, number: u64) {
-        let source = self.sources().by_number.remove(&number);
+    fn unregister(&self, id: u64) {
+        let source = self.sources().by_id.remove(&id);
         if let Some((socket, _)) = &source {
             self.poller.remove(socket);
         }
@@ -217,30 +220,30 @@ impl Drop for EventLoop {
     }
 }
 
-/// Moves calls to the engine that their event loop doesn't finish soon.
-async fn guard(event_loop: Weak<EventLoop>) {
-    let mut quiet = 0;
-    while quiet < QUIET_PERIODS {
-        sleep(PATIENCE).await;
+/// Moves a call to the engine if its event loop doesn't finish it soon.
+async fn supervise(event_loop: Weak<EventLoop>) {
+    let mut idle_intervals = 0;
+    while idle_intervals < MAX_IDLE_INTERVALS {
+        sleep(TAKEOVER_INTERVAL).await;
         let Some(event_loop) = event_loop.upgrade() else { return };
         let mut calls = event_loop.calls();
         let new = std::mem::take(&mut calls.new);
-        quiet = if new.is_empty() { quiet + 1 } else { 0 };
+        idle_intervals = if new.is_empty() { idle_intervals + 1 } else { 0 };
         let old = std::mem::replace(&mut calls.old, new);
-        calls.has_guard = quiet < QUIET_PERIODS;
+        calls.is_supervised = idle_intervals < MAX_IDLE_INTERVALS;
         drop(calls);
         let (_, polled): (Vec<_>, Vec<_>) = old.into_iter().partition(|call| call.move_to_engine());
         if !polled.is_empty() {
-            quiet = 0;
+            idle_intervals = 0;
             event_loop.calls().new.extend(polled);
         }
     }
 }
 
-/// A source that an event loop watches.
+/// Keeps a socket registered with an event loop until it is dropped.
 pub(crate) struct SocketRegistration {
     event_loop: Weak<EventLoop>,
-    number: u64,
+    id: u64,
     process: u32,
 }
 
@@ -256,26 +259,27 @@ impl Drop for SocketRegistration {
         if self.process == process_id()
             && let Some(event_loop) = self.event_loop.upgrade()
         {
-            event_loop.forget(self.number);
+            event_loop.unregister(self.id);
         }
     }
 }
 
 thread_local! {
     /// The calls that were woken on this thread, while it runs calls of its event loop.
-    static WOKEN: RefCell<Option<VecDeque<Arc<Call>>>> = const { RefCell::new(None) };
+    static WOKEN_CALLS: RefCell<Option<VecDeque<Arc<Call>>>> = const { RefCell::new(None) };
 }
 
 /// A call that an event loop runs, until it is woken on another thread.
 struct Call {
-    /// `None` once the call is over or runs on the engine.
+    /// `None` once the call is done or runs on the engine.
     work: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
     is_woken: AtomicBool,
     engine: &'static Engine,
 }
 
 impl Call {
-    fn step(self: &Arc<Self>) {
+    /// Polls the call once.
+    fn poll_once(self: &Arc<Self>) {
         self.is_woken.store(false, Ordering::SeqCst);
         let waker = Waker::from(self.clone());
         let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
@@ -286,13 +290,15 @@ impl Call {
         drop(work);
         // Another thread may have woken the call during the poll. That thread could not move it.
         if self.is_woken.load(Ordering::SeqCst) {
-            self.go_on();
+            self.schedule();
         }
     }
 
-    fn go_on(self: &Arc<Self>) {
-        // An ending thread has no such list any more.
-        let is_here = WOKEN.try_with(|woken| match &mut *woken.borrow_mut() {
+    /// Queues a woken call on its event loop if that runs on this thread, or moves it to the
+    /// engine.
+    fn schedule(self: &Arc<Self>) {
+        // A thread that is exiting has already destroyed this list.
+        let is_here = WOKEN_CALLS.try_with(|woken| match &mut *woken.borrow_mut() {
             Some(woken) => {
                 woken.push_back(self.clone());
                 true
@@ -313,7 +319,7 @@ impl Call {
         true
     }
 
-    fn is_over(&self) -> bool {
+    fn is_done(&self) -> bool {
         self.work.try_lock().is_ok_and(|work| work.is_none())
     }
 }
@@ -325,6 +331,6 @@ impl Wake for Call {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
-        self.go_on();
+        self.schedule();
     }
 }

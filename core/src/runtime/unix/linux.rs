@@ -1,4 +1,4 @@
-//! Linux.
+//! The clock, alarm and poller of Linux.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -15,6 +15,25 @@ pub(crate) fn nanos_since_boot() -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
+/// Returns a text that changes with each boot, or an empty text if it can't be read.
+#[cfg(feature = "file")]
+pub(crate) fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
+/// Returns the clock offsets of this process, in the format of time_namespaces(7).
+///
+/// The text is empty if the offsets are unknown.
+#[cfg(feature = "file")]
+pub(crate) fn time_namespace_offsets() -> String {
+    let namespace = |name| std::fs::read_link(format!("/proc/self/ns/{name}")).ok();
+    // The offsets describe the namespace of this process's children, which may be another one.
+    if namespace("time") != namespace("time_for_children") {
+        return String::new();
+    }
+    std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default()
+}
+
 /// Creates a named pipe in a directory.
 #[cfg(feature = "file")]
 pub(crate) fn make_pipe(
@@ -29,14 +48,14 @@ pub(crate) fn make_pipe(
 #[cfg(feature = "redis")]
 pub(crate) fn set_tcp_user_timeout(
     socket: &redis::io::tcp::socket2::Socket,
-    limit: std::time::Duration,
+    timeout: std::time::Duration,
 ) -> io::Result<()> {
-    socket.set_tcp_user_timeout(Some(limit))
+    socket.set_tcp_user_timeout(Some(timeout))
 }
 
 /// Wakes one task at an [`Instant`], even if the machine was suspended meanwhile.
 ///
-/// tokio's own timers stand still during that time, so a lost lease would be reported too late.
+/// tokio's own timers stop during that time, so a lost lease would be reported too late.
 pub(crate) struct Alarm {
     timer: tokio::io::unix::AsyncFd<OwnedFd>,
     armed: Instant,
@@ -64,8 +83,8 @@ impl Alarm {
                 tv_sec: (nanos / 1_000_000_000) as i64,
                 tv_nsec: (nanos % 1_000_000_000) as i64,
             };
-            let once = Timespec { tv_sec: 0, tv_nsec: 0 };
-            let spec = Itimerspec { it_interval: once, it_value: value };
+            let no_repeat = Timespec { tv_sec: 0, tv_nsec: 0 };
+            let spec = Itimerspec { it_interval: no_repeat, it_value: value };
             timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &spec)?;
             self.armed = when;
         }
@@ -80,29 +99,29 @@ impl Alarm {
     }
 }
 
-/// A descriptor that another thread can make readable.
-pub(crate) struct Bell(OwnedFd);
+/// A descriptor that another thread makes readable, to wake a thread that sleeps in `poll`.
+pub(crate) struct WakeupFd(OwnedFd);
 
-impl Bell {
+impl WakeupFd {
     pub(crate) fn new() -> Option<Self> {
-        eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC).ok().map(Bell)
+        eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC).ok().map(WakeupFd)
     }
 
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 
-    pub(crate) fn ring(&self) {
+    pub(crate) fn wake(&self) {
         let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 
-    pub(crate) fn silence(&self) {
+    pub(crate) fn reset(&self) {
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
 }
 
-/// The maximum number of sources in one turn. The others follow in the next one.
-const AT_ONCE: usize = 16;
+/// The most sources that one call of [`Poller::ready`] returns. The next call returns the others.
+const MAX_EVENTS: usize = 16;
 
 /// A descriptor that is readable when one of its sockets is.
 pub(crate) struct Poller(OwnedFd);
@@ -116,26 +135,26 @@ impl Poller {
         self.0.as_fd()
     }
 
-    pub(crate) fn add(&self, socket: &OwnedFd, number: u64) -> io::Result<()> {
-        let number = epoll::EventData::new_u64(number);
-        Ok(epoll::add(&self.0, socket, number, epoll::EventFlags::IN)?)
+    pub(crate) fn add(&self, socket: &OwnedFd, id: u64) -> io::Result<()> {
+        let id = epoll::EventData::new_u64(id);
+        Ok(epoll::add(&self.0, socket, id, epoll::EventFlags::IN)?)
     }
 
     pub(crate) fn remove(&self, socket: &OwnedFd) {
         let _ = epoll::delete(&self.0, socket);
     }
 
-    /// Returns the numbers of the readable sources. Doesn't wait.
+    /// Returns the ids of the readable sources. Doesn't wait.
     pub(crate) fn ready(&self) -> impl Iterator<Item = u64> + use<> {
-        let mut room = [MaybeUninit::<epoll::Event>::uninit(); AT_ONCE];
-        let mut numbers = [0; AT_ONCE];
+        let mut buffer = [MaybeUninit::<epoll::Event>::uninit(); MAX_EVENTS];
+        let mut ids = [0; MAX_EVENTS];
         let mut count = 0;
-        if let Ok((events, _)) = epoll::wait(&self.0, &mut room, Some(&Timespec::default())) {
+        if let Ok((events, _)) = epoll::wait(&self.0, &mut buffer, Some(&Timespec::default())) {
             for event in events.iter() {
-                numbers[count] = event.data.u64();
+                ids[count] = event.data.u64();
                 count += 1;
             }
         }
-        numbers.into_iter().take(count)
+        ids.into_iter().take(count)
     }
 }

@@ -1,4 +1,4 @@
-//! All code that differs between operating systems. Each system's module has the same items.
+//! The system calls of Unix. The modules for Linux and macOS have the same items.
 
 pub(crate) mod blocked;
 pub(crate) mod event_loop;
@@ -18,3 +18,8 @@ mod polling_alarm;
 
 #[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
 compile_error!("fencelock supports only Linux and macOS");
+
+/// Returns the name of this machine.
+pub(crate) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}

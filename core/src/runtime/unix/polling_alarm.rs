@@ -1,4 +1,4 @@
-//! An alarm for systems whose timers stand still while the machine is suspended.
+//! An alarm for systems whose timers stop while the machine is suspended.
 
 use std::io;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::runtime::clock::Instant;
 
 /// The longest delay of a wake-up after a suspension.
-const STEP: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Wakes one task at an [`Instant`], by reading the clock between short sleeps.
 pub(crate) struct Alarm;
@@ -26,7 +26,7 @@ impl Alarm {
             if left.is_zero() {
                 return Ok(());
             }
-            tokio::time::sleep(left.min(STEP)).await;
+            tokio::time::sleep(left.min(CHECK_INTERVAL)).await;
         }
     }
 }
@@ -44,8 +44,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn g2_the_alarm_waits_for_several_steps() {
-        let when = Instant::now().plus(2 * STEP);
+    async fn g2_the_alarm_waits_for_several_check_intervals() {
+        let when = Instant::now().plus(2 * CHECK_INTERVAL);
         Alarm::new().unwrap().until(when).await.unwrap();
         assert!(Instant::now() >= when);
     }

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 
-use super::held_lease::{HeldLease, LeaseEnd, State};
+use super::client_inner::{ClientInner, ClientRef};
+use super::held_lease::{HeldLease, LeaseEnd, LeaseState};
 use super::release::release_in_background;
-use super::{Shared, SharedRef};
 use crate::runtime::clock::Instant;
 
-/// At least one lease. The holder has all of them or none.
+/// One or more leases. The holder has all of them or none.
 #[derive(Clone)]
-pub(crate) struct Parts(Vec<Arc<HeldLease>>);
+pub(crate) struct LeaseSet(Vec<Arc<HeldLease>>);
 
-impl Parts {
+impl LeaseSet {
     pub(crate) fn new(held: Arc<HeldLease>) -> Self {
-        Parts(vec![held])
+        LeaseSet(vec![held])
     }
 
     pub(crate) fn first(&self) -> &HeldLease {
@@ -27,12 +27,12 @@ impl Parts {
     }
 
     /// Replaces each lease.
-    pub(crate) fn replace(&mut self, other: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
-        self.0.iter_mut().for_each(|held| *held = other(held));
+    pub(crate) fn replace(&mut self, replacement: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
+        self.0.iter_mut().for_each(|held| *held = replacement(held));
     }
 
     /// Moves all leases of `other` into this value.
-    pub(crate) fn append(&mut self, other: &mut Parts) {
+    pub(crate) fn append(&mut self, other: &mut LeaseSet) {
         self.0.append(&mut other.0);
     }
 
@@ -45,10 +45,10 @@ impl Parts {
         self.0.iter().all(|held| held.is_held())
     }
 
-    /// Returns the common state. One lost lease makes it [`State::Lost`].
-    pub(crate) fn state(&self) -> State {
+    /// Returns the common state. One lost lease makes it [`LeaseState::Lost`].
+    pub(crate) fn state(&self) -> LeaseState {
         match self.lost() {
-            Some(_) => State::Lost,
+            Some(_) => LeaseState::Lost,
             None => self.first().state(),
         }
     }
@@ -67,11 +67,11 @@ impl Parts {
     }
 
     /// Releases all leases as soon as one of them is lost.
-    pub(crate) fn lose_together(&self, shared: &Arc<Shared>) {
-        let (parts, shared) = (self.clone(), SharedRef::new(shared.clone()));
-        shared.engine.spawn(async move {
-            if parts.ended().await == LeaseEnd::Lost {
-                parts.iter().for_each(|held| release_in_background(&shared, held));
+    pub(crate) fn release_all_on_loss(&self, client: &Arc<ClientInner>) {
+        let (leases, client) = (self.clone(), ClientRef::new(client.clone()));
+        client.engine.spawn(async move {
+            if leases.ended().await == LeaseEnd::Lost {
+                leases.iter().for_each(|held| release_in_background(&client, held));
             }
         });
     }

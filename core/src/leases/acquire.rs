@@ -1,0 +1,379 @@
+//! Does the I/O of an acquire. [`WaitMachine`] makes the decisions.
+
+use std::future::{Future, pending};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join;
+use tokio::time::sleep;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::client_handle::ClientHandle;
+use super::client_inner::ClientInner;
+use super::counters::{Counters, WaitOutcome};
+use super::deadlock_probe::DeadlockProbe;
+use super::guard::LeaseGuard;
+use super::held_lease::HeldLease;
+use super::registry::Inbox;
+use super::release::Withdrawal;
+use crate::backend::ReplyFuture;
+use crate::config::settings::Settings;
+use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
+use crate::options::LockOptions;
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
+use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
+use crate::runtime::caller::Caller;
+use crate::runtime::clock::Instant;
+
+/// The validated names and options of a lock.
+pub(crate) struct LockSpec {
+    /// The names in the order in which they are acquired. All locks use the same order.
+    pub(crate) names: Vec<Name>,
+    pub(crate) options: LockOptions,
+    /// A process id, and the counters of each name in that process.
+    counters: OnceLock<(u32, Vec<Arc<Counters>>)>,
+}
+
+impl LockSpec {
+    pub(crate) fn new(
+        names: impl IntoIterator<Item = impl AsRef<str>>,
+        options: LockOptions,
+        settings: &Settings,
+    ) -> Result<Self> {
+        let names: Result<Vec<_>> =
+            names.into_iter().map(|name| Name::new(name.as_ref())).collect();
+        let mut names = names?;
+        names.sort_unstable();
+        names.dedup();
+        let Some(name) = names.first() else {
+            return Err(Error::invalid("no name given; a lock has at least one"));
+        };
+        let options = options.validated(settings).map_err(|e| e.of_lock(name))?;
+        Ok(LockSpec { names, options, counters: OnceLock::new() })
+    }
+
+    /// Acquires the lock. Returns `None` if an [`AcquireMode::Try`] finds it taken.
+    pub(crate) async fn acquire(
+        &self,
+        client: &Arc<ClientInner>,
+        caller: &Caller,
+        mode: AcquireMode,
+        timeout: Option<Duration>,
+        cancelled: impl Future<Output = ()> + Send,
+    ) -> Result<Option<LeaseGuard>> {
+        let cancelled = pin!(cancelled);
+        let [name] = &*self.names else {
+            return self.acquire_all(client, caller, mode, timeout, cancelled).await;
+        };
+        let args = AcquireArgs { name, options: &self.options, caller, mode, timeout };
+        self.acquire_one(client, args, cancelled).await
+    }
+
+    /// Acquires all names or none.
+    async fn acquire_all(
+        &self,
+        client: &Arc<ClientInner>,
+        caller: &Caller,
+        mode: AcquireMode,
+        timeout: Option<Duration>,
+        mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
+    ) -> Result<Option<LeaseGuard>> {
+        let deadline = timeout.map(|timeout| Instant::now().plus(timeout));
+        let options = &self.options;
+        // While this lock waits for the last name, the earlier leases must not expire. If the wait
+        // fails, they must not start a cooldown.
+        let interim_options = options.clone().renew(true).max_hold(None).min_hold(None);
+        loop {
+            let mut all: Option<LeaseGuard> = None;
+            for name in &self.names {
+                let timeout = deadline.map(|deadline| Instant::now().until(deadline));
+                let args = AcquireArgs { name, options: &interim_options, caller, mode, timeout };
+                let lease = match self.acquire_one(client, args, cancelled.as_mut()).await {
+                    Ok(Some(lease)) => lease,
+                    result => {
+                        if let Some(all) = all {
+                            all.release_unused().await;
+                        }
+                        return result;
+                    }
+                };
+                match &mut all {
+                    Some(all) => all.merge(lease),
+                    None => all = Some(lease),
+                }
+            }
+            // The first names may have been lost while this lock waited for the last one.
+            if let Some(mut all) = all.filter(LeaseGuard::is_held) {
+                all.apply_options(options);
+                return Ok(Some(all));
+            }
+        }
+    }
+
+    async fn acquire_one(
+        &self,
+        client: &Arc<ClientInner>,
+        args: AcquireArgs<'_>,
+        mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
+    ) -> Result<Option<LeaseGuard>> {
+        let config = WaitConfig {
+            name: args.name.clone(),
+            ttl: args.options.ttl,
+            schedule: client.settings.backend_kind.poll_schedule(),
+            timeout: args.timeout,
+            connect_timeout: client.settings.connect_timeout,
+            request_timeout: client.settings.request_timeout,
+        };
+        let now = Instant::now();
+        let counters = self.counters(client, args.name);
+        let timer = counters.start_wait(now);
+        let mut wait = WaitMachine::new(config, args.mode, now);
+        let mut probe = DeadlockProbe::new(args.timeout, now);
+        let result = loop {
+            let acquire = Acquire::new(client, &args, &counters, &mut wait, &mut probe);
+            let result = match acquire {
+                Ok(acquire) => acquire.run(cancelled.as_mut()).await,
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(AcquireOutcome::Held(lease)) => break Ok(Some(lease)),
+                Ok(AcquireOutcome::Busy) => break Ok(None),
+                Ok(AcquireOutcome::Restart) => {}
+                Err(error) => break Err(error),
+            }
+        };
+        match &result {
+            Ok(Some(lease)) => timer.finish(lease.since(), WaitOutcome::Acquired),
+            Ok(None) => timer.finish(Instant::now(), WaitOutcome::Timeout),
+            Err(error) => timer.finish(Instant::now(), error.into()),
+        }
+        result
+    }
+
+    /// Returns the error of a single attempt that found the lock taken. It names the holder.
+    pub(crate) async fn busy_error(&self, handle: &ClientHandle) -> Error {
+        let waited = Duration::ZERO;
+        for name in &self.names {
+            let Ok(client) = handle.inner() else { break };
+            let info = client.call(client.inspect_briefly(name)).await;
+            if let Some(info) = info.filter(|info| info.is_in_use()) {
+                return Error::timeout(name, waited).with_lock_info(info, None, waited);
+            }
+        }
+        Error::timeout(&self.names[0], waited)
+    }
+
+    fn counters(&self, client: &ClientInner, name: &Name) -> Arc<Counters> {
+        let look_up =
+            |name: &Name| client.groups.counters_for(self.options.group.as_deref(), name.as_str());
+        let Some((pid, counters)) = self.counters.get() else {
+            // Store the process id too, because a forked child may use this lock and has its own
+            // counters.
+            let counters = self.names.iter().map(look_up).collect();
+            let _ = self.counters.set((client.pid, counters));
+            return look_up(name);
+        };
+        match self.names.iter().position(|other| other == name) {
+            Some(index) if *pid == client.pid => counters[index].clone(),
+            _ => look_up(name),
+        }
+    }
+}
+
+/// The arguments for acquiring one name.
+struct AcquireArgs<'a> {
+    name: &'a Name,
+    options: &'a LockOptions,
+    caller: &'a Caller,
+    mode: AcquireMode,
+    timeout: Option<Duration>,
+}
+
+/// The part of an acquire that uses one owner id. It carries out the actions of the
+/// [`WaitMachine`].
+///
+/// If it is dropped without a lease, it withdraws in the background.
+struct Acquire<'a> {
+    client: &'a Arc<ClientInner>,
+    options: &'a LockOptions,
+    counters: &'a Arc<Counters>,
+    wait: &'a mut WaitMachine,
+    probe: &'a mut DeadlockProbe,
+    waiter: Arc<LockRequest>,
+    inbox: Arc<Inbox>,
+    /// The acquire request whose reply is pending.
+    in_flight: Option<ReplyFuture<AcquireReply>>,
+    /// True if the waiter has a lease, or if its withdrawal has begun.
+    is_settled: bool,
+    /// Makes closing the client wait until the withdrawal has begun.
+    _tracked: TaskTrackerToken,
+}
+
+/// The way in which an [`Acquire`] ends without an error.
+enum AcquireOutcome {
+    Held(LeaseGuard),
+    Busy,
+    Restart,
+}
+
+impl<'a> Acquire<'a> {
+    fn new(
+        client: &'a Arc<ClientInner>,
+        args: &AcquireArgs<'a>,
+        counters: &'a Arc<Counters>,
+        wait: &'a mut WaitMachine,
+        probe: &'a mut DeadlockProbe,
+    ) -> Result<Self> {
+        client.check_usable()?;
+        let options = args.options;
+        let text = options.metadata.as_ref().unwrap_or(&client.metadata).clone();
+        let waiter = Arc::new(LockRequest {
+            owner: client.backend.new_owner_id(),
+            name: args.name.clone(),
+            ttl: options.ttl,
+            limit: options.holder_limit(),
+            metadata: args.caller.metadata(text),
+        });
+        Ok(Acquire {
+            client,
+            options,
+            counters,
+            wait,
+            probe,
+            inbox: client.registry.add_waiter(waiter.owner),
+            waiter,
+            in_flight: None,
+            is_settled: false,
+            _tracked: client.track(),
+        })
+    }
+
+    async fn run(
+        mut self,
+        mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
+    ) -> Result<AcquireOutcome> {
+        let interval =
+            self.client.settings.backend_kind.poll_schedule().poll_interval(self.waiter.ttl);
+        let mut event = Event::Started { jitter: self.waiter.owner.jitter(interval / 10) };
+        loop {
+            match self.wait.handle(event, Instant::now()) {
+                Action::Wait(to_send, until) => {
+                    self.client.check_usable()?;
+                    if let Some(mode) = to_send {
+                        self.in_flight = Some(self.client.backend.acquire(&self.waiter, mode));
+                    }
+                    event = self.next_event(until, cancelled.as_mut()).await;
+                }
+                Action::Hold(grant) => return self.hold(grant).map(AcquireOutcome::Held),
+                Action::Restart => return Ok(AcquireOutcome::Restart),
+                Action::Busy => return Ok(AcquireOutcome::Busy),
+                Action::Fail(error) => return Err(self.give_up(error).await),
+            }
+        }
+    }
+
+    /// Withdraws and returns the error. After a timeout, the error also names the holder of the
+    /// lock.
+    async fn give_up(&mut self, error: Error) -> Error {
+        let withdrawal = self.take_withdrawal();
+        let withdrawing = async {
+            if let Some(withdrawal) = withdrawal {
+                withdrawal.run(self.client).await;
+            }
+        };
+        if error.kind() != ErrorKind::Timeout {
+            withdrawing.await;
+            return error;
+        }
+        // The inspection is sent first, so it still finds this waiter's queue entry.
+        let (info, ()) = join(self.client.inspect_briefly(&self.waiter.name), withdrawing).await;
+        let (owner, waited) = (self.waiter.owner.to_string(), self.wait.waited(Instant::now()));
+        let error = match info {
+            Some(info) => error.with_lock_info(info, Some(&owner), waited),
+            None => error,
+        };
+        match self.probe.deadlock() {
+            Some(deadlock) => error.with_suffix(&format!("; deadlock: {deadlock}")),
+            None => error,
+        }
+    }
+
+    async fn next_event(
+        &mut self,
+        until: Instant,
+        cancelled: Pin<&mut impl Future<Output = ()>>,
+    ) -> Event {
+        let now = Instant::now();
+        if now >= self.probe.next_search {
+            self.probe.search(self.client, &self.waiter, now);
+        }
+        // A due deadlock search may wake the waiter early. Its wait then simply continues.
+        let delay = now.until(until.min(self.probe.next_search));
+        let next_reply = async {
+            match &mut self.in_flight {
+                Some(reply) => reply.await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            reply = next_reply => {
+                self.in_flight = None;
+                if matches!(reply, Ok(AcquireReply::Queued(_))) {
+                    self.probe.fetch_holder_trace(self.client, &self.waiter);
+                }
+                Event::Reply(reply)
+            }
+            notification = self.inbox.next() => Event::Notification(notification),
+            () = cancelled => Event::Cancelled,
+            () = sleep(delay) => Event::Timer,
+        }
+    }
+
+    fn hold(mut self, grant: Grant) -> Result<LeaseGuard> {
+        self.is_settled = true;
+        let held = Arc::new(HeldLease::new(
+            self.waiter.clone(),
+            grant,
+            self.options,
+            self.wait.request_timeout(),
+            self.wait.leftover() == Leftover::Unanswered,
+            Instant::now(),
+            self.counters.clone(),
+        ));
+        self.client.add_lease(&held, grant.handed_over);
+        let lease = LeaseGuard::new(held, self.client.clone(), self.probe.holder_trace());
+        // A closing client releases only the leases that were in its registry. If this lease came
+        // too late for that, dropping it here releases it.
+        self.client.check_usable().map(|()| lease)
+    }
+
+    /// Returns the withdrawal that this owner id needs, but only once.
+    fn take_withdrawal(&mut self) -> Option<Withdrawal> {
+        if std::mem::replace(&mut self.is_settled, true) {
+            return None;
+        }
+        if self.wait.leftover() == Leftover::None {
+            self.client.registry.forget(self.waiter.owner);
+            return None;
+        }
+        Some(Withdrawal {
+            waiter: self.waiter.clone(),
+            in_flight: self.in_flight.take(),
+            tombstone: self.wait.leftover() == Leftover::Unanswered,
+            request_timeout: self.wait.request_timeout(),
+        })
+    }
+}
+
+impl Drop for Acquire<'_> {
+    fn drop(&mut self) {
+        if !self.client.is_forked()
+            && let Some(withdrawal) = self.take_withdrawal()
+        {
+            withdrawal.run_in_background(self.client);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The URL and settings of a client, and its state in each process that uses it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::client_inner::{ClientInner, ClientRef};
+use crate::config::settings::Settings;
+use crate::config::url::BackendUrl;
+use crate::error::{Error, Result};
+use crate::runtime::engine::Engine;
+use crate::runtime::fork::PerProcess;
+
+/// The part of a client that survives a fork. All clones and locks of the client share it.
+///
+/// Each process has its own [`ClientInner`]. In a forked child, the first use connects again (G9).
+pub(crate) struct ClientHandle {
+    url: BackendUrl,
+    settings: Settings,
+    is_closed: AtomicBool,
+    inner: PerProcess<ClientRef>,
+}
+
+impl ClientHandle {
+    pub(crate) async fn connect(url: BackendUrl, settings: Settings) -> Result<Self> {
+        let engine = Engine::current()?;
+        let inner = engine.call(ClientInner::connect(engine, &url, &settings)).await?;
+        let handle = ClientHandle {
+            url,
+            settings,
+            is_closed: AtomicBool::new(false),
+            inner: PerProcess::new(),
+        };
+        handle.inner.get_or_try_make(|| Ok::<_, Error>(ClientRef::new(inner.clone())))?;
+        Ok(handle)
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Returns the client's state in this process.
+    pub(crate) fn inner(&self) -> Result<&ClientRef> {
+        self.inner.get_or_try_make(|| {
+            if self.is_closed() {
+                return Err(Error::closed());
+            }
+            let engine = Engine::current()?;
+            let create = || ClientInner::after_fork(engine, &self.url, &self.settings);
+            engine.enter(create).map(ClientRef::new)
+        })
+    }
+
+    /// Returns the client's state in this process, or `None` if it wasn't used here.
+    pub(crate) fn existing(&self) -> Option<&ClientRef> {
+        self.inner.existing()
+    }
+
+    /// Returns true if the client was closed, in this process or before the fork.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(crate) async fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        if let Some(inner) = self.existing() {
+            inner.close().await;
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The state that the locks and leases of one client share: backend, registry and watchdog.
+
+use std::future::Future;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::counters::GroupCounters;
+use super::held_lease::HeldLease;
+use super::registry::{Registry, RenewPolicy};
+use super::single_flight::SingleFlight;
+use super::{release, watchdog};
+use crate::backend::{self, Backend, ReplyFuture};
+use crate::config::settings::Settings;
+use crate::config::url::BackendUrl;
+use crate::diagnostics::deadlock::Deadlock;
+use crate::diagnostics::guarantees::Guarantee;
+use crate::diagnostics::info::LockInfo;
+use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
+use crate::protocol::messages::ReleaseReply;
+use crate::runtime::clock::{Alarm, with_timeout};
+use crate::runtime::engine::Engine;
+use crate::runtime::fork;
+
+/// The longest time that closing waits for releases.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
+/// The longest time that closing then waits for the connections.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The state of a client in one process, which its locks and leases share.
+pub(crate) struct ClientInner {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) settings: Settings,
+    /// The metadata of locks that have none of their own.
+    pub(crate) metadata: Arc<str>,
+    pub(crate) registry: Arc<Registry>,
+    /// The counters for the statistics.
+    pub(crate) groups: GroupCounters,
+    pub(super) inspections: SingleFlight<Name, LockInfo>,
+    /// The deadlock searches in progress.
+    pub(super) searches: SingleFlight<(), Vec<Deadlock>>,
+    pub(super) engine: &'static Engine,
+    /// The releases, withdrawals and waits in progress.
+    tasks: TaskTracker,
+    closed: AtomicBool,
+    /// Cancelled when closing is done.
+    shutdown_done: CancellationToken,
+    /// The process that created this state.
+    ///
+    /// A forked child has none of the parent's threads. So it must not touch anything that those
+    /// threads may have locked (G9).
+    pub(crate) pid: u32,
+}
+
+impl ClientInner {
+    pub(super) async fn connect(
+        engine: &'static Engine,
+        url: &BackendUrl,
+        settings: &Settings,
+    ) -> Result<Arc<Self>> {
+        let registry = Arc::<Registry>::default();
+        let backend = if settings.lazy {
+            backend::select::check(url, settings, registry.clone())?;
+            backend::select::lazy(url, settings, registry.clone())
+        } else {
+            let connect_timeout = settings.connect_timeout;
+            let connecting = backend::select::connect(url, settings, registry.clone());
+            let backend = with_timeout(connect_timeout, connecting)
+                .await
+                .unwrap_or_else(|| Err(Error::no_reply(connect_timeout)))?;
+            engine.spawn(warn_of_eviction(backend.eviction_risk()));
+            backend
+        };
+        Self::new(engine, settings, registry, backend)
+    }
+
+    /// Creates the state in a forked child of the process that connected.
+    pub(super) fn after_fork(
+        engine: &'static Engine,
+        url: &BackendUrl,
+        settings: &Settings,
+    ) -> Result<Arc<Self>> {
+        let registry = Arc::<Registry>::default();
+        let backend = backend::select::lazy(url, settings, registry.clone());
+        Self::new(engine, settings, registry, backend)
+    }
+
+    fn new(
+        engine: &'static Engine,
+        settings: &Settings,
+        registry: Arc<Registry>,
+        backend: Arc<dyn Backend>,
+    ) -> Result<Arc<Self>> {
+        let alarm = Alarm::new().map_err(|e| {
+            Error::new(ErrorKind::Internal, "the system can't make a timer").with_source(e)
+        })?;
+        engine.spawn(watchdog::run(
+            registry.clone(),
+            backend.clone(),
+            alarm,
+            settings.request_timeout,
+        ));
+        Ok(Arc::new(ClientInner {
+            backend,
+            settings: settings.clone(),
+            metadata: settings.default_metadata(),
+            registry,
+            groups: GroupCounters::default(),
+            inspections: SingleFlight::default(),
+            searches: SingleFlight::default(),
+            engine,
+            tasks: TaskTracker::new(),
+            closed: AtomicBool::new(false),
+            shutdown_done: CancellationToken::new(),
+            pid: fork::id(),
+        }))
+    }
+
+    /// Returns the engine. Fails in a forked child, which could wait forever for the engine's
+    /// threads.
+    pub(crate) fn engine(&self) -> Result<&'static Engine> {
+        self.check_fork()?;
+        Ok(self.engine)
+    }
+
+    pub(crate) fn is_forked(&self) -> bool {
+        self.pid != fork::id()
+    }
+
+    pub(crate) fn check_fork(&self) -> Result<()> {
+        if self.is_forked() { Err(Error::forked()) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn check_usable(&self) -> Result<()> {
+        self.check_fork()?;
+        if self.is_closed() { Err(Error::closed()) } else { Ok(()) }
+    }
+
+    /// Runs the work of a public call in the caller's task; see [`Engine::call`].
+    pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
+        self.engine.call(work).await
+    }
+
+    /// Returns the state of a name, for the error of a waiter that gives up. Returns `None` if the
+    /// reply takes longer than a withdrawal may.
+    ///
+    /// Waiters that give up at the same moment share one request.
+    pub(crate) async fn inspect_briefly(&self, name: &Name) -> Option<Arc<LockInfo>> {
+        let reply = self.inspections.join_or_send(name.clone(), || self.backend.inspect(name));
+        with_timeout(release::WITHDRAWAL_TIMEOUT, reply).await.flatten()
+    }
+
+    /// Registers a lease with the watchdog.
+    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, handed_over: bool) {
+        let policy = if self.settings.backend_kind.uses_sessions() {
+            RenewPolicy::Never
+        } else if held.renews {
+            RenewPolicy::Always
+        } else if handed_over {
+            RenewPolicy::Once
+        } else {
+            RenewPolicy::Never
+        };
+        self.registry.add_lease(held, policy, handed_over);
+    }
+
+    /// Runs a release or withdrawal in the background. Closing the client waits for it.
+    pub(super) fn spawn_cleanup(
+        &self,
+        work: impl Future<Output = Result<ReleaseReply>> + Send + 'static,
+    ) {
+        let work = async {
+            match work.await {
+                // A closed client can't clean up any more, so that needs no warning.
+                Err(error) if error.kind() != ErrorKind::Closed => {
+                    tracing::warn!(
+                        %error,
+                        "cleanup failed; the backend drops the lease or waiter when its time is over"
+                    );
+                }
+                _ => {}
+            }
+        };
+        drop(self.engine.spawn_release(self.tasks.track_future(work)));
+    }
+
+    /// Returns a guard. Closing the client waits until you drop that guard.
+    pub(crate) fn track(&self) -> TaskTrackerToken {
+        self.tasks.token()
+    }
+
+    /// Returns true if no release or withdrawal is in progress.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// Waits until no release or withdrawal is in progress.
+    pub(crate) async fn settled(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    /// Releases all leases, ends all waits and closes the connections.
+    ///
+    /// Closing runs in its own task, so it completes even if the caller stops waiting.
+    pub(crate) async fn close(self: &Arc<Self>) {
+        if !self.closed.swap(true, Ordering::AcqRel) {
+            let client = self.clone();
+            // The guard is dropped with the task, even if the task panics.
+            let done = self.shutdown_done.clone().drop_guard();
+            self.engine.spawn(async move {
+                client.shut_down().await;
+                drop(done);
+            });
+        }
+        self.shutdown_done.cancelled().await;
+    }
+
+    async fn shut_down(self: &Arc<Self>) {
+        self.registry.wake_waiters();
+        for held in self.registry.leases() {
+            release::release_in_background(self, &held);
+        }
+        let _ = timeout(CLOSE_TIMEOUT, self.settled()).await;
+        let _ = timeout(DISCONNECT_TIMEOUT, self.backend.close()).await;
+        watchdog::finish(&self.registry);
+    }
+}
+
+/// Warns about a setting that makes the server evict held locks.
+///
+/// There is no warning if the server rejects the query.
+async fn warn_of_eviction(eviction: ReplyFuture<Option<Guarantee>>) {
+    if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
+        tracing::warn!(detail = text, remedy, "the server can delete locks that are held");
+    }
+}
+
+impl Drop for ClientInner {
+    fn drop(&mut self) {
+        self.registry.stop();
+    }
+}
+
+/// A counted reference to the shared state of a client.
+///
+/// A forked child never drops it. Dropping the last reference would close connections that the
+/// parent still uses. It could also wait forever for a lock that a thread of the parent held at the
+/// fork.
+#[derive(Clone)]
+pub(crate) struct ClientRef(Arc<ClientInner>);
+
+impl ClientRef {
+    pub(crate) fn new(client: Arc<ClientInner>) -> Self {
+        ClientRef(client)
+    }
+}
+
+impl Deref for ClientRef {
+    type Target = Arc<ClientInner>;
+
+    fn deref(&self) -> &Arc<ClientInner> {
+        &self.0
+    }
+}
+
+impl Drop for ClientRef {
+    fn drop(&mut self) {
+        if self.0.is_forked() {
+            std::mem::forget(self.0.clone());
+        }
+    }
+}

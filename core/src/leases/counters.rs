@@ -1,0 +1,218 @@
+//! Counts the waits and leases of one client, for its statistics.
+//!
+//! A wait updates three counters, and a lease two. Everything else is calculated when you read the
+//! statistics.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Stats};
+use crate::error::{Error, ErrorKind};
+use crate::runtime::clock::Instant;
+
+/// The most groups that get their own counters. All further groups count as [`OVERFLOW_GROUP`].
+const MAX_GROUPS: usize = 1_000;
+const OVERFLOW_GROUP: &str = "(others)";
+
+/// The outcome of a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitOutcome {
+    Acquired,
+    Timeout,
+    Cancelled,
+    Unavailable,
+}
+
+const OUTCOME_LABELS: [&str; 4] = ["acquired", "timeout", "cancelled", "unavailable"];
+
+impl From<&Error> for WaitOutcome {
+    fn from(error: &Error) -> Self {
+        match error.kind() {
+            ErrorKind::Timeout => WaitOutcome::Timeout,
+            ErrorKind::Cancelled => WaitOutcome::Cancelled,
+            _ => WaitOutcome::Unavailable,
+        }
+    }
+}
+
+/// The reason for the loss of a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LossReason {
+    Expired,
+    Revoked,
+}
+
+/// The counters of one group.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    started_waits: AtomicU64,
+    /// The durations of waits, by [`WaitOutcome`].
+    waits: [AtomicHistogram; 4],
+    hold_times: AtomicHistogram,
+    /// The number of lost leases, by [`LossReason`].
+    losses: [AtomicU64; 2],
+    renewal_failures: AtomicU64,
+}
+
+impl Counters {
+    /// Counts a wait. It ends when the returned value is dropped.
+    pub(crate) fn start_wait(&self, now: Instant) -> WaitTimer<'_> {
+        add(&self.started_waits, 1);
+        WaitTimer { counters: self, since: now, ended: None }
+    }
+
+    /// Counts a lease that has ended after this hold time.
+    pub(crate) fn record_hold(&self, duration: Duration) {
+        self.hold_times.add(duration);
+    }
+
+    pub(crate) fn record_loss(&self, reason: LossReason) {
+        add(&self.losses[reason as usize], 1);
+    }
+
+    pub(crate) fn renewal_failed(&self) {
+        add(&self.renewal_failures, 1);
+    }
+
+    fn read(&self, group: &str) -> Stats {
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        // Read the counts of ended leases and waits before the counts of started ones, so that no
+        // difference is negative.
+        let use_time = self.hold_times.read();
+        let wait_time: BTreeMap<_, _> =
+            OUTCOME_LABELS.into_iter().zip(self.waits.iter().map(AtomicHistogram::read)).collect();
+        let ended: u64 = wait_time.values().map(Histogram::count).sum();
+        Stats {
+            group: group.to_owned(),
+            waiting: load(&self.started_waits).saturating_sub(ended),
+            held: wait_time["acquired"].count().saturating_sub(use_time.count()),
+            wait_time,
+            use_time,
+            expired: load(&self.losses[LossReason::Expired as usize]),
+            revoked: load(&self.losses[LossReason::Revoked as usize]),
+            renewal_failures: load(&self.renewal_failures),
+        }
+    }
+}
+
+/// Records the duration of a wait when it is dropped. Without `finish`, the wait counts as
+/// cancelled.
+pub(crate) struct WaitTimer<'a> {
+    counters: &'a Counters,
+    since: Instant,
+    ended: Option<(Instant, WaitOutcome)>,
+}
+
+impl WaitTimer<'_> {
+    pub(crate) fn finish(mut self, now: Instant, outcome: WaitOutcome) {
+        self.ended = Some((now, outcome));
+    }
+}
+
+impl Drop for WaitTimer<'_> {
+    fn drop(&mut self) {
+        let (end, outcome) = self.ended.unwrap_or_else(|| (Instant::now(), WaitOutcome::Cancelled));
+        self.counters.waits[outcome as usize].add(self.since.until(end));
+    }
+}
+
+/// A histogram that threads update without a lock.
+#[derive(Debug, Default)]
+struct AtomicHistogram {
+    counts: [AtomicU64; BUCKET_BOUNDS_MS.len() + 1],
+    nanos: [AtomicU64; BUCKET_BOUNDS_MS.len() + 1],
+}
+
+impl AtomicHistogram {
+    fn add(&self, duration: Duration) {
+        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+        let bucket = BUCKET_BOUNDS_MS.iter().position(|bound| nanos <= bound * 1_000_000);
+        let bucket = bucket.unwrap_or(BUCKET_BOUNDS_MS.len());
+        add(&self.nanos[bucket], nanos);
+        add(&self.counts[bucket], 1);
+    }
+
+    fn read(&self) -> Histogram {
+        let bounds =
+            BUCKET_BOUNDS_MS.iter().map(|bound| Some(Duration::from_millis(*bound))).chain([None]);
+        let counters = self.counts.iter().zip(&self.nanos);
+        let bucket = |(up_to, (count, nanos)): (_, (&AtomicU64, &AtomicU64))| Bucket {
+            up_to,
+            count: count.load(Ordering::Relaxed),
+            sum: Duration::from_nanos(nanos.load(Ordering::Relaxed)),
+        };
+        Histogram { buckets: bounds.zip(counters).map(bucket).collect() }
+    }
+}
+
+fn add(counter: &AtomicU64, amount: u64) {
+    counter.fetch_add(amount, Ordering::Relaxed);
+}
+
+/// The counters of all groups of a client.
+#[derive(Debug, Default)]
+pub(crate) struct GroupCounters(Mutex<BTreeMap<String, Arc<Counters>>>);
+
+impl GroupCounters {
+    /// Returns the counters of this group, or else of the group that the name belongs to.
+    pub(crate) fn counters_for(&self, group: Option<&str>, name: &str) -> Arc<Counters> {
+        let group = group.unwrap_or_else(|| name.rsplit_once('/').map_or("", |(group, _)| group));
+        let mut groups = self.groups();
+        if let Some(counters) = groups.get(group) {
+            return counters.clone();
+        }
+        let group = if groups.len() < MAX_GROUPS { group } else { OVERFLOW_GROUP };
+        groups.entry(group.to_owned()).or_default().clone()
+    }
+
+    pub(crate) fn read(&self) -> Vec<Stats> {
+        self.groups().iter().map(|(group, counters)| counters.read(group)).collect()
+    }
+
+    fn groups(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Arc<Counters>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_duration_counts_in_one_bucket() {
+        let histogram = AtomicHistogram::default();
+        for millis in [0, 1, 2, 1_800_000, 1_800_001] {
+            histogram.add(Duration::from_millis(millis));
+        }
+        let read = histogram.read();
+        assert_eq!((read.count(), read.sum()), (5, Duration::from_millis(3_600_004)));
+        let filled: Vec<_> = read.buckets.iter().filter(|bucket| bucket.count > 0).collect();
+        let bounds: Vec<_> = filled.iter().map(|bucket| bucket.up_to).collect();
+        let ms = |millis| Some(Duration::from_millis(millis));
+        assert_eq!(bounds, [ms(1), ms(2), ms(1_800_000), None]);
+    }
+
+    #[test]
+    fn names_count_together_up_to_their_last_slash_and_groups_are_limited() {
+        let groups = GroupCounters::default();
+        for (group, name) in [(None, "orders/42"), (None, "orders/43"), (Some("mine"), "orders/42")]
+        {
+            groups
+                .counters_for(group, name)
+                .start_wait(Instant::now())
+                .finish(Instant::now(), WaitOutcome::Acquired);
+        }
+        let read: Vec<_> = groups
+            .read()
+            .into_iter()
+            .map(|s| (s.group, s.wait_time["acquired"].count(), s.held))
+            .collect();
+        assert_eq!(read, [("mine".to_owned(), 1, 1), ("orders".to_owned(), 2, 2)]);
+        for number in 0..2 * MAX_GROUPS {
+            groups.counters_for(None, &format!("{number}/a"));
+        }
+        assert_eq!(groups.read().len(), MAX_GROUPS + 1);
+    }
+}

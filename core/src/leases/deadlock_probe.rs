@@ -1,0 +1,116 @@
+//! Finds out why a waiter is blocked: a deadlock, or the trace of the holder.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::client_inner::ClientInner;
+use crate::backend::Backend;
+use crate::diagnostics::deadlock::Deadlock;
+use crate::error::Result;
+use crate::protocol::messages::LockRequest;
+use crate::runtime::clock::{Instant, with_timeout};
+
+/// The delay before the first search. The delay doubles after each search.
+const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
+/// An acquire with a shorter timeout makes no search, because it may be one of many in a loop.
+const MIN_TIMEOUT_FOR_SEARCH: Duration = Duration::from_secs(1);
+const MAX_SEARCH_DELAY: Duration = Duration::from_secs(60);
+/// The longest wait for the trace of the holder.
+const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The searches that a waiter makes while it waits.
+///
+/// A waiter searches for deadlocks only if its task holds another lock. Otherwise it can't be part
+/// of a deadlock.
+///
+/// It asks for the holder's trace only if it has a trace itself.
+pub(crate) struct DeadlockProbe {
+    /// The instant at which the next search is due.
+    pub(crate) next_search: Instant,
+    delay: Duration,
+    deadlock: Option<Arc<OnceLock<Deadlock>>>,
+    holder_trace: Option<Arc<OnceLock<String>>>,
+}
+
+impl DeadlockProbe {
+    pub(crate) fn new(timeout: Option<Duration>, now: Instant) -> Self {
+        let delay = match timeout {
+            Some(timeout) if timeout < MIN_TIMEOUT_FOR_SEARCH => Duration::MAX,
+            // Search early enough for the timeout's message to name the deadlock.
+            Some(timeout) => FIRST_SEARCH_DELAY.min(timeout / 2),
+            None => FIRST_SEARCH_DELAY,
+        };
+        DeadlockProbe { next_search: now.plus(delay), delay, deadlock: None, holder_trace: None }
+    }
+
+    /// Returns the deadlock of this waiter, if one was found.
+    pub(crate) fn deadlock(&self) -> Option<&Deadlock> {
+        self.deadlock.as_ref()?.get()
+    }
+
+    /// Returns the trace of the holder at the start of the wait. The value may arrive a moment
+    /// later.
+    pub(crate) fn holder_trace(&self) -> Option<Arc<OnceLock<String>>> {
+        self.holder_trace.clone()
+    }
+
+    /// Fetches the trace of the holder in the background, but only once.
+    pub(crate) fn fetch_holder_trace(&mut self, client: &Arc<ClientInner>, waiter: &LockRequest) {
+        if self.holder_trace.is_some() || waiter.metadata.trace.is_none() {
+            return;
+        }
+        let slot = Arc::<OnceLock<String>>::default();
+        self.holder_trace = Some(slot.clone());
+        let name = &waiter.name;
+        let reply = client.inspections.join_or_send(name.clone(), || client.backend.inspect(name));
+        drop(client.engine.spawn(async move {
+            let info = with_timeout(TRACE_TIMEOUT, reply).await.flatten();
+            let holder = info.as_ref().and_then(|info| info.holders.first());
+            if let Some(trace) = holder.and_then(|holder| holder.trace.clone()) {
+                let _ = slot.set(trace);
+            }
+        }));
+    }
+
+    /// Searches in the background. Logs a deadlock of this waiter.
+    pub(crate) fn search(
+        &mut self,
+        client: &Arc<ClientInner>,
+        waiter: &Arc<LockRequest>,
+        now: Instant,
+    ) {
+        self.delay = (self.delay * 2).min(MAX_SEARCH_DELAY);
+        self.next_search = now.plus(self.delay);
+        let Some(task_id) = waiter.metadata.task_id else { return };
+        if self.deadlock().is_some() || !client.registry.has_lease_of(task_id) {
+            return;
+        }
+        let reply = client.searches.join_or_send((), || {
+            let backend = client.backend.clone();
+            Box::pin(async move {
+                let can_list = backend.can_list_often().await?;
+                if can_list { find_deadlocks(&*backend).await } else { Ok(Vec::new()) }
+            })
+        });
+        let slot = self.deadlock.get_or_insert_default().clone();
+        let waiter = waiter.clone();
+        let timeout = self.delay;
+        drop(client.engine.spawn(async move {
+            let deadlocks = with_timeout(timeout, reply).await.flatten().unwrap_or_default();
+            let task_id = task_id.to_string();
+            if let Some(deadlock) = deadlocks.iter().find(|deadlock| deadlock.involves(&task_id)) {
+                tracing::warn!(lock = %waiter.name, "deadlock: {deadlock}");
+                let _ = slot.set(deadlock.clone());
+            }
+        }));
+    }
+}
+
+/// Returns the deadlocks among all locks of a backend.
+pub(crate) async fn find_deadlocks(backend: &dyn Backend) -> Result<Vec<Deadlock>> {
+    let candidates = Deadlock::find(&backend.list().await?);
+    if candidates.is_empty() {
+        return Ok(candidates);
+    }
+    Ok(Deadlock::confirmed(candidates, &backend.list().await?))
+}

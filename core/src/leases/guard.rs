@@ -1,0 +1,151 @@
+//! Owns the leases of one acquire, and releases them when it is dropped.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::client_inner::{ClientInner, ClientRef};
+use super::counters::LossReason;
+use super::held_lease::{HeldLease, LeaseState};
+use super::lease_set::LeaseSet;
+use super::release::{WITHDRAWAL_TIMEOUT, release, release_in_background};
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::LockOptions;
+use crate::protocol::messages::{ReleaseReply, RenewReply};
+use crate::runtime::clock::{Instant, with_timeout};
+
+/// The implementation of the public `Lease`, whose methods of the same names are documented.
+pub(crate) struct LeaseGuard {
+    pub(crate) leases: LeaseSet,
+    pub(crate) client: ClientRef,
+    /// The trace of the holder that the acquire waited for.
+    pub(crate) holder_trace: Option<Arc<OnceLock<String>>>,
+}
+
+impl LeaseGuard {
+    pub(super) fn new(
+        held: Arc<HeldLease>,
+        client: Arc<ClientInner>,
+        holder_trace: Option<Arc<OnceLock<String>>>,
+    ) -> Self {
+        LeaseGuard { leases: LeaseSet::new(held), client: ClientRef::new(client), holder_trace }
+    }
+
+    /// Returns the instant at which the holder got the lease.
+    pub(super) fn since(&self) -> Instant {
+        self.leases.first().since()
+    }
+
+    /// Adds the leases of `other` to this one.
+    pub(super) fn merge(&mut self, mut other: LeaseGuard) {
+        self.leases.append(&mut other.leases);
+    }
+
+    /// Applies the lock's options once all names are acquired. Their times count from now.
+    pub(super) fn apply_options(&mut self, options: &LockOptions) {
+        let now = Instant::now();
+        self.leases.replace(|held| {
+            let updated = Arc::new(held.with_options(options, now));
+            self.client.add_lease(&updated, true);
+            updated
+        });
+        self.leases.release_all_on_loss(&self.client);
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        !self.client.is_forked() && self.leases.is_held()
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        self.client.check_fork()?;
+        match self.leases.state() {
+            LeaseState::Held => Ok(()),
+            LeaseState::Lost => Err(self.lost_error()),
+            LeaseState::Releasing | LeaseState::Released => {
+                Err(self.error(ErrorKind::Lost, "the lease was released"))
+            }
+        }
+    }
+
+    pub(crate) async fn renew_for(&self, ttl: Duration) -> Result<()> {
+        let ttl = self.client.settings.check_ttl(ttl);
+        let ttl = ttl.map_err(|e| e.of_lock(&self.leases.first().waiter.name))?;
+        self.client.check_usable()?;
+        self.check()?;
+        // Unlike the watchdog, this call doesn't retry. Its timeout is about a third of the ttl at
+        // most, which leaves the caller time to retry.
+        let first = self.leases.first();
+        let timeout = self.client.settings.request_timeout.min(first.waiter.ttl / 3);
+        let timeout = timeout.max(first.request_timeout);
+        let sent = Instant::now();
+        let renewals = self.leases.iter().map(|held| held.renewal(ttl, sent)).collect();
+        let renewal = async { self.client.backend.renew(renewals).await };
+        let results = match self.client.call(with_timeout(timeout, renewal)).await {
+            Some(results) => results,
+            None => Err(Error::no_reply(timeout)),
+        };
+        let results = results.map_err(|e| e.of_lock(&self.leases.first().waiter.name))?;
+        for (held, renewed) in self.leases.iter().zip(results) {
+            match renewed.map_err(|e| e.of_lock(&held.waiter.name))? {
+                RenewReply::Renewed(validity) => {
+                    held.extend(ttl, sent, validity, Instant::now());
+                    self.client.registry.reschedule_renewed(held);
+                }
+                RenewReply::Lost => held.lose(LossReason::Revoked),
+            }
+        }
+        self.check()
+    }
+
+    pub(crate) async fn release(&self) -> Result<()> {
+        self.client.check_fork()?;
+        match self.client.call(self.release_within(self.client.settings.request_timeout)).await? {
+            ReleaseReply::Released => Ok(()),
+            ReleaseReply::Lost => Err(self.lost_error()),
+            ReleaseReply::Unknown => Err(self.error(
+                ErrorKind::Lost,
+                "outcome unknown: the server lost its data, or a later lease ended meanwhile",
+            )),
+        }
+    }
+
+    /// Releases all names and waits at most `timeout`. After that, the releases continue in the
+    /// background.
+    async fn release_within(&self, timeout: Duration) -> Result<ReleaseReply> {
+        if self.leases.lost().is_some() {
+            self.release_in_background();
+            return Ok(ReleaseReply::Lost);
+        }
+        let releases = self.leases.iter().map(|held| release(&self.client, held, timeout));
+        let not_released =
+            |reply: &Result<ReleaseReply>| !matches!(reply, Ok(ReleaseReply::Released));
+        let replies = join_all(releases).await;
+        replies.into_iter().find(not_released).unwrap_or(Ok(ReleaseReply::Released))
+    }
+
+    fn release_in_background(&self) {
+        self.leases.iter().for_each(|held| release_in_background(&self.client, held));
+    }
+
+    /// Releases the leases of an acquire that failed at a later name.
+    pub(super) async fn release_unused(&self) {
+        let _ = self.release_within(WITHDRAWAL_TIMEOUT).await;
+    }
+
+    pub(crate) fn lost_error(&self) -> Error {
+        Error::lost(&self.leases.lost().unwrap_or(self.leases.first()).waiter.name)
+    }
+
+    fn error(&self, kind: ErrorKind, message: &str) -> Error {
+        Error::new(kind, message).of_lock(&self.leases.first().waiter.name)
+    }
+}
+
+impl Drop for LeaseGuard {
+    fn drop(&mut self) {
+        if !self.client.is_forked() {
+            self.release_in_background();
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Lets concurrent callers of the same request share one reply.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+
+use crate::backend::ReplyFuture;
+
+/// A reply that several callers share. `None` if the request failed.
+pub(crate) type SharedReply<T> = Shared<PendingReply<T>>;
+type PendingReply<T> = BoxFuture<'static, Option<Arc<T>>>;
+
+/// The requests in flight, by key.
+pub(crate) struct SingleFlight<K, T>(Mutex<HashMap<K, WeakShared<PendingReply<T>>>>);
+
+impl<K, T> Default for SingleFlight<K, T> {
+    fn default() -> Self {
+        SingleFlight(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash, T: Send + Sync + 'static> SingleFlight<K, T> {
+    /// Returns the reply to the request in flight, or sends a new one.
+    pub(crate) fn join_or_send(
+        &self,
+        key: K,
+        request: impl FnOnce() -> ReplyFuture<T>,
+    ) -> SharedReply<T> {
+        let mut in_flight = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        in_flight.retain(|_, weak| weak.upgrade().is_some());
+        if let Some(reply) = in_flight.get(&key).and_then(WeakShared::upgrade) {
+            return reply;
+        }
+        let request = request();
+        let reply = async move { request.await.ok().map(Arc::new) }.boxed().shared();
+        in_flight.extend(reply.downgrade().map(|weak| (key, weak)));
+        reply
+    }
+}

@@ -1,0 +1,27 @@
+//! Creates random ids from the entropy of the operating system.
+
+use crate::protocol::owner::{ClientId, OwnerId};
+
+impl OwnerId {
+    pub(crate) fn random() -> Self {
+        OwnerId::from_bits(u128::from_ne_bytes(random_bytes()))
+    }
+
+    /// Returns a random id that begins with this ticket; see [`OwnerId::from_ticket`].
+    pub(crate) fn with_ticket(ticket: u64) -> Self {
+        OwnerId::from_ticket(ticket, u128::from_ne_bytes(random_bytes()))
+    }
+}
+
+impl ClientId {
+    pub(crate) fn random() -> Self {
+        ClientId::from_bits(u64::from_ne_bytes(random_bytes()))
+    }
+}
+
+fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    // Without entropy, two owners could get the same id, and no lock would be safe.
+    getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
+    bytes
+}
