@@ -51,7 +51,7 @@ function completion(id) {
 /** Begins a call and waits for its end. */
 async function call(begin) {
   try {
-    return await ended(begin())
+    return await completion(begin())
   } catch (failure) {
     // An error made in this async function shows the awaiting code in its stack trace.
     throw fromNative(failure)
