@@ -25,9 +25,9 @@
  *
  * Objects. All types are opaque. You free each object with the function of its type. Free functions
  * accept NULL. You may free objects in any order, from any thread and while other threads are using
- * them: a call under way runs to its end. A freed object, or an object of another type, never
+ * them: a call in progress runs to its end. A freed object, or an object of another type, never
  * causes a crash. The call fails with FENCELOCK_INVALID_ARGUMENT, or returns its value for "none".
- * Pointers to objects are not addresses. Never follow them.
+ * Pointers to objects are not addresses. Never dereference them.
  *
  * Threads. You may call every function from any thread at any time, also from the callbacks of this
  * library, but not from a signal handler. No function keeps a lock that belongs to your program.

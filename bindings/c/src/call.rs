@@ -1,5 +1,5 @@
-//! Wraps the work of every function of the library. No panic reaches C, and an error becomes a code
-//! and an object.
+//! Wraps the body of every exported function. No panic reaches C, and an error becomes a code and
+//! an error object.
 
 use std::future::Future;
 
@@ -9,32 +9,32 @@ use fencelock_shared::{codes, panic};
 use tokio::sync::oneshot;
 
 use crate::errors::{self, FENCELOCK_OK, fencelock_code, fencelock_error};
-use crate::place::{self, Opaque, Place};
+use crate::pointer::{self, Opaque, OutPtr};
 
 /// Runs the work, and stores its error in `err` if the caller wants it.
 pub(crate) fn call(
-    err: Place<*mut fencelock_error>,
+    err: OutPtr<*mut fencelock_error>,
     work: impl FnOnce() -> Result<()>,
 ) -> fencelock_code {
-    err.put(std::ptr::null_mut());
+    err.write(std::ptr::null_mut());
     match catch(work) {
         Ok(()) => FENCELOCK_OK,
         Err(error) => fail(&err, error),
     }
 }
 
-pub(crate) fn fail(err: &Place<*mut fencelock_error>, error: Error) -> fencelock_code {
+fn fail(err: &OutPtr<*mut fencelock_error>, error: Error) -> fencelock_code {
     let code = codes::number(error.kind());
     // Without `err`, the caller couldn't free the object.
-    if err.is_given() {
-        err.put(errors::pointer(error));
+    if !err.is_null() {
+        err.write(errors::new_object(error));
     }
     code
 }
 
-/// Returns the value of `work`, or `otherwise` if it fails.
-pub(crate) fn value<T>(otherwise: T, work: impl FnOnce() -> Result<T>) -> T {
-    catch(work).unwrap_or(otherwise)
+/// Returns the value of `work`, or `fallback` if it fails.
+pub(crate) fn value_or<T>(fallback: T, work: impl FnOnce() -> Result<T>) -> T {
+    catch(work).unwrap_or(fallback)
 }
 
 /// Turns a panic into an error, and keeps its message off the host's standard error.
@@ -47,34 +47,31 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 /// a forked child.
 pub(crate) fn free<T: Opaque>(pointer: *const T) {
     // Dropping the value runs library code too, which can panic.
-    let _ = catch(|| place::take(pointer).map(drop));
+    let _ = catch(|| pointer::take(pointer).map(drop));
 }
 
 /// Runs the work on the runtime's thread, and waits for its result.
-pub(crate) fn wait_for_ours<T: Send + 'static>(
+pub(crate) fn wait_on_runtime<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    let (tell, told) = oneshot::channel();
-    start(work, |outcome| drop(tell.send(outcome)))?;
-    wait(async { told.await.unwrap_or_else(|_| Err(missing_end())) })
-}
-
-fn missing_end() -> Error {
-    Error::new(ErrorKind::Internal, "the work has ended without a result")
+    let (sender, receiver) = oneshot::channel();
+    start(work, |outcome| drop(sender.send(outcome)))?;
+    let dropped = |_| Err(Error::new(ErrorKind::Internal, "the task ended without a result"));
+    wait(async { receiver.await.unwrap_or_else(dropped) })
 }
 
 /// Converts a timeout of the caller. -1 means no limit.
-pub(crate) fn limit(millis: i64) -> Result<Option<std::time::Duration>> {
-    let allowed = "0 to 10 years, or -1 = forever";
-    let limit = match millis {
+pub(crate) fn timeout_from_ms(millis: i64) -> Result<Option<std::time::Duration>> {
+    let expected = "0 to 10 years, or -1 = forever";
+    let timeout = match millis {
         -1 => None,
-        _ => Some(fencelock_shared::duration::from_millis(millis, "timeout_ms", allowed)?),
+        _ => Some(fencelock_shared::duration::from_millis(millis, "timeout_ms", expected)?),
     };
-    fencelock::check_timeout(limit)?;
-    Ok(limit)
+    fencelock::check_timeout(timeout)?;
+    Ok(timeout)
 }
 
 /// Returns the error for an argument that must not be null.
-pub(crate) fn missing(what: &str) -> Error {
+pub(crate) fn null_argument(what: &str) -> Error {
     Error::new(ErrorKind::InvalidArgument, format!("{what} is NULL"))
 }

@@ -6,13 +6,13 @@ use std::ptr;
 use fencelock_shared::operation::wait;
 use fencelock_shared::{OpenClient, exit};
 
-use crate::call::{call, free, value, wait_for_ours};
+use crate::call::{call, free, value_or, wait_on_runtime};
 use crate::errors::{fencelock_code, fencelock_error};
 use crate::options::{self, fencelock_client_options};
-use crate::place::{self, Opaque, Place};
-use crate::text::Text;
+use crate::pointer::{self, Opaque, OutPtr};
+use crate::text::StrArg;
 
-/// The connections to one backend, with one watchdog for all locks. Made by fencelock_connect(),
+/// The connections to one backend, with one watchdog for all locks. Created by fencelock_connect(),
 /// freed by the caller with fencelock_client_free(). All threads may use it at the same time.
 pub struct fencelock_client {
     _private: (),
@@ -30,7 +30,7 @@ impl Opaque for fencelock_client {
 /// @param[out] client The new client, to be freed with fencelock_client_free(); NULL on failure.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, FENCELOCK_UNSUPPORTED, FENCELOCK_AUTH_FAILED;
-/// FENCELOCK_UNAVAILABLE within the connect timeout; FENCELOCK_CLOSED when the process is ending.
+/// FENCELOCK_UNAVAILABLE within the connect timeout; FENCELOCK_CLOSED when the process is exiting.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_connect(
     url: *const c_char,
@@ -44,7 +44,7 @@ pub unsafe extern "C" fn fencelock_connect(
 /// Connects like fencelock_connect(), with options. They take precedence over options in the URL.
 ///
 /// @param url As in fencelock_connect().
-/// @param options NULL = the defaults. They stay yours.
+/// @param options NULL = the defaults. You still own them.
 /// @param[out] client As in fencelock_connect().
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_connect().
@@ -55,15 +55,15 @@ pub unsafe extern "C" fn fencelock_connect_with(
     client: *mut *mut fencelock_client,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on places for results.
-    let (url, client, err) = unsafe { (Text::new(url), Place::new(client), Place::new(err)) };
+    // SAFETY: see the header's preamble on texts and on output parameters.
+    let (url, client, err) = unsafe { (StrArg::new(url), OutPtr::new(client), OutPtr::new(err)) };
     call(err, || {
         exit::release_at_exit();
         let client = client.required("client", ptr::null_mut())?;
         let url = url.optional("url")?.map(str::to_owned);
         let options = options::get(options, options::client_defaults())?;
         // Not on the caller's thread, where a broken connection could raise SIGPIPE.
-        client.put(place::pointer(wait_for_ours(OpenClient::connect(url, options))?)?);
+        client.write(pointer::from_arc(wait_on_runtime(OpenClient::connect(url, options))?)?);
         Ok(())
     })
 }
@@ -79,9 +79,9 @@ pub unsafe extern "C" fn fencelock_client_close(
     client: *mut fencelock_client,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let err = unsafe { Place::new(err) };
-    call(err, || wait(place::get(client.cast_const())?.close()))
+    // SAFETY: see the header's preamble on output parameters.
+    let err = unsafe { OutPtr::new(err) };
+    call(err, || wait(pointer::get(client.cast_const())?.close()))
 }
 
 /// Returns true after fencelock_client_close().
@@ -90,7 +90,7 @@ pub unsafe extern "C" fn fencelock_client_close(
 /// child.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_is_closed(client: *const fencelock_client) -> bool {
-    value(true, || Ok(place::get(client)?.is_closed()))
+    value_or(true, || Ok(pointer::get(client)?.is_closed()))
 }
 
 /// Frees a client. Its locks and leases stay usable, and keep its connections until you free them

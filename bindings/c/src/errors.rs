@@ -7,27 +7,27 @@ use std::sync::Arc;
 
 use fencelock::{Error, ErrorKind};
 use fencelock_shared::codes;
-use fencelock_shared::handles::Handled;
+use fencelock_shared::handles::HandleTarget;
 
-use crate::call::{free, value};
-use crate::info::{self, Info, fencelock_info};
-use crate::place::{self, Opaque};
+use crate::call::{free, value_or};
+use crate::info::{self, Snapshot, fencelock_info};
+use crate::pointer::{self, Opaque};
 use crate::text;
 
-/// The result of a call: FENCELOCK_OK or one of the codes that have a constant here. Later versions
+/// The result of a call: FENCELOCK_OK or one of the error codes below. Later versions
 /// may add codes, so treat an unknown code as a failure.
 pub type fencelock_code = i32;
 
 /// Success. Every other code is a failure.
 pub const FENCELOCK_OK: i32 = 0;
-/// The wait for the lock reached its time limit.
+/// The wait for the lock timed out.
 pub const FENCELOCK_TIMEOUT: i32 = 1;
 /// The lease passed its deadline, or the backend says that the lock is no longer yours. This is
 /// final.
 pub const FENCELOCK_LOST: i32 = 2;
 /// The call was cancelled.
 pub const FENCELOCK_CANCELLED: i32 = 3;
-/// The client has been closed, or the process is ending.
+/// The client has been closed, or the process is exiting.
 pub const FENCELOCK_CLOSED: i32 = 4;
 /// The object belongs to the process that this one was forked from.
 pub const FENCELOCK_FORKED: i32 = 5;
@@ -35,11 +35,11 @@ pub const FENCELOCK_FORKED: i32 = 5;
 pub const FENCELOCK_INVALID_ARGUMENT: i32 = 6;
 /// This version can't use the server, the URL scheme or the stored layout.
 pub const FENCELOCK_UNSUPPORTED: i32 = 7;
-/// The backend did not answer, or cannot serve locks now.
+/// The backend did not reply, or cannot serve locks now.
 pub const FENCELOCK_UNAVAILABLE: i32 = 8;
 /// The backend rejected the credentials, or they lack a permission that the lock needs.
 pub const FENCELOCK_AUTH_FAILED: i32 = 9;
-/// The backend has something else in the place of the lock. fencelock left it untouched.
+/// The backend has other data under the lock's name. fencelock left it untouched.
 pub const FENCELOCK_CONFLICT: i32 = 10;
 /// A bug in this library.
 pub const FENCELOCK_INTERNAL: i32 = 11;
@@ -62,29 +62,29 @@ const _: () = {
     assert!(is(ErrorKind::Internal, FENCELOCK_INTERNAL));
 };
 
-/// The details of a failure. Made by a call that fails, freed by the caller with
+/// The details of a failure. Created by a call that fails, freed by the caller with
 /// fencelock_error_free().
 pub struct fencelock_error {
     _private: (),
 }
 
 impl Opaque for fencelock_error {
-    type Value = Failure;
+    type Value = ErrorObject;
 }
 
-pub(crate) struct Failure {
+pub(crate) struct ErrorObject {
     code: fencelock_code,
     message: CString,
     cause: Option<CString>,
-    info: Option<Arc<Info>>,
+    info: Option<Arc<Snapshot>>,
     ahead: i64,
 }
 
-impl Handled for Failure {
-    const WHAT: &'static str = "error";
+impl HandleTarget for ErrorObject {
+    const TYPE_NAME: &'static str = "error";
 }
 
-impl From<Error> for Failure {
+impl From<Error> for ErrorObject {
     fn from(error: Error) -> Self {
         let mut causes = Vec::new();
         let mut next = error.source();
@@ -92,19 +92,19 @@ impl From<Error> for Failure {
             causes.push(cause.to_string());
             next = cause.source();
         }
-        Failure {
+        ErrorObject {
             code: codes::number(error.kind()),
-            message: text::owned(&error.to_string()),
-            cause: (!causes.is_empty()).then(|| text::owned(&causes.join(": "))),
-            info: error.info().map(Info::new),
+            message: text::to_c_string(&error.to_string()),
+            cause: (!causes.is_empty()).then(|| text::to_c_string(&causes.join(": "))),
+            info: error.info().map(Snapshot::new),
             ahead: error.ahead().map_or(-1, |ahead| ahead as i64),
         }
     }
 }
 
-/// Returns the pointer to a new error object, or null if there is no room for one.
-pub(crate) fn pointer(error: Error) -> *mut fencelock_error {
-    place::give(error.into()).unwrap_or(ptr::null_mut())
+/// Returns the pointer to a new error object, or null if the handle table is full.
+pub(crate) fn new_object(error: Error) -> *mut fencelock_error {
+    pointer::new(error.into()).unwrap_or(ptr::null_mut())
 }
 
 /// Returns the code of an error.
@@ -116,7 +116,7 @@ pub extern "C" fn fencelock_error_code(err: *const fencelock_error) -> fencelock
     if err.is_null() {
         return FENCELOCK_OK;
     }
-    value(FENCELOCK_INVALID_ARGUMENT, || Ok(place::get(err)?.code))
+    value_or(FENCELOCK_INVALID_ARGUMENT, || Ok(pointer::get(err)?.code))
 }
 
 /// Returns one line that names the lock, the failure and the remedy. It never contains passwords.
@@ -125,7 +125,7 @@ pub extern "C" fn fencelock_error_code(err: *const fencelock_error) -> fencelock
 /// @return UTF-8, valid until the error is freed; "" for NULL or a freed error.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_message(err: *const fencelock_error) -> *const c_char {
-    value(c"".as_ptr(), || Ok(place::get(err)?.message.as_ptr()))
+    value_or(c"".as_ptr(), || Ok(pointer::get(err)?.message.as_ptr()))
 }
 
 /// Returns the cause of the error, such as a message of the operating system or of the server.
@@ -134,29 +134,29 @@ pub extern "C" fn fencelock_error_message(err: *const fencelock_error) -> *const
 /// @return UTF-8, valid until the error is freed; NULL if there is no further cause.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_cause(err: *const fencelock_error) -> *const c_char {
-    value(ptr::null(), || Ok(text::borrowed(place::get(err)?.cause.as_ref())))
+    value_or(ptr::null(), || Ok(text::as_ptr_or_null(pointer::get(err)?.cause.as_ref())))
 }
 
-/// Returns the holders and the queue of the lock, as they were when a wait reached its time limit.
+/// Returns the holders and the queue of the lock, as they were when a wait timed out.
 ///
 /// @param err Any error.
 /// @return To be freed with fencelock_info_free(); NULL for other errors, or if the backend did not
 /// answer in time.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_info(err: *const fencelock_error) -> *mut fencelock_info {
-    value(ptr::null_mut(), || match &place::get(err)?.info {
-        Some(info) => place::give(info::Shared(info.clone())),
+    value_or(ptr::null_mut(), || match &pointer::get(err)?.info {
+        Some(info) => pointer::new(info::InfoHandle(info.clone())),
         None => Ok(ptr::null_mut()),
     })
 }
 
-/// Returns the number of waiters ahead of this one when its wait reached its time limit.
+/// Returns the number of waiters ahead of this one when its wait timed out.
 ///
 /// @param err Any error.
-/// @return -1 for other errors, or if the backend did not answer in time.
+/// @return -1 for other errors, or if the backend did not reply in time.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_ahead(err: *const fencelock_error) -> i64 {
-    value(-1, || Ok(place::get(err)?.ahead))
+    value_or(-1, || Ok(pointer::get(err)?.ahead))
 }
 
 /// Returns the stable name of a code, the same in every language: "TIMEOUT", "LOST" and so on.

@@ -6,16 +6,16 @@ use std::ptr;
 use std::sync::Arc;
 
 use fencelock::{Error, ErrorKind};
-use fencelock_shared::handles::Handled;
+use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::model::{LockInfo, LockState, ToModel};
 use fencelock_shared::operation::wait;
 use serde_json::Value;
 
-use crate::call::{call, free, value};
+use crate::call::{call, free, value_or};
 use crate::client::fencelock_client;
 use crate::errors::{fencelock_code, fencelock_error};
-use crate::place::{self, Opaque, Place};
-use crate::text::{self, Text, borrowed};
+use crate::pointer::{self, Opaque, OutPtr};
+use crate::text::{self, StrArg, as_ptr_or_null};
 
 /// The state of a lock: one of the FENCELOCK_STATE_ constants. Later versions may add states.
 pub type fencelock_state = i32;
@@ -42,32 +42,33 @@ pub struct fencelock_info_list {
 }
 
 impl Opaque for fencelock_info {
-    type Value = Shared;
+    type Value = InfoHandle;
 }
 
 impl Opaque for fencelock_info_list {
-    type Value = List;
+    type Value = InfoList;
 }
 
-pub(crate) struct Shared(pub(crate) Arc<Info>);
+pub(crate) struct InfoHandle(pub(crate) Arc<Snapshot>);
 
-pub(crate) struct List(Vec<Arc<Info>>);
+pub(crate) struct InfoList(Vec<Arc<Snapshot>>);
 
-impl Handled for Shared {
-    const WHAT: &'static str = "info";
+impl HandleTarget for InfoHandle {
+    const TYPE_NAME: &'static str = "info";
 }
 
-impl Handled for List {
-    const WHAT: &'static str = "info list";
+impl HandleTarget for InfoList {
+    const TYPE_NAME: &'static str = "info list";
 }
 
-pub(crate) struct Info {
+/// The state of one lock. A list, an error and several `fencelock_info` objects can share it.
+pub(crate) struct Snapshot {
     lock: LockInfo,
     /// A NUL-terminated copy of each string in `lock`. The getters return pointers to the copies.
     c_strings: BTreeMap<String, CString>,
 }
 
-impl Info {
+impl Snapshot {
     pub(crate) fn new(info: &fencelock::LockInfo) -> Arc<Self> {
         let lock = info.to_model();
         let mut c_strings = BTreeMap::new();
@@ -77,13 +78,13 @@ impl Info {
                 Value::Object(fields) => unvisited.extend(fields.into_values()),
                 Value::Array(items) => unvisited.extend(items),
                 Value::String(string) => {
-                    let copy = text::owned(&string);
+                    let copy = text::to_c_string(&string);
                     c_strings.insert(string, copy);
                 }
                 _ => {}
             }
         }
-        Arc::new(Info { lock, c_strings })
+        Arc::new(Snapshot { lock, c_strings })
     }
 }
 
@@ -102,13 +103,13 @@ pub unsafe extern "C" fn fencelock_inspect(
     info: *mut *mut fencelock_info,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on places for results.
-    let (name, info, err) = unsafe { (Text::new(name), Place::new(info), Place::new(err)) };
+    // SAFETY: see the header's preamble on texts and on output parameters.
+    let (name, info, err) = unsafe { (StrArg::new(name), OutPtr::new(info), OutPtr::new(err)) };
     call(err, || {
         let info = info.required("info", ptr::null_mut())?;
-        let client = place::get(client.cast_const())?;
+        let client = pointer::get(client.cast_const())?;
         let found = wait(client.inspect(name.required("name")?.to_owned()))?;
-        info.give(Shared(Info::new(&found)))
+        info.write_object(InfoHandle(Snapshot::new(&found)))
     })
 }
 
@@ -125,17 +126,17 @@ pub unsafe extern "C" fn fencelock_list(
     list: *mut *mut fencelock_info_list,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (list, err) = unsafe { (Place::new(list), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (list, err) = unsafe { (OutPtr::new(list), OutPtr::new(err)) };
     call(err, || {
         let list = list.required("list", ptr::null_mut())?;
-        let client = place::get(client.cast_const())?;
+        let client = pointer::get(client.cast_const())?;
         let found = wait(client.list())?;
-        list.give(List(found.iter().map(Info::new).collect()))
+        list.write_object(InfoList(found.iter().map(Snapshot::new).collect()))
     })
 }
 
-/// Ends all leases that hold a name now, and hands the lock to the next waiter. A former holder
+/// Revokes all leases of a name, and hands the lock to the next waiter. A former holder
 /// finds out at its next renewal at the latest. Until then, two programs may believe that they hold
 /// the lock. Use this function only in emergencies.
 ///
@@ -151,12 +152,12 @@ pub unsafe extern "C" fn fencelock_force_release(
     ended: *mut bool,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on places for results.
-    let (name, ended, err) = unsafe { (Text::new(name), Place::new(ended), Place::new(err)) };
+    // SAFETY: see the header's preamble on texts and on output parameters.
+    let (name, ended, err) = unsafe { (StrArg::new(name), OutPtr::new(ended), OutPtr::new(err)) };
     call(err, || {
-        ended.put(false);
-        let client = place::get(client.cast_const())?;
-        ended.put(wait(client.force_release(name.required("name")?.to_owned()))?);
+        ended.write(false);
+        let client = pointer::get(client.cast_const())?;
+        ended.write(wait(client.force_release(name.required("name")?.to_owned()))?);
         Ok(())
     })
 }
@@ -164,7 +165,7 @@ pub unsafe extern "C" fn fencelock_force_release(
 /// Returns the number of locks in a list.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_list_len(list: *const fencelock_info_list) -> usize {
-    value(0, || Ok(place::get(list)?.0.len()))
+    value_or(0, || Ok(pointer::get(list)?.0.len()))
 }
 
 /// Returns one lock of a list, as a separate object that outlives the list.
@@ -177,10 +178,10 @@ pub extern "C" fn fencelock_info_list_get(
     list: *const fencelock_info_list,
     index: usize,
 ) -> *mut fencelock_info {
-    value(ptr::null_mut(), || {
-        let list = place::get(list)?;
-        let info = list.0.get(index).ok_or_else(none)?;
-        place::give(Shared(info.clone()))
+    value_or(ptr::null_mut(), || {
+        let list = pointer::get(list)?;
+        let info = list.0.get(index).ok_or_else(out_of_range)?;
+        pointer::new(InfoHandle(info.clone()))
     })
 }
 
@@ -192,7 +193,7 @@ pub extern "C" fn fencelock_info_list_free(list: *mut fencelock_info_list) {
 
 /// Returns the name of the lock.
 ///
-/// @return UTF-8, valid until the info is freed; NULL for no info.
+/// @return UTF-8, valid until the info is freed; NULL for an invalid info.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_name(info: *const fencelock_info) -> *const c_char {
     string_field(info, |lock| Some(&lock.name))
@@ -429,7 +430,7 @@ pub extern "C" fn fencelock_info_free(info: *mut fencelock_info) {
 
 /// Returns a field of an info, or `None` if the pointer is invalid or the field has no value.
 fn field<T>(info: *const fencelock_info, get: impl FnOnce(&LockInfo) -> Option<T>) -> Option<T> {
-    value(None, || Ok(get(&place::get(info)?.0.lock)))
+    value_or(None, || Ok(get(&pointer::get(info)?.0.lock)))
 }
 
 /// Returns a string field like [`field`], with NULL for `None`.
@@ -437,12 +438,12 @@ fn string_field(
     info: *const fencelock_info,
     get: impl FnOnce(&LockInfo) -> Option<&str>,
 ) -> *const c_char {
-    value(ptr::null(), || {
-        let info = &place::get(info)?.0;
-        Ok(borrowed(get(&info.lock).and_then(|string| info.c_strings.get(string))))
+    value_or(ptr::null(), || {
+        let info = &pointer::get(info)?.0;
+        Ok(as_ptr_or_null(get(&info.lock).and_then(|string| info.c_strings.get(string))))
     })
 }
 
-fn none() -> Error {
-    Error::new(ErrorKind::InvalidArgument, "there is none of this index")
+fn out_of_range() -> Error {
+    Error::new(ErrorKind::InvalidArgument, "the index is out of range")
 }

@@ -7,16 +7,16 @@ use std::ptr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use fencelock::{Error, ErrorKind, Result};
-use fencelock_shared::handles::Handled;
-use fencelock_shared::operation::{lost_within, start, wait};
+use fencelock_shared::handles::HandleTarget;
+use fencelock_shared::operation::{start, wait, wait_for_loss};
 use fencelock_shared::{duration, operation};
 
-use crate::call::{call, free, limit, value};
+use crate::call::{call, free, timeout_from_ms, value_or};
 use crate::errors::{fencelock_code, fencelock_error};
-use crate::place::{self, Opaque, Place};
-use crate::text::{self, Text};
+use crate::pointer::{self, Opaque, OutPtr};
+use crate::text::{self, StrArg};
 
-/// A held lock. Any thread may release it. Made by fencelock_acquire() and similar functions, freed
+/// A held lock. Any thread may release it. Created by fencelock_acquire() and similar functions, freed
 /// by the caller with fencelock_lease_free().
 pub struct fencelock_lease {
     _private: (),
@@ -30,17 +30,17 @@ pub(crate) struct Lease {
     lease: operation::Lease,
     name: OnceLock<CString>,
     owner: OnceLock<CString>,
-    lost: Mutex<Option<Arc<Signal>>>,
+    loss_pipe: Mutex<Option<Arc<LossPipe>>>,
 }
 
-impl Handled for Lease {
-    const WHAT: &'static str = "lease";
+impl HandleTarget for Lease {
+    const TYPE_NAME: &'static str = "lease";
 }
 
 /// A pipe that contains a byte once the lease is lost. Both ends live until the lease and the task
 /// that writes are gone. Without a writer, the reader would become readable. Without a reader, the
 /// write would raise SIGPIPE in a host that doesn't expect it.
-struct Signal {
+struct LossPipe {
     reader: PipeReader,
     writer: PipeWriter,
 }
@@ -48,26 +48,26 @@ struct Signal {
 impl Lease {
     pub(crate) fn new(lease: operation::Lease) -> Self {
         let (name, owner) = (OnceLock::new(), OnceLock::new());
-        Lease { lease: lease.used(), name, owner, lost: Mutex::new(None) }
+        Lease { lease: lease.delivered(), name, owner, loss_pipe: Mutex::new(None) }
     }
 
     fn lost_fd(&self) -> Result<i32> {
-        let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(signal) = &*lost {
-            return Ok(signal.reader.as_raw_fd());
+        let mut loss_pipe = self.loss_pipe.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(pipe) = &*loss_pipe {
+            return Ok(pipe.reader.as_raw_fd());
         }
         let (reader, writer) = std::io::pipe().map_err(|error| {
-            Error::new(ErrorKind::Internal, "no pipe could be made").with_source(error)
+            Error::new(ErrorKind::Internal, "cannot create a pipe").with_source(error)
         })?;
-        let signal = Arc::new(Signal { reader, writer });
-        let fd = signal.reader.as_raw_fd();
-        let told = signal.clone();
-        start(lost_within(self.lease.watch(), None), move |lost| {
+        let pipe = Arc::new(LossPipe { reader, writer });
+        let fd = pipe.reader.as_raw_fd();
+        let for_task = pipe.clone();
+        start(wait_for_loss(self.lease.watch(), None), move |lost| {
             if matches!(lost, Ok(true)) {
-                let _ = (&told.writer).write(&[1]);
+                let _ = (&for_task.writer).write(&[1]);
             }
         })?;
-        *lost = Some(signal);
+        *loss_pipe = Some(pipe);
         Ok(fd)
     }
 }
@@ -77,10 +77,10 @@ impl Lease {
 /// that only with exclusive locks, because readers and holders of a semaphore exist at the same
 /// time.
 ///
-/// @return 0 for no lease; a token is never 0.
+/// @return 0 for an invalid lease; a token is never 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_token(lease: *const fencelock_lease) -> u64 {
-    value(0, || Ok(place::get(lease)?.lease.token().get()))
+    value_or(0, || Ok(pointer::get(lease)?.lease.token().get()))
 }
 
 /// Returns the fencing token of one name, for a lock over several names.
@@ -92,34 +92,34 @@ pub unsafe extern "C" fn fencelock_lease_token_of(
     name: *const c_char,
 ) -> u64 {
     // SAFETY: see the header's preamble on texts.
-    let name = unsafe { Text::new(name) };
-    value(0, || {
+    let name = unsafe { StrArg::new(name) };
+    value_or(0, || {
         let name = name.required("name")?;
-        let lease = place::get(lease)?;
-        let found = lease.lease.tokens().find(|(known, _)| *known == name);
+        let lease = pointer::get(lease)?;
+        let found = lease.lease.tokens().find(|(other, _)| *other == name);
         Ok(found.map_or(0, |(_, token)| token.get()))
     })
 }
 
 /// Returns the name of the lock.
 ///
-/// @return UTF-8, valid until the lease is freed; NULL for no lease.
+/// @return UTF-8, valid until the lease is freed; NULL for an invalid lease.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_name(lease: *const fencelock_lease) -> *const c_char {
-    value(ptr::null(), || {
-        let lease = place::get(lease)?;
-        Ok(text::kept(&lease.name, lease.lease.name()))
+    value_or(ptr::null(), || {
+        let lease = pointer::get(lease)?;
+        Ok(text::cached(&lease.name, lease.lease.name()))
     })
 }
 
 /// Returns the owner id, as fencelock_inspect() shows it.
 ///
-/// @return 32 hexadecimal digits, valid until the lease is freed; NULL for no lease.
+/// @return 32 hexadecimal digits, valid until the lease is freed; NULL for an invalid lease.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_owner(lease: *const fencelock_lease) -> *const c_char {
-    value(ptr::null(), || {
-        let lease = place::get(lease)?;
-        Ok(text::kept(&lease.owner, &lease.lease.owner()))
+    value_or(ptr::null(), || {
+        let lease = pointer::get(lease)?;
+        Ok(text::cached(&lease.owner, &lease.lease.owner()))
     })
 }
 
@@ -128,25 +128,25 @@ pub extern "C" fn fencelock_lease_owner(lease: *const fencelock_lease) -> *const
 /// @return Milliseconds, rounded down; 0 when you don't hold the lock.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) -> i64 {
-    value(0, || Ok(duration::to_millis(place::get(lease)?.lease.remaining())))
+    value_or(0, || Ok(duration::to_millis(pointer::get(lease)?.lease.remaining())))
 }
 
 /// Returns true if you hold the lock now. The result comes from the clock, without I/O. It is exact
 /// even right after the process was stopped and continued.
 ///
-/// @return false also after a release, for no lease, and for a lease of the parent in a forked
+/// @return false also after a release, for an invalid lease, and for a lease of the parent in a forked
 /// child.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool {
-    value(false, || Ok(place::get(lease)?.lease.is_held()))
+    value_or(false, || Ok(pointer::get(lease)?.lease.is_held()))
 }
 
 /// Returns true if the lease was lost. No I/O.
 ///
-/// @return false after a release, for no lease, and for a lease of the parent in a forked child.
+/// @return false after a release, for an invalid lease, and for a lease of the parent in a forked child.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool {
-    value(false, || Ok(place::get(lease)?.lease.is_lost()))
+    value_or(false, || Ok(pointer::get(lease)?.lease.is_lost()))
 }
 
 /// Fails if you don't hold the lock now. Call this function between two steps of the work. No I/O.
@@ -160,9 +160,9 @@ pub unsafe extern "C" fn fencelock_lease_check(
     lease: *const fencelock_lease,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let err = unsafe { Place::new(err) };
-    call(err, || place::get(lease)?.lease.check())
+    // SAFETY: see the header's preamble on output parameters.
+    let err = unsafe { OutPtr::new(err) };
+    call(err, || pointer::get(lease)?.lease.check())
 }
 
 /// Extends the lease to a full ttl from now, but never beyond max_hold. You need this function only
@@ -171,30 +171,30 @@ pub unsafe extern "C" fn fencelock_lease_check(
 /// @param lease The lease.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_LOST when the lock is no longer yours; FENCELOCK_UNAVAILABLE
-/// when the backend does not answer within the request timeout, and the lease continues until its
+/// when the backend does not reply within the request timeout, and the lease continues until its
 /// deadline; FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_renew(
     lease: *mut fencelock_lease,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let err = unsafe { Place::new(err) };
+    // SAFETY: see the header's preamble on output parameters.
+    let err = unsafe { OutPtr::new(err) };
     call(err, || {
-        let lease = place::get(lease.cast_const())?;
+        let lease = pointer::get(lease.cast_const())?;
         wait(lease.lease.renew(None))
     })
 }
 
 /// Waits until the lease is lost or released, or until the timeout. A loss ends the wait at the
-/// deadline of the lease at the latest, even if the server does not answer. The wait does not keep
+/// deadline of the lease at the latest, even if the server does not reply. The wait does not keep
 /// the lease. If another thread frees the lease meanwhile, the wait ends as after a release.
 ///
 /// @param lease The lease.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = no limit.
 /// @param[out] lost True if the lease was lost. You may pass NULL.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is ending; FENCELOCK_FORKED,
+/// @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is exiting; FENCELOCK_FORKED,
 /// FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_wait_lost(
@@ -203,13 +203,13 @@ pub unsafe extern "C" fn fencelock_lease_wait_lost(
     lost: *mut bool,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (lost, err) = unsafe { (Place::new(lost), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (lost, err) = unsafe { (OutPtr::new(lost), OutPtr::new(err)) };
     call(err, || {
-        lost.put(false);
-        let limit = limit(timeout_ms)?;
-        let watch = place::get(lease)?.lease.watch();
-        lost.put(wait(lost_within(watch, limit))?);
+        lost.write(false);
+        let timeout = timeout_from_ms(timeout_ms)?;
+        let watch = pointer::get(lease)?.lease.watch();
+        lost.write(wait(wait_for_loss(watch, timeout))?);
         Ok(())
     })
 }
@@ -223,11 +223,11 @@ pub unsafe extern "C" fn fencelock_lease_wait_lost(
 /// neither held nor lost.
 ///
 /// @param lease The lease.
-/// @return The descriptor; -1 for no lease and in a forked child, when the process is ending, and when
+/// @return The descriptor; -1 for an invalid lease and in a forked child, when the process is exiting, and when
 /// no descriptors are left.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 {
-    value(-1, || place::get(lease)?.lost_fd())
+    value_or(-1, || pointer::get(lease)?.lost_fd())
 }
 
 /// Releases the lock and hands it to the next waiter. From the call on,
@@ -239,7 +239,7 @@ pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK = the lock was yours to the end. FENCELOCK_LOST when the lease had ended
 /// before; if this process knows that already, the call returns at once, without I/O.
-/// FENCELOCK_UNAVAILABLE when the backend does not answer within the request timeout; the release
+/// FENCELOCK_UNAVAILABLE when the backend does not reply within the request timeout; the release
 /// then continues in the background until the deadline. FENCELOCK_FORKED,
 /// FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
@@ -247,10 +247,10 @@ pub unsafe extern "C" fn fencelock_release(
     lease: *mut fencelock_lease,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let err = unsafe { Place::new(err) };
+    // SAFETY: see the header's preamble on output parameters.
+    let err = unsafe { OutPtr::new(err) };
     call(err, || {
-        let lease = place::get(lease.cast_const())?;
+        let lease = pointer::get(lease.cast_const())?;
         lease.lease.check_process()?;
         wait(lease.lease.release())
     })

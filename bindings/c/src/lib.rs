@@ -1,5 +1,5 @@
 //! fencelock for C. `header/` generates `include/fencelock.h` from this crate, comments included.
-//! The crate translates types, errors and cancelling between C and the core, and decides nothing.
+//! The crate translates types, errors and cancellation between C and the core.
 //!
 //! C never holds an address. Each opaque pointer is a handle (`fencelock_shared::handles`) in the
 //! form of a pointer, so a wrong pointer gives an error and not a crash.
@@ -17,13 +17,13 @@ mod call;
 pub mod client;
 pub mod errors;
 pub mod info;
+pub mod json;
 pub mod lease;
 pub mod lock;
 pub mod log;
 pub mod operation;
 pub mod options;
-mod place;
-pub mod report;
+mod pointer;
 mod text;
 pub mod version;
 

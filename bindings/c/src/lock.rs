@@ -5,20 +5,20 @@ use std::ptr;
 use std::sync::OnceLock;
 
 use fencelock::{CallTimeout, Caller, Error, ErrorKind, LockOptions, Result};
-use fencelock_shared::handles::Handled;
+use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::wait;
-use fencelock_shared::{Cancel, operation};
+use fencelock_shared::{CancelToken, operation};
 
-use crate::call::{call, free, limit, value};
+use crate::call::{call, free, timeout_from_ms, value_or};
 use crate::client::fencelock_client;
 use crate::errors::{fencelock_code, fencelock_error};
 use crate::lease::{Lease, fencelock_lease};
 use crate::options::{self, fencelock_lock_options};
-use crate::place::{self, Opaque, Place};
-use crate::text::{self, Text};
+use crate::pointer::{self, Opaque, OutPtr};
+use crate::text::{self, StrArg};
 
 /// A name plus options. Creating a lock object does not acquire anything. All threads may share it,
-/// and each acquire is a separate waiter. Made by fencelock_lock_new(), freed by the caller with
+/// and each acquire is a separate waiter. Created by fencelock_lock_new(), freed by the caller with
 /// fencelock_lock_free().
 pub struct fencelock_lock {
     _private: (),
@@ -33,15 +33,15 @@ pub(crate) struct Lock {
     name: OnceLock<CString>,
 }
 
-impl Handled for Lock {
-    const WHAT: &'static str = "lock";
+impl HandleTarget for Lock {
+    const TYPE_NAME: &'static str = "lock";
 }
 
 /// Creates a lock object. No I/O.
 ///
 /// @param client The client; it may be freed before the lock.
 /// @param name UTF-8, copied: 1 to 1024 bytes, not beginning with "~fl".
-/// @param options NULL = the defaults. They stay yours.
+/// @param options NULL = the defaults. You still own them.
 /// @param[out] lock The new lock, to be freed with fencelock_lock_free(); NULL on failure.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, with the allowed values in the message;
@@ -54,14 +54,14 @@ pub unsafe extern "C" fn fencelock_lock_new(
     lock: *mut *mut fencelock_lock,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on places for results.
-    let (name, lock, err) = unsafe { (Text::new(name), Place::new(lock), Place::new(err)) };
+    // SAFETY: see the header's preamble on texts and on output parameters.
+    let (name, lock, err) = unsafe { (StrArg::new(name), OutPtr::new(lock), OutPtr::new(err)) };
     call(err, || {
-        let place = lock.required("lock", ptr::null_mut())?;
-        let client = place::get(client.cast_const())?;
+        let out = lock.required("lock", ptr::null_mut())?;
+        let client = pointer::get(client.cast_const())?;
         let name = name.required("name")?;
         let lock = client.lock([name], options::get(options, LockOptions::new())?)?;
-        place.give(Lock { lock, name: OnceLock::new() })
+        out.write_object(Lock { lock, name: OnceLock::new() })
     })
 }
 
@@ -74,7 +74,7 @@ pub unsafe extern "C" fn fencelock_lock_new(
 /// @param client The client; it may be freed before the lock.
 /// @param names UTF-8, copied.
 /// @param names_len The number of names, at least 1.
-/// @param options NULL = the defaults. They apply to each name. They stay yours.
+/// @param options NULL = the defaults. They apply to each name. You still own them.
 /// @param[out] lock As in fencelock_lock_new().
 /// @param[out] err See fencelock_error.
 /// @return As fencelock_lock_new().
@@ -87,26 +87,26 @@ pub unsafe extern "C" fn fencelock_lock_all_new(
     lock: *mut *mut fencelock_lock,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (lock, err) = unsafe { (Place::new(lock), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (lock, err) = unsafe { (OutPtr::new(lock), OutPtr::new(err)) };
     call(err, || {
-        let place = lock.required("lock", ptr::null_mut())?;
-        let client = place::get(client.cast_const())?;
+        let out = lock.required("lock", ptr::null_mut())?;
+        let client = pointer::get(client.cast_const())?;
         // SAFETY: the caller promises that the array has `names_len` texts.
-        let names = unsafe { text::all(names, names_len, "names")? };
+        let names = unsafe { text::array(names, names_len, "names")? };
         let lock = client.lock(names, options::get(options, LockOptions::new())?)?;
-        place.give(Lock { lock, name: OnceLock::new() })
+        out.write_object(Lock { lock, name: OnceLock::new() })
     })
 }
 
 /// Returns the name of a lock. For several names, returns the first in the order of their bytes.
 ///
-/// @return UTF-8, valid until the lock is freed; NULL for no lock.
+/// @return UTF-8, valid until the lock is freed; NULL for an invalid lock.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_name(lock: *const fencelock_lock) -> *const c_char {
-    value(ptr::null(), || {
-        let lock = place::get(lock)?;
-        Ok(text::kept(&lock.name, lock.lock.name()))
+    value_or(ptr::null(), || {
+        let lock = pointer::get(lock)?;
+        Ok(text::cached(&lock.name, lock.lock.name()))
     })
 }
 
@@ -125,7 +125,7 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
     if millis == FENCELOCK_DEFAULT_TIMEOUT {
         return Ok(CallTimeout::NotGiven);
     }
-    Ok(limit(millis)?.map_or(CallTimeout::Forever, CallTimeout::After))
+    Ok(timeout_from_ms(millis)?.map_or(CallTimeout::Forever, CallTimeout::After))
 }
 
 /// Waits for the lock. Blocks the calling thread. Signals are handled meanwhile and do not end the
@@ -134,13 +134,13 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
 /// @param lock The lock.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
 /// but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
-/// returns by the timeout + 50 ms, even if the server does not answer; with 0, by the request
+/// returns by the timeout + 50 ms, even if the server does not reply; with 0, by the request
 /// timeout + 50 ms.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
 /// on failure.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not obtained.
-/// FENCELOCK_UNAVAILABLE: the backend never answered within the connect timeout or, once queued,
+/// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired.
+/// FENCELOCK_UNAVAILABLE: the backend never replied within the connect timeout or, once queued,
 /// for 30 s. FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT, FENCELOCK_UNSUPPORTED as the backend says.
 /// FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
@@ -150,16 +150,16 @@ pub unsafe extern "C" fn fencelock_acquire(
     lease: *mut *mut fencelock_lease,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (lease, err) = unsafe { (Place::new(lease), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (lease, err) = unsafe { (OutPtr::new(lease), OutPtr::new(err)) };
     call(err, || {
         let lease = lease.required("lease", ptr::null_mut())?;
-        let lock = place::get(lock.cast_const())?;
+        let lock = pointer::get(lock.cast_const())?;
         let timeout = call_timeout(timeout_ms)?;
-        lease.give(Lease::new(wait(lock.lock.acquire(
+        lease.write_object(Lease::new(wait(lock.lock.acquire(
             Caller::here(),
             timeout,
-            Cancel::default().cancelled(),
+            CancelToken::default().cancelled(),
         ))?))
     })
 }
@@ -170,7 +170,7 @@ pub unsafe extern "C" fn fencelock_acquire(
 /// @param lock The lock.
 /// @param[out] lease As in fencelock_acquire(); NULL on failure.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not obtained. This is a failure, so
+/// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired. This is a failure, so
 /// that a caller that only checks for FENCELOCK_OK never works without the lock. All other codes as
 /// in fencelock_acquire().
 #[unsafe(no_mangle)]
@@ -179,13 +179,13 @@ pub unsafe extern "C" fn fencelock_try_acquire(
     lease: *mut *mut fencelock_lease,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (lease, err) = unsafe { (Place::new(lease), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (lease, err) = unsafe { (OutPtr::new(lease), OutPtr::new(err)) };
     call(err, || {
         let lease = lease.required("lease", ptr::null_mut())?;
-        let lock = place::get(lock.cast_const())?;
+        let lock = pointer::get(lock.cast_const())?;
         match wait(lock.lock.try_acquire(Caller::here()))? {
-            Some(held) => lease.give(Lease::new(held)),
+            Some(held) => lease.write_object(Lease::new(held)),
             None => {
                 let name = lock.lock.name();
                 Err(Error::new(ErrorKind::Timeout, format!("lock {name:?}: not free")))

@@ -4,30 +4,30 @@ use std::ffi::c_void;
 use std::ptr;
 
 use fencelock::{Caller, Result};
-use fencelock_shared::handles::Handled;
+use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::start;
-use fencelock_shared::{Cancel, Runtime, codes, operation};
+use fencelock_shared::{CancelToken, Runtime, codes, operation};
 
-use crate::call::{call, catch, free, missing};
+use crate::call::{call, catch, free, null_argument};
 use crate::errors::{self, FENCELOCK_OK, fencelock_code, fencelock_error};
 use crate::lease::{Lease, fencelock_lease};
 use crate::lock::{call_timeout, fencelock_lock};
-use crate::place::{self, Opaque, Place};
+use crate::pointer::{self, Opaque, OutPtr};
 
-/// An acquire in the background. Made by fencelock_acquire_async(), freed by the caller with
+/// An acquire in the background. Created by fencelock_acquire_async(), freed by the caller with
 /// fencelock_op_free(), before or after its end.
 pub struct fencelock_op {
     _private: (),
 }
 
 impl Opaque for fencelock_op {
-    type Value = Operation;
+    type Value = AsyncAcquire;
 }
 
-pub(crate) struct Operation(Cancel);
+pub(crate) struct AsyncAcquire(CancelToken);
 
-impl Handled for Operation {
-    const WHAT: &'static str = "operation";
+impl HandleTarget for AsyncAcquire {
+    const TYPE_NAME: &'static str = "operation";
 }
 
 /// Receives the result of fencelock_acquire_async(). It runs exactly once, on a thread of the
@@ -62,15 +62,15 @@ struct Callback {
 }
 
 // SAFETY: the header says that the function runs on another thread and gets this pointer there.
-// This library never follows the pointer.
+// This library never dereferences the pointer.
 unsafe impl Send for Callback {}
 
 impl Callback {
     fn run(self, outcome: Result<operation::Lease>) {
-        let given = outcome.and_then(|lease| place::give(Lease::new(lease)));
-        let (code, lease, err) = match given {
+        let lease_object = outcome.and_then(|lease| pointer::new(Lease::new(lease)));
+        let (code, lease, err) = match lease_object {
             Ok(lease) => (FENCELOCK_OK, lease, ptr::null_mut()),
-            Err(error) => (codes::number(error.kind()), ptr::null_mut(), errors::pointer(error)),
+            Err(error) => (codes::number(error.kind()), ptr::null_mut(), errors::new_object(error)),
         };
         // SAFETY: the caller of `fencelock_acquire_async` passed a function of this type, which
         // does not unwind.
@@ -89,7 +89,7 @@ impl Callback {
 /// pass NULL if you will not cancel.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED when
-/// the process is ending.
+/// the process is exiting.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_acquire_async(
     lock: *mut fencelock_lock,
@@ -99,37 +99,36 @@ pub unsafe extern "C" fn fencelock_acquire_async(
     op: *mut *mut fencelock_op,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (op, err) = unsafe { (Place::new(op), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (op, err) = unsafe { (OutPtr::new(op), OutPtr::new(err)) };
     call(err, || {
-        op.put(ptr::null_mut());
-        let lock = place::get(lock.cast_const())?;
+        op.write(ptr::null_mut());
+        let lock = pointer::get(lock.cast_const())?;
         let timeout = call_timeout(timeout_ms)?;
-        let function = callback.ok_or_else(|| missing("callback"))?;
+        let function = callback.ok_or_else(|| null_argument("callback"))?;
         let callback = Callback { function, user_data };
         let runtime = Runtime::current()?;
-        let cancel = Cancel::default();
-        if op.is_given() {
-            op.give(Operation(cancel.clone()))?;
+        let cancel = CancelToken::default();
+        if !op.is_null() {
+            op.write_object(AsyncAcquire(cancel.clone()))?;
         }
         // `Caller::default()`, because no thread waits for this lock.
-        let waiting = lock.lock.acquire(Caller::default(), timeout, cancel.cancelled());
-        // The exit ends the wait, and must leave time for the callback.
-        let under_way = runtime.enter();
-        start(waiting, move |outcome| {
-            // Not on this thread: it moves bytes and renews leases, so it must not wait for the
-            // host.
+        let acquire = lock.lock.acquire(Caller::default(), timeout, cancel.cancelled());
+        // The exit of the process cancels the wait. This guard makes it wait for the callback.
+        let call_guard = runtime.enter();
+        start(acquire, move |outcome| {
+            // The engine's thread does all I/O and renews leases, so it must not run the callback.
             runtime.call_host(move || {
                 callback.run(outcome);
-                drop(under_way);
+                drop(call_guard);
             });
         })?;
         Ok(())
     })
 }
 
-/// Cancels an acquire in the background. It leaves the queue, and nothing stays behind. The
-/// callback still runs, with FENCELOCK_CANCELLED or with a lease that was obtained just before, so
+/// Cancels an acquire in the background. The waiter withdraws from the queue. The
+/// callback still runs, with FENCELOCK_CANCELLED or with a lease that was acquired just before, so
 /// check the code. Never blocks. A second call, or a call after the end, has no effect.
 ///
 /// @param op The operation.
@@ -137,7 +136,7 @@ pub unsafe extern "C" fn fencelock_acquire_async(
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_op_cancel(op: *mut fencelock_op) -> fencelock_code {
     let cancelled = catch(|| {
-        place::get(op.cast_const())?.0.cancel();
+        pointer::get(op.cast_const())?.0.cancel();
         Ok(())
     });
     cancelled.map_or_else(|error| codes::number(error.kind()), |()| FENCELOCK_OK)

@@ -9,11 +9,11 @@ use std::sync::{Mutex, PoisonError};
 
 use fencelock::{ClientOptions, LockOptions, Result};
 use fencelock_shared::duration;
-use fencelock_shared::handles::Handled;
+use fencelock_shared::handles::HandleTarget;
 
-use crate::call::{free, limit, value};
-use crate::place::{self, Opaque};
-use crate::text::{Text, invalid};
+use crate::call::{free, timeout_from_ms, value_or};
+use crate::pointer::{self, Opaque};
+use crate::text::{StrArg, invalid_argument};
 
 /// Options of a client. An option that you don't set comes from the URL, or has its default. Made
 /// by fencelock_client_options_new(), freed by the caller with fencelock_client_options_free(). You
@@ -24,7 +24,7 @@ pub struct fencelock_client_options {
     _private: (),
 }
 
-/// Options of a lock. An option that you don't set has its default. Made by
+/// Options of a lock. An option that you don't set has its default. Created by
 /// fencelock_lock_options_new(), freed by the caller with fencelock_lock_options_free(). You may
 /// use them for several calls, and free them as soon as a call has returned.
 ///
@@ -34,38 +34,38 @@ pub struct fencelock_lock_options {
 }
 
 /// The options so far, or the message about the first invalid value.
-pub(crate) struct Builder<T>(Mutex<Result<T, String>>);
+pub(crate) struct OptionsBuilder<T>(Mutex<Result<T, String>>);
 
-impl Handled for Builder<ClientOptions> {
-    const WHAT: &'static str = "client options";
+impl HandleTarget for OptionsBuilder<ClientOptions> {
+    const TYPE_NAME: &'static str = "client options";
 }
 
-impl Handled for Builder<LockOptions> {
-    const WHAT: &'static str = "lock options";
+impl HandleTarget for OptionsBuilder<LockOptions> {
+    const TYPE_NAME: &'static str = "lock options";
 }
 
 impl Opaque for fencelock_client_options {
-    type Value = Builder<ClientOptions>;
+    type Value = OptionsBuilder<ClientOptions>;
 }
 
 impl Opaque for fencelock_lock_options {
-    type Value = Builder<LockOptions>;
+    type Value = OptionsBuilder<LockOptions>;
 }
 
-impl<T: Clone> Builder<T> {
+impl<T: Clone> OptionsBuilder<T> {
     fn new(options: T) -> Self {
-        Builder(Mutex::new(Ok(options)))
+        OptionsBuilder(Mutex::new(Ok(options)))
     }
 
     fn get(&self) -> Result<T> {
         let options = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        options.clone().map_err(invalid)
+        options.clone().map_err(invalid_argument)
     }
 
     fn change(&self, change: impl FnOnce(T) -> Result<T>) {
         let mut options = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(so_far) = &*options {
-            *options = change(so_far.clone()).map_err(|error| error.to_string());
+        if let Ok(current) = &*options {
+            *options = change(current.clone()).map_err(|error| error.to_string());
         }
     }
 }
@@ -73,21 +73,21 @@ impl<T: Clone> Builder<T> {
 /// Returns the options behind a pointer, or the defaults for null.
 pub(crate) fn get<P, T>(options: *const P, defaults: T) -> Result<T>
 where
-    P: Opaque<Value = Builder<T>>,
+    P: Opaque<Value = OptionsBuilder<T>>,
     T: Clone,
-    Builder<T>: Handled,
+    OptionsBuilder<T>: HandleTarget,
 {
-    if options.is_null() { Ok(defaults) } else { place::get(options)?.get() }
+    if options.is_null() { Ok(defaults) } else { pointer::get(options)?.get() }
 }
 
 fn set<P, T>(options: *mut P, change: impl FnOnce(T) -> Result<T>)
 where
-    P: Opaque<Value = Builder<T>>,
+    P: Opaque<Value = OptionsBuilder<T>>,
     T: Clone,
-    Builder<T>: Handled,
+    OptionsBuilder<T>: HandleTarget,
 {
-    value((), || {
-        place::get(options.cast_const())?.change(change);
+    value_or((), || {
+        pointer::get(options.cast_const())?.change(change);
         Ok(())
     });
 }
@@ -101,7 +101,7 @@ pub(crate) fn client_defaults() -> ClientOptions {
 /// @return To be freed with fencelock_client_options_free(); NULL if 16 million objects are open.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_client_options_new() -> *mut fencelock_client_options {
-    value(ptr::null_mut(), || place::give(Builder::new(client_defaults())))
+    value_or(ptr::null_mut(), || pointer::new(OptionsBuilder::new(client_defaults())))
 }
 
 /// Frees options. NULL and freed options have no effect.
@@ -110,7 +110,7 @@ pub extern "C" fn fencelock_client_options_free(options: *mut fencelock_client_o
     free(options);
 }
 
-/// Sets the limit for the first connection, and for an acquire that never gets an answer.
+/// Sets the timeout of the first connection, and for an acquire that never gets a reply.
 ///
 /// @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
 #[unsafe(no_mangle)]
@@ -119,13 +119,16 @@ pub extern "C" fn fencelock_client_options_set_connect_timeout_ms(
     connect_timeout_ms: i64,
 ) {
     set(options, |o: ClientOptions| {
-        let limit =
-            duration::from_millis(connect_timeout_ms, "connect_timeout", duration::CLIENT_TIMEOUT)?;
+        let limit = duration::from_millis(
+            connect_timeout_ms,
+            "connect_timeout",
+            duration::CLIENT_TIMEOUT_RANGE,
+        )?;
         Ok(o.connect_timeout(limit))
     });
 }
 
-/// Sets the limit for one request. A request for a lock never takes longer than its ttl.
+/// Sets the timeout of one request. A request for a lock never takes longer than its ttl.
 ///
 /// @param request_timeout_ms Milliseconds; default 2000, allowed 1 to 3600000.
 #[unsafe(no_mangle)]
@@ -134,8 +137,11 @@ pub extern "C" fn fencelock_client_options_set_request_timeout_ms(
     request_timeout_ms: i64,
 ) {
     set(options, |o: ClientOptions| {
-        let limit =
-            duration::from_millis(request_timeout_ms, "request_timeout", duration::CLIENT_TIMEOUT)?;
+        let limit = duration::from_millis(
+            request_timeout_ms,
+            "request_timeout",
+            duration::CLIENT_TIMEOUT_RANGE,
+        )?;
         Ok(o.request_timeout(limit))
     });
 }
@@ -173,12 +179,13 @@ pub extern "C" fn fencelock_client_options_set_longest_ttl_ms(
     longest_ttl_ms: i64,
 ) {
     set(options, |o: ClientOptions| {
-        let longest = duration::from_millis(longest_ttl_ms, "longest_ttl", duration::LONGEST_TTL)?;
+        let longest =
+            duration::from_millis(longest_ttl_ms, "longest_ttl", duration::LONGEST_TTL_RANGE)?;
         Ok(o.longest_ttl(longest))
     });
 }
 
-/// Sets the text before the name in the key (Redis).
+/// Sets the key prefix (Redis).
 ///
 /// @param prefix UTF-8, copied; default "fencelock:". With "", the key is the name.
 #[unsafe(no_mangle)]
@@ -187,7 +194,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
     prefix: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let prefix = unsafe { Text::new(prefix) };
+    let prefix = unsafe { StrArg::new(prefix) };
     set(options, |o: ClientOptions| Ok(o.prefix(prefix.required("prefix")?)));
 }
 
@@ -200,7 +207,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_collection(
     collection: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let collection = unsafe { Text::new(collection) };
+    let collection = unsafe { StrArg::new(collection) };
     set(options, |o: ClientOptions| Ok(o.collection(collection.required("collection")?)));
 }
 
@@ -213,7 +220,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_root(
     root: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let root = unsafe { Text::new(root) };
+    let root = unsafe { StrArg::new(root) };
     set(options, |o: ClientOptions| Ok(o.root(root.required("root")?)));
 }
 
@@ -227,7 +234,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_node_layout(
     node_layout: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let layout = unsafe { Text::new(node_layout) };
+    let layout = unsafe { StrArg::new(node_layout) };
     set(options, |o: ClientOptions| Ok(o.node_layout(layout.required("node_layout")?.parse()?)));
 }
 
@@ -241,14 +248,14 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca(
     file: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let file = unsafe { Text::new(file) };
+    let file = unsafe { StrArg::new(file) };
     set(options, |o: ClientOptions| Ok(o.tls_ca(file.required("tls_ca")?)));
 }
 
 /// Sets the PEM files with the client's certificate and its private key (Redis and ZooKeeper with
 /// TLS).
 ///
-/// @param cert UTF-8, copied: the path of the certificate, with those between it and its authority.
+/// @param cert UTF-8, copied: the path of the certificate, with its intermediate certificates.
 /// @param key UTF-8, copied: the path of the private key.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_client_options_set_tls_cert(
@@ -257,7 +264,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_cert(
     key: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let (cert, key) = unsafe { (Text::new(cert), Text::new(key)) };
+    let (cert, key) = unsafe { (StrArg::new(cert), StrArg::new(key)) };
     set(options, |o: ClientOptions| {
         Ok(o.tls_cert(cert.required("tls_cert")?).tls_key(key.required("tls_key")?))
     });
@@ -275,7 +282,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_sentinel_auth(
     password: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let (user, password) = unsafe { (Text::new(user), Text::new(password)) };
+    let (user, password) = unsafe { (StrArg::new(user), StrArg::new(password)) };
     set(options, |o: ClientOptions| {
         let o = o.sentinel_password(password.required("sentinel_password")?);
         Ok(match user.optional("sentinel_user")? {
@@ -290,7 +297,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_sentinel_auth(
 /// @return To be freed with fencelock_lock_options_free(); NULL if 16 million objects are open.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lock_options_new() -> *mut fencelock_lock_options {
-    value(ptr::null_mut(), || place::give(Builder::new(LockOptions::new())))
+    value_or(ptr::null_mut(), || pointer::new(OptionsBuilder::new(LockOptions::new())))
 }
 
 /// Frees options. NULL and freed options have no effect.
@@ -308,7 +315,7 @@ pub extern "C" fn fencelock_lock_options_set_timeout_ms(
     options: *mut fencelock_lock_options,
     timeout_ms: i64,
 ) {
-    set(options, |o: LockOptions| Ok(o.timeout(limit(timeout_ms)?)));
+    set(options, |o: LockOptions| Ok(o.timeout(timeout_from_ms(timeout_ms)?)));
 }
 
 /// Sets how long the backend keeps a lease without renewal. After a crash of the holder, waiters
@@ -320,7 +327,9 @@ pub extern "C" fn fencelock_lock_options_set_ttl_ms(
     options: *mut fencelock_lock_options,
     ttl_ms: i64,
 ) {
-    set(options, |o: LockOptions| Ok(o.ttl(duration::from_millis(ttl_ms, "ttl", duration::TTL)?)));
+    set(options, |o: LockOptions| {
+        Ok(o.ttl(duration::from_millis(ttl_ms, "ttl", duration::TTL_RANGE)?))
+    });
 }
 
 /// Sets the automatic renewal of leases. Without it, a lease ends when its ttl is over, unless
@@ -345,10 +354,10 @@ pub extern "C" fn fencelock_lock_options_set_max_hold_ms(
     max_hold_ms: i64,
 ) {
     set(options, |o: LockOptions| {
-        let allowed = "times longer than the ttl, or -1 = none";
+        let expected = "times longer than the ttl, or -1 = none";
         let limit = match max_hold_ms {
             -1 => None,
-            _ => Some(duration::from_millis(max_hold_ms, "max_hold", allowed)?),
+            _ => Some(duration::from_millis(max_hold_ms, "max_hold", expected)?),
         };
         Ok(o.max_hold(limit))
     });
@@ -365,7 +374,7 @@ pub extern "C" fn fencelock_lock_options_set_min_hold_ms(
     min_hold_ms: i64,
 ) {
     set(options, |o: LockOptions| {
-        Ok(o.min_hold(duration::from_millis(min_hold_ms, "min_hold", duration::MIN_HOLD)?))
+        Ok(o.min_hold(duration::from_millis(min_hold_ms, "min_hold", duration::MIN_HOLD_RANGE)?))
     });
 }
 
@@ -402,7 +411,7 @@ pub unsafe extern "C" fn fencelock_lock_options_set_metadata(
     metadata: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let text = unsafe { Text::new(metadata) };
+    let text = unsafe { StrArg::new(metadata) };
     set(options, |o: LockOptions| Ok(o.metadata(text.required("metadata")?)));
 }
 
@@ -416,6 +425,6 @@ pub unsafe extern "C" fn fencelock_lock_options_set_group(
     group: *const c_char,
 ) {
     // SAFETY: see the header's preamble on texts.
-    let text = unsafe { Text::new(group) };
+    let text = unsafe { StrArg::new(group) };
     set(options, |o: LockOptions| Ok(o.group(text.required("group")?)));
 }

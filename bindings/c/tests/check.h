@@ -15,18 +15,18 @@ _Noreturn void fail_at(const char *file, int line, const char *format, ...)
     } while (0)
 
 /* Compares whole numbers. */
-#define CHECK_IS(found, wanted)                                                                    \
+#define CHECK_EQ(actual, expected)                                                                    \
     do {                                                                                           \
-        long long found_ = (long long)(found), wanted_ = (long long)(wanted);                      \
-        if (found_ != wanted_)                                                                     \
-            FAIL("%s is %lld, not %lld (%s)", #found, found_, wanted_, #wanted);                   \
+        long long actual_ = (long long)(actual), expected_ = (long long)(expected);                      \
+        if (actual_ != expected_)                                                                     \
+            FAIL("%s is %lld, not %lld (%s)", #actual, actual_, expected_, #expected);                   \
     } while (0)
 
-#define CHECK_TEXT(found, wanted)                                                                  \
+#define CHECK_STR_EQ(actual, expected)                                                                  \
     do {                                                                                           \
-        const char *found_ = (found), *wanted_ = (wanted);                                         \
-        if (found_ == NULL || strcmp(found_, wanted_) != 0)                                        \
-            FAIL("%s is \"%s\", not \"%s\"", #found, found_ ? found_ : "(NULL)", wanted_);         \
+        const char *actual_ = (actual), *expected_ = (expected);                                         \
+        if (actual_ == NULL || strcmp(actual_, expected_) != 0)                                        \
+            FAIL("%s is \"%s\", not \"%s\"", #actual, actual_ ? actual_ : "(NULL)", expected_);         \
     } while (0)
 
 #endif

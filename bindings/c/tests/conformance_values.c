@@ -5,7 +5,7 @@
 
 #include "test_conformance.h"
 
-char *text_of(const json_t *value) {
+char *copy_text(const json_t *value) {
     if (json_is_string(value))
         return strdup(json_string_value(value));
     json_t *bytes = json_object_get(value, "bytes"), *byte;
@@ -18,11 +18,11 @@ char *text_of(const json_t *value) {
 }
 
 /* null means that there must be no text. */
-static bool same_text(const json_t *wanted, const char *found) {
-    if (json_is_null(wanted) || found == NULL)
-        return json_is_null(wanted) && found == NULL;
-    char *text = text_of(wanted);
-    bool same = strcmp(text, found) == 0;
+static bool same_text(const json_t *expected, const char *actual) {
+    if (json_is_null(expected) || actual == NULL)
+        return json_is_null(expected) && actual == NULL;
+    char *text = copy_text(expected);
+    bool same = strcmp(text, actual) == 0;
     free(text);
     return same;
 }
@@ -32,13 +32,13 @@ static bool is_id(const char *owner) {
 }
 
 /* A negative number means that there is no value, and null requires that. */
-static bool within(const json_t *bounds, int64_t found) {
-    if (json_is_null(bounds) || found < 0)
-        return json_is_null(bounds) && found < 0;
+static bool within(const json_t *bounds, int64_t actual) {
+    if (json_is_null(bounds) || actual < 0)
+        return json_is_null(bounds) && actual < 0;
     if (json_array_size(bounds) != 2)
         FAIL("no pair of bounds");
-    return (double)found >= json_number_value(json_array_get(bounds, 0)) &&
-           (double)found <= json_number_value(json_array_get(bounds, 1));
+    return (double)actual >= json_number_value(json_array_get(bounds, 0)) &&
+           (double)actual <= json_number_value(json_array_get(bounds, 1));
 }
 
 static bool contains_all(const char *text, const json_t *parts) {
@@ -46,9 +46,9 @@ static bool contains_all(const char *text, const json_t *parts) {
     json_t *part;
     bool all = text != NULL;
     json_array_foreach(parts, index, part) {
-        char *wanted = text_of(part);
-        all = all && strstr(text, wanted) != NULL;
-        free(wanted);
+        char *expected = copy_text(part);
+        all = all && strstr(text, expected) != NULL;
+        free(expected);
     }
     return all;
 }
@@ -65,11 +65,11 @@ static bool are_different_ids(const fencelock_info *info) {
     return true;
 }
 
-static bool metadata_of_queue(const json_t *wanted, const fencelock_info *info) {
+static bool metadata_of_queue(const json_t *expected, const fencelock_info *info) {
     size_t index;
     json_t *text;
-    bool same = json_array_size(wanted) == fencelock_info_queue_len(info);
-    json_array_foreach(wanted, index, text) same =
+    bool same = json_array_size(expected) == fencelock_info_queue_len(info);
+    json_array_foreach(expected, index, text) same =
         same && same_text(text, fencelock_info_waiter_metadata(info, index));
     return same;
 }
@@ -81,22 +81,22 @@ static bool waiting_of_queue(const json_t *bounds, const fencelock_info *info) {
     return true;
 }
 
-static bool tokens_of_holders(const json_t *wanted, const fencelock_info *info, const json_t *tokens) {
+static bool tokens_of_holders(const json_t *expected, const fencelock_info *info, const json_t *tokens) {
     size_t index;
     json_t *lease;
-    bool same = json_array_size(wanted) == fencelock_info_holders_len(info);
-    json_array_foreach(wanted, index, lease) same =
+    bool same = json_array_size(expected) == fencelock_info_holders_len(info);
+    json_array_foreach(expected, index, lease) same =
         same && fencelock_info_holder_token(info, index) ==
                     (uint64_t)json_integer_value(json_object_get(tokens, json_string_value(lease)));
     return same;
 }
 
 /* null means shared, which is 0 in C. */
-static bool limits_of_holders(const json_t *wanted, const fencelock_info *info) {
+static bool limits_of_holders(const json_t *expected, const fencelock_info *info) {
     size_t index;
     json_t *limit;
-    bool same = json_array_size(wanted) == fencelock_info_holders_len(info);
-    json_array_foreach(wanted, index, limit) same =
+    bool same = json_array_size(expected) == fencelock_info_holders_len(info);
+    json_array_foreach(expected, index, limit) same =
         same && fencelock_info_holder_limit(info, index) == (uint32_t)json_integer_value(limit);
     return same;
 }
@@ -114,52 +114,52 @@ static const char *state_of(const fencelock_info *info) {
     }
 }
 
-static bool is_shown(const char *key, const json_t *wanted, const fencelock_info *info,
+static bool field_matches(const char *key, const json_t *expected, const fencelock_info *info,
                      const json_t *tokens) {
-    const char *text = json_string_value(wanted);
+    const char *text = json_string_value(expected);
     if (strcmp(key, "state") == 0)
         return strcmp(text ? text : "", state_of(info)) == 0;
     if (strcmp(key, "owner") == 0)
         return text && strcmp(text, "id") == 0 ? is_id(fencelock_info_owner(info))
-                                               : same_text(wanted, fencelock_info_owner(info));
+                                               : same_text(expected, fencelock_info_owner(info));
     if (strcmp(key, "token") == 0) {
         uint64_t token = fencelock_info_token(info);
         if (text == NULL)
-            return json_is_null(wanted) && token == 0;
+            return json_is_null(expected) && token == 0;
         json_t *known = json_object_get(tokens, text);
         if (known == NULL)
             FAIL("no lease %s", text);
         return token == (uint64_t)json_integer_value(known);
     }
     if (strcmp(key, "metadata") == 0)
-        return same_text(wanted, fencelock_info_metadata(info));
+        return same_text(expected, fencelock_info_metadata(info));
     if (strcmp(key, "metadata_says") == 0)
-        return contains_all(fencelock_info_metadata(info), wanted);
+        return contains_all(fencelock_info_metadata(info), expected);
     if (strcmp(key, "held_ms") == 0)
-        return within(wanted, fencelock_info_held_ms(info));
+        return within(expected, fencelock_info_held_ms(info));
     if (strcmp(key, "ttl_left_ms") == 0)
-        return within(wanted, fencelock_info_ttl_left_ms(info));
+        return within(expected, fencelock_info_ttl_left_ms(info));
     if (strcmp(key, "holders") == 0)
-        return tokens_of_holders(wanted, info, tokens);
+        return tokens_of_holders(expected, info, tokens);
     if (strcmp(key, "limits") == 0)
-        return limits_of_holders(wanted, info);
+        return limits_of_holders(expected, info);
     if (strcmp(key, "queue_length") == 0)
-        return json_integer_value(wanted) == (json_int_t)fencelock_info_queue_len(info);
+        return json_integer_value(expected) == (json_int_t)fencelock_info_queue_len(info);
     if (strcmp(key, "queue_metadata") == 0)
-        return metadata_of_queue(wanted, info);
+        return metadata_of_queue(expected, info);
     if (strcmp(key, "queue_owners") == 0 && text != NULL && strcmp(text, "ids") == 0)
         return are_different_ids(info);
     if (strcmp(key, "queue_waiting_ms") == 0)
-        return waiting_of_queue(wanted, info);
+        return waiting_of_queue(expected, info);
     FAIL("unknown key or value of shows: %s", key);
 }
 
-bool as_shown(const json_t *shows, const fencelock_info *info, const json_t *tokens, char *why,
+bool info_matches(const json_t *shows, const fencelock_info *info, const json_t *tokens, char *why,
               size_t size) {
     const char *key;
-    json_t *wanted;
-    json_object_foreach((json_t *)shows, key, wanted) {
-        if (is_shown(key, wanted, info, tokens))
+    json_t *expected;
+    json_object_foreach((json_t *)shows, key, expected) {
+        if (field_matches(key, expected, info, tokens))
             continue;
         const char *owner = fencelock_info_owner(info), *metadata = fencelock_info_metadata(info);
         snprintf(why, size,

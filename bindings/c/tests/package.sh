@@ -74,7 +74,7 @@ moved_elsewhere)
     cp -a "$PREFIX" "$work/moved"
     with_pkg_config "$work/moved"
     ;;
-only_our_symbols) ! exported | grep -v '^fencelock_' ;;
+only_fencelock_symbols) ! exported | grep -v '^fencelock_' ;;
 no_test_hooks) ! exported | grep '^fencelock_test' ;;
 soname_has_the_version)
     IFS=. read -r major minor _ <<<"$(version)"

@@ -77,8 +77,8 @@ void fixture_setup(struct fixture *fixture, const char *backend) {
     }
 }
 
-static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *place) {
-    (void)status, (void)type, (void)place;
+static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position) {
+    (void)status, (void)type, (void)position;
     return remove(path);
 }
 
@@ -97,9 +97,9 @@ void redis_command(const struct fixture *fixture, const char *command, const cha
     if (sscanf(fixture->server, "redis://%255[^:/]:%15[0-9]", host, port) != 2)
         FAIL("no host and port in %s", fixture->server);
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM}, *address;
-    CHECK_IS(getaddrinfo(host, port, &hints, &address), 0);
+    CHECK_EQ(getaddrinfo(host, port, &hints, &address), 0);
     int fd = socket(address->ai_family, SOCK_STREAM, 0);
-    CHECK_IS(connect(fd, address->ai_addr, address->ai_addrlen), 0);
+    CHECK_EQ(connect(fd, address->ai_addr, address->ai_addrlen), 0);
     freeaddrinfo(address);
     FILE *server = fdopen(fd, "r+");
     fprintf(server, "*%zu\r\n", number + 2);
@@ -123,49 +123,49 @@ void define_backend_tests(const char *name, test_function run) {
     }
 }
 
-void check_code(const char *file, int line, const char *call, fencelock_code found,
-                fencelock_code wanted, fencelock_error *err) {
-    if (found != wanted)
-        fail_at(file, line, "%s gives %s, not %s: %s", call, fencelock_code_name(found),
-                fencelock_code_name(wanted), fencelock_error_message(err));
-    if ((found == FENCELOCK_OK) != (err == NULL))
+void check_code(const char *file, int line, const char *call, fencelock_code actual,
+                fencelock_code expected, fencelock_error *err) {
+    if (actual != expected)
+        fail_at(file, line, "%s gives %s, not %s: %s", call, fencelock_code_name(actual),
+                fencelock_code_name(expected), fencelock_error_message(err));
+    if ((actual == FENCELOCK_OK) != (err == NULL))
         fail_at(file, line, "%s gives %s, and an error object does not go with it", call,
-                fencelock_code_name(found));
+                fencelock_code_name(actual));
     fencelock_error_free(err);
 }
 
-fencelock_client *connected(const char *url) {
+fencelock_client *must_connect(const char *url) {
     fencelock_client *client;
     const char *tier = getenv("FENCELOCK_TEST_TIER");
-    char patient[2048];
+    char long_timeouts[2048];
     /* In the quick tier, a stalled server must not fail a request. */
     if (tier != NULL && strcmp(tier, "quick") == 0) {
-        snprintf(patient, sizeof patient, "%s%cfl.connect_timeout_ms=60000&fl.request_timeout_ms=60000",
+        snprintf(long_timeouts, sizeof long_timeouts, "%s%cfl.connect_timeout_ms=60000&fl.request_timeout_ms=60000",
                  url, strchr(url, '?') ? '&' : '?');
-        url = patient;
+        url = long_timeouts;
     }
-    OK(fencelock_connect(url, &client, &err));
+    CHECK_OK(fencelock_connect(url, &client, &err));
     return client;
 }
 
-fencelock_lock *lock_of(fencelock_client *client, const char *name) {
-    return lock_with(client, name, 0, true);
+fencelock_lock *new_lock(fencelock_client *client, const char *name) {
+    return new_lock_with_ttl(client, name, 0, true);
 }
 
-fencelock_lock *lock_with(fencelock_client *client, const char *name, int64_t ttl_ms, bool renew) {
+fencelock_lock *new_lock_with_ttl(fencelock_client *client, const char *name, int64_t ttl_ms, bool renew) {
     fencelock_lock_options *options = fencelock_lock_options_new();
     if (ttl_ms != 0)
         fencelock_lock_options_set_ttl_ms(options, ttl_ms);
     fencelock_lock_options_set_renew(options, renew);
     fencelock_lock *lock;
-    OK(fencelock_lock_new(client, name, options, &lock, &err));
+    CHECK_OK(fencelock_lock_new(client, name, options, &lock, &err));
     fencelock_lock_options_free(options);
     return lock;
 }
 
-fencelock_lease *acquired(fencelock_lock *lock) {
+fencelock_lease *must_acquire(fencelock_lock *lock) {
     fencelock_lease *lease;
-    OK(fencelock_acquire(lock, 60000, &lease, &err));
+    CHECK_OK(fencelock_acquire(lock, 60000, &lease, &err));
     return lease;
 }
 
@@ -173,14 +173,14 @@ static void wait_for(fencelock_client *client, const char *name, size_t length, 
     double end = now_s() + 30;
     for (;;) {
         fencelock_info *info;
-        OK(fencelock_inspect(client, name, &info, &err));
-        size_t found = fencelock_info_queue_len(info);
+        CHECK_OK(fencelock_inspect(client, name, &info, &err));
+        size_t actual = fencelock_info_queue_len(info);
         bool is_free = fencelock_info_state(info) == FENCELOCK_STATE_FREE;
         fencelock_info_free(info);
-        if (found == length && (is_free || !free))
+        if (actual == length && (is_free || !free))
             return;
         if (now_s() > end)
-            FAIL("%zu waiters wait, not %zu; %s", found, length, is_free ? "free" : "held");
+            FAIL("%zu waiters wait, not %zu; %s", actual, length, is_free ? "free" : "held");
         sleep_ms(2);
     }
 }
@@ -193,17 +193,17 @@ void wait_for_free(fencelock_client *client, const char *name) {
     wait_for(client, name, 0, true);
 }
 
-void wait_for_open(size_t number) {
+void wait_for_open_count(size_t number) {
     double end = now_s() + 30;
-    while (fencelock_test_open() != number) {
+    while (fencelock_test_open_count() != number) {
         if (now_s() > end)
-            FAIL("%zu objects are open, not %zu", fencelock_test_open(), number);
+            FAIL("%zu objects are open, not %zu", fencelock_test_open_count(), number);
         sleep_ms(1);
     }
 }
 
 void check_nothing_is_open(void) {
-    size_t open = fencelock_test_open();
+    size_t open = fencelock_test_open_count();
     if (open != 0)
         FAIL("the test has left %zu objects open", open);
 }

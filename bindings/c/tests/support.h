@@ -12,7 +12,7 @@
 /* Functions of the library with test hooks. No header declares them. */
 fencelock_code fencelock_test_kind(size_t number, fencelock_error **err);
 fencelock_code fencelock_test_panic(fencelock_error **err);
-size_t fencelock_test_open(void);
+size_t fencelock_test_open_count(void);
 
 /* The names of the backends, such as "memory" and "file", ending with NULL. */
 extern const char *const BACKENDS[];
@@ -50,26 +50,26 @@ unsigned random_below(unsigned limit);
 
 /* Fails the test with the library's message unless the call returns the wanted code. Frees the
  * error. */
-#define OK(call) CODE(call, FENCELOCK_OK)
-#define CODE(call, wanted)                                                                         \
+#define CHECK_OK(call) CHECK_CODE(call, FENCELOCK_OK)
+#define CHECK_CODE(call, expected)                                                                         \
     do {                                                                                           \
         fencelock_error *err = NULL;                                                               \
         fencelock_code code_ = (call);                                                             \
-        check_code(__FILE__, __LINE__, #call, code_, (wanted), err);                               \
+        check_code(__FILE__, __LINE__, #call, code_, (expected), err);                               \
     } while (0)
-void check_code(const char *file, int line, const char *call, fencelock_code found,
-                fencelock_code wanted, fencelock_error *err);
+void check_code(const char *file, int line, const char *call, fencelock_code actual,
+                fencelock_code expected, fencelock_error *err);
 
-fencelock_client *connected(const char *url);
-fencelock_lock *lock_of(fencelock_client *client, const char *name);
+fencelock_client *must_connect(const char *url);
+fencelock_lock *new_lock(fencelock_client *client, const char *name);
 /* ttl_ms 0 = the default */
-fencelock_lock *lock_with(fencelock_client *client, const char *name, int64_t ttl_ms, bool renew);
-fencelock_lease *acquired(fencelock_lock *lock);
+fencelock_lock *new_lock_with_ttl(fencelock_client *client, const char *name, int64_t ttl_ms, bool renew);
+fencelock_lease *must_acquire(fencelock_lock *lock);
 
 /* Wait until the backend shows this number of waiters, or until this number of objects is
  * open. */
 void wait_for_queue(fencelock_client *client, const char *name, size_t length);
-void wait_for_open(size_t number);
+void wait_for_open_count(size_t number);
 /* Waits until the lock is free and has no waiters. */
 void wait_for_free(fencelock_client *client, const char *name);
 

@@ -30,68 +30,68 @@ static void every_kind_has_a_code(const void *unused) {
     size_t number = sizeof KINDS / sizeof *KINDS;
     for (size_t i = 0; i < number; i++) {
         fencelock_error *err;
-        CHECK_IS(fencelock_test_kind(i, &err), KINDS[i].code);
-        CHECK_IS(KINDS[i].code, i + 1);
-        CHECK_IS(fencelock_error_code(err), KINDS[i].code);
-        CHECK_TEXT(fencelock_code_name(KINDS[i].code), KINDS[i].name);
-        CHECK_TEXT(fencelock_error_message(err), KINDS[i].name);
+        CHECK_EQ(fencelock_test_kind(i, &err), KINDS[i].code);
+        CHECK_EQ(KINDS[i].code, i + 1);
+        CHECK_EQ(fencelock_error_code(err), KINDS[i].code);
+        CHECK_STR_EQ(fencelock_code_name(KINDS[i].code), KINDS[i].name);
+        CHECK_STR_EQ(fencelock_error_message(err), KINDS[i].name);
         CHECK(fencelock_error_cause(err) == NULL);
         fencelock_error_free(err);
     }
-    CHECK_IS(fencelock_test_kind(number, NULL), -1);
-    CHECK_TEXT(fencelock_code_name(FENCELOCK_OK), "OK");
-    CHECK_TEXT(fencelock_code_name(12), "UNKNOWN");
-    CHECK_TEXT(fencelock_code_name(-1), "UNKNOWN");
-    CHECK_TEXT(fencelock_version(), FENCELOCK_VERSION);
+    CHECK_EQ(fencelock_test_kind(number, NULL), -1);
+    CHECK_STR_EQ(fencelock_code_name(FENCELOCK_OK), "OK");
+    CHECK_STR_EQ(fencelock_code_name(12), "UNKNOWN");
+    CHECK_STR_EQ(fencelock_code_name(-1), "UNKNOWN");
+    CHECK_STR_EQ(fencelock_version(), FENCELOCK_VERSION);
 }
 
 static void null_is_an_error(const void *unused) {
     (void)unused;
     const fencelock_code invalid = FENCELOCK_INVALID_ARGUMENT;
-    fencelock_client *client = connected("memory:");
-    fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lock *made = lock;
+    fencelock_client *client = must_connect("memory:");
+    fencelock_lock *lock = new_lock(client, "a");
+    fencelock_lock *created = lock;
     fencelock_lease *lease;
     fencelock_info *info;
     fencelock_info_list *list;
 
-    CODE(fencelock_connect("memory:", NULL, &err), invalid);
-    CODE(fencelock_lock_new(NULL, "a", NULL, &made, &err), invalid);
-    CHECK(made == NULL);
-    CODE(fencelock_lock_new(client, NULL, NULL, &made, &err), invalid);
-    CODE(fencelock_lock_new(client, "a", NULL, NULL, &err), invalid);
-    CODE(fencelock_acquire(NULL, -1, &lease, &err), invalid);
+    CHECK_CODE(fencelock_connect("memory:", NULL, &err), invalid);
+    CHECK_CODE(fencelock_lock_new(NULL, "a", NULL, &created, &err), invalid);
+    CHECK(created == NULL);
+    CHECK_CODE(fencelock_lock_new(client, NULL, NULL, &created, &err), invalid);
+    CHECK_CODE(fencelock_lock_new(client, "a", NULL, NULL, &err), invalid);
+    CHECK_CODE(fencelock_acquire(NULL, -1, &lease, &err), invalid);
     CHECK(lease == NULL);
-    CODE(fencelock_acquire(lock, -1, NULL, &err), invalid);
-    CODE(fencelock_try_acquire(NULL, &lease, &err), invalid);
-    CODE(fencelock_try_acquire(lock, NULL, &err), invalid);
-    CODE(fencelock_acquire_async(NULL, -1, NULL, NULL, NULL, &err), invalid);
-    CHECK_IS(fencelock_op_cancel(NULL), invalid);
-    CODE(fencelock_release(NULL, &err), invalid);
-    CODE(fencelock_lease_renew(NULL, &err), invalid);
-    CODE(fencelock_lease_check(NULL, &err), invalid);
-    CODE(fencelock_lease_wait_lost(NULL, 0, NULL, &err), invalid);
-    CODE(fencelock_inspect(NULL, "a", &info, &err), invalid);
-    CODE(fencelock_inspect(client, NULL, &info, &err), invalid);
-    CODE(fencelock_inspect(client, "a", NULL, &err), invalid);
-    CODE(fencelock_list(NULL, &list, &err), invalid);
-    CODE(fencelock_list(client, NULL, &err), invalid);
-    CODE(fencelock_force_release(NULL, "a", NULL, &err), invalid);
-    CODE(fencelock_force_release(client, NULL, NULL, &err), invalid);
-    CODE(fencelock_client_close(NULL, &err), invalid);
-    CHECK_IS(fencelock_lease_lost_fd(NULL), -1);
+    CHECK_CODE(fencelock_acquire(lock, -1, NULL, &err), invalid);
+    CHECK_CODE(fencelock_try_acquire(NULL, &lease, &err), invalid);
+    CHECK_CODE(fencelock_try_acquire(lock, NULL, &err), invalid);
+    CHECK_CODE(fencelock_acquire_async(NULL, -1, NULL, NULL, NULL, &err), invalid);
+    CHECK_EQ(fencelock_op_cancel(NULL), invalid);
+    CHECK_CODE(fencelock_release(NULL, &err), invalid);
+    CHECK_CODE(fencelock_lease_renew(NULL, &err), invalid);
+    CHECK_CODE(fencelock_lease_check(NULL, &err), invalid);
+    CHECK_CODE(fencelock_lease_wait_lost(NULL, 0, NULL, &err), invalid);
+    CHECK_CODE(fencelock_inspect(NULL, "a", &info, &err), invalid);
+    CHECK_CODE(fencelock_inspect(client, NULL, &info, &err), invalid);
+    CHECK_CODE(fencelock_inspect(client, "a", NULL, &err), invalid);
+    CHECK_CODE(fencelock_list(NULL, &list, &err), invalid);
+    CHECK_CODE(fencelock_list(client, NULL, &err), invalid);
+    CHECK_CODE(fencelock_force_release(NULL, "a", NULL, &err), invalid);
+    CHECK_CODE(fencelock_force_release(client, NULL, NULL, &err), invalid);
+    CHECK_CODE(fencelock_client_close(NULL, &err), invalid);
+    CHECK_EQ(fencelock_lease_lost_fd(NULL), -1);
 
-    CHECK_IS(fencelock_lease_token(NULL), 0);
-    CHECK_IS(fencelock_lease_remaining_ms(NULL), 0);
+    CHECK_EQ(fencelock_lease_token(NULL), 0);
+    CHECK_EQ(fencelock_lease_remaining_ms(NULL), 0);
     CHECK(!fencelock_lease_is_held(NULL) && !fencelock_lease_is_lost(NULL));
     CHECK(fencelock_lease_name(NULL) == NULL && fencelock_lease_owner(NULL) == NULL);
     CHECK(fencelock_lock_name(NULL) == NULL && fencelock_client_is_closed(NULL));
     CHECK(fencelock_info_name(NULL) == NULL && fencelock_info_token(NULL) == 0);
-    CHECK_IS(fencelock_info_held_ms(NULL), -1);
-    CHECK_IS(fencelock_info_list_len(NULL), 0);
+    CHECK_EQ(fencelock_info_held_ms(NULL), -1);
+    CHECK_EQ(fencelock_info_list_len(NULL), 0);
     CHECK(fencelock_info_list_get(NULL, 0) == NULL);
-    CHECK_IS(fencelock_error_code(NULL), FENCELOCK_OK);
-    CHECK_TEXT(fencelock_error_message(NULL), "");
+    CHECK_EQ(fencelock_error_code(NULL), FENCELOCK_OK);
+    CHECK_STR_EQ(fencelock_error_message(NULL), "");
     CHECK(fencelock_error_cause(NULL) == NULL);
     fencelock_client_options_set_prefix(NULL, "a");
     fencelock_lock_options_set_ttl_ms(NULL, 1);
@@ -107,9 +107,9 @@ static void null_is_an_error(const void *unused) {
     fencelock_set_log(NULL, NULL);
 
     /* The caller may pass NULL for the error. */
-    CHECK_IS(fencelock_lock_new(client, "", NULL, &made, NULL), invalid);
-    CHECK_IS(fencelock_release(NULL, NULL), invalid);
-    CHECK_IS(fencelock_test_open(), 2);
+    CHECK_EQ(fencelock_lock_new(client, "", NULL, &created, NULL), invalid);
+    CHECK_EQ(fencelock_release(NULL, NULL), invalid);
+    CHECK_EQ(fencelock_test_open_count(), 2);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
 }
@@ -122,71 +122,71 @@ static void never_called(fencelock_code code, fencelock_lease *lease, fencelock_
 static void freed_objects_are_errors(const void *unused) {
     (void)unused;
     const fencelock_code invalid = FENCELOCK_INVALID_ARGUMENT;
-    fencelock_client *client = connected("memory:");
-    fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lease *lease = acquired(lock), *none;
+    fencelock_client *client = must_connect("memory:");
+    fencelock_lock *lock = new_lock(client, "a");
+    fencelock_lease *lease = must_acquire(lock), *none;
     fencelock_info *info;
-    OK(fencelock_inspect(client, "a", &info, &err));
+    CHECK_OK(fencelock_inspect(client, "a", &info, &err));
     fencelock_info_list *list;
-    OK(fencelock_list(client, &list, &err));
-    CHECK_IS(fencelock_info_list_len(list), 1);
+    CHECK_OK(fencelock_list(client, &list, &err));
+    CHECK_EQ(fencelock_info_list_len(list), 1);
     CHECK(fencelock_info_list_get(list, 1) == NULL);
     fencelock_info *listed = fencelock_info_list_get(list, 0);
     fencelock_info_list_free(list);
-    CHECK_TEXT(fencelock_info_name(listed), "a");
+    CHECK_STR_EQ(fencelock_info_name(listed), "a");
     fencelock_info_free(listed);
     fencelock_lock_options *options = fencelock_lock_options_new();
 
-    for (int again = 0; again < 3; again++) {
+    for (int round = 0; round < 3; round++) {
         fencelock_lease_free(lease);
         fencelock_lock_free(lock);
         fencelock_info_free(info);
         fencelock_info_list_free(list);
         fencelock_lock_options_free(options);
-        CODE(fencelock_release(lease, &err), invalid);
-        CODE(fencelock_lease_check(lease, &err), invalid);
-        CODE(fencelock_lease_renew(lease, &err), invalid);
+        CHECK_CODE(fencelock_release(lease, &err), invalid);
+        CHECK_CODE(fencelock_lease_check(lease, &err), invalid);
+        CHECK_CODE(fencelock_lease_renew(lease, &err), invalid);
         CHECK(!fencelock_lease_is_held(lease) && fencelock_lease_token(lease) == 0);
-        CODE(fencelock_acquire(lock, 0, &none, &err), invalid);
-        CODE(fencelock_acquire_async(lock, 0, never_called, NULL, NULL, &err), invalid);
+        CHECK_CODE(fencelock_acquire(lock, 0, &none, &err), invalid);
+        CHECK_CODE(fencelock_acquire_async(lock, 0, never_called, NULL, NULL, &err), invalid);
         CHECK(fencelock_info_owner(info) == NULL && fencelock_info_queue_len(info) == 0);
         fencelock_lock *next;
-        CODE(fencelock_lock_new(client, "a", options, &next, &err), invalid);
+        CHECK_CODE(fencelock_lock_new(client, "a", options, &next, &err), invalid);
     }
-    /* A new object in the place of an old one is not mistaken for the old one. */
-    lock = lock_of(client, "a");
-    fencelock_lease *other = acquired(lock);
-    CODE(fencelock_release(lease, &err), invalid);
+    /* A new object in the slot of an old one is not mistaken for the old one. */
+    lock = new_lock(client, "a");
+    fencelock_lease *other = must_acquire(lock);
+    CHECK_CODE(fencelock_release(lease, &err), invalid);
     fencelock_lease_free(lease);
     CHECK(fencelock_lease_is_held(other));
-    OK(fencelock_release(other, &err));
+    CHECK_OK(fencelock_release(other, &err));
     fencelock_lease_free(other);
     fencelock_lock_free(lock);
 
     fencelock_error *err;
-    CHECK_IS(fencelock_acquire(lock, 0, &none, &err), invalid);
-    CHECK(strstr(fencelock_error_message(err), "this is no lock: it was freed") != NULL);
+    CHECK_EQ(fencelock_acquire(lock, 0, &none, &err), invalid);
+    CHECK(strstr(fencelock_error_message(err), "invalid lock handle: it was freed") != NULL);
     fencelock_error_free(err);
     fencelock_error_free(err);
-    CHECK_IS(fencelock_error_code(err), invalid);
-    CHECK_TEXT(fencelock_error_message(err), "");
+    CHECK_EQ(fencelock_error_code(err), invalid);
+    CHECK_STR_EQ(fencelock_error_message(err), "");
 
     fencelock_client_free(client);
     fencelock_client_free(client);
-    CODE(fencelock_client_close(client, &err), invalid);
+    CHECK_CODE(fencelock_client_close(client, &err), invalid);
 }
 
 static void objects_of_another_type_are_errors(const void *unused) {
     (void)unused;
-    fencelock_client *client = connected("memory:");
-    fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lease *lease = acquired(lock), *none;
-    CODE(fencelock_release((fencelock_lease *)(void *)lock, &err), FENCELOCK_INVALID_ARGUMENT);
-    CODE(fencelock_acquire((fencelock_lock *)(void *)lease, 0, &none, &err), FENCELOCK_INVALID_ARGUMENT);
+    fencelock_client *client = must_connect("memory:");
+    fencelock_lock *lock = new_lock(client, "a");
+    fencelock_lease *lease = must_acquire(lock), *none;
+    CHECK_CODE(fencelock_release((fencelock_lease *)(void *)lock, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_acquire((fencelock_lock *)(void *)lease, 0, &none, &err), FENCELOCK_INVALID_ARGUMENT);
     fencelock_lock_free((fencelock_lock *)(void *)lease);
     fencelock_client_free((fencelock_client *)(void *)lock);
     int here = 0;
-    CODE(fencelock_release((fencelock_lease *)(void *)&here, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_release((fencelock_lease *)(void *)&here, &err), FENCELOCK_INVALID_ARGUMENT);
     CHECK(fencelock_lease_is_held(lease));
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
@@ -195,90 +195,90 @@ static void objects_of_another_type_are_errors(const void *unused) {
 
 static void g10_texts_are_utf_8(const void *unused) {
     (void)unused;
-    fencelock_client *client = connected("memory:"), *none;
+    fencelock_client *client = must_connect("memory:"), *none;
     fencelock_lock *lock;
     fencelock_info *info;
-    CODE(fencelock_lock_new(client, "a\xff", NULL, &lock, &err), FENCELOCK_INVALID_ARGUMENT);
-    CODE(fencelock_inspect(client, "\xc3", &info, &err), FENCELOCK_INVALID_ARGUMENT);
-    CODE(fencelock_force_release(client, "\xed\xa0\x80", NULL, &err), FENCELOCK_INVALID_ARGUMENT);
-    CODE(fencelock_connect("memory:\xff", &none, &err), FENCELOCK_INVALID_ARGUMENT);
-    lock = lock_of(client, "\xf0\x9f\x94\x92/\xc3\xa9");
-    CHECK_TEXT(fencelock_lock_name(lock), "\xf0\x9f\x94\x92/\xc3\xa9");
+    CHECK_CODE(fencelock_lock_new(client, "a\xff", NULL, &lock, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_inspect(client, "\xc3", &info, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_force_release(client, "\xed\xa0\x80", NULL, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_connect("memory:\xff", &none, &err), FENCELOCK_INVALID_ARGUMENT);
+    lock = new_lock(client, "\xf0\x9f\x94\x92/\xc3\xa9");
+    CHECK_STR_EQ(fencelock_lock_name(lock), "\xf0\x9f\x94\x92/\xc3\xa9");
     fencelock_lock_free(lock);
     fencelock_client_free(client);
 }
 
-static void g10_the_first_wrong_option_is_told(const void *unused) {
+static void g10_the_first_invalid_option_is_reported(const void *unused) {
     (void)unused;
     fencelock_client_options *options = fencelock_client_options_new();
     fencelock_client_options_set_connect_timeout_ms(options, -5);
     fencelock_client_options_set_node_layout(options, "nonsense");
     fencelock_client *client;
     fencelock_error *err;
-    CHECK_IS(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
-    CHECK_TEXT(fencelock_error_message(err), "connect_timeout is -5 ms; expected 1 ms to 1 h");
+    CHECK_EQ(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_STR_EQ(fencelock_error_message(err), "connect_timeout is -5 ms; expected 1 ms to 1 h");
     fencelock_error_free(err);
     fencelock_client_options_free(options);
 
     options = fencelock_client_options_new();
     fencelock_client_options_set_sentinel_auth(options, NULL, "secret");
-    CODE(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_connect_with("memory:", options, &client, &err), FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
     fencelock_client_options_set_tls_cert(options, "/cert.pem", NULL);
-    CODE(fencelock_connect_with("rediss://localhost/", options, &client, &err),
+    CHECK_CODE(fencelock_connect_with("rediss://localhost/", options, &client, &err),
          FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
     fencelock_client_options_set_tls_ca(options, "/ca.pem");
     fencelock_client_options_set_replicas(options, 101);
-    CODE(fencelock_connect_with("redis://localhost/", options, &client, &err),
+    CHECK_CODE(fencelock_connect_with("redis://localhost/", options, &client, &err),
          FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
     fencelock_client_options_set_longest_ttl_ms(options, 2999);
-    CODE(fencelock_connect_with("redis-quorum://a,b,c/", options, &client, &err),
+    CHECK_CODE(fencelock_connect_with("redis-quorum://a,b,c/", options, &client, &err),
          FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
 }
 
-static void options_serve_several_times(const void *unused) {
+static void options_are_reusable(const void *unused) {
     (void)unused;
-    fencelock_client *client = connected("memory:");
+    fencelock_client *client = must_connect("memory:");
     fencelock_lock_options *options = fencelock_lock_options_new();
     fencelock_lock_options_set_metadata(options, "first");
     fencelock_lock_options_set_max_hold_ms(options, -1);
     fencelock_lock *one, *two;
-    OK(fencelock_lock_new(client, "one", options, &one, &err));
+    CHECK_OK(fencelock_lock_new(client, "one", options, &one, &err));
     fencelock_lock_options_set_metadata(options, "second");
-    OK(fencelock_lock_new(client, "two", options, &two, &err));
+    CHECK_OK(fencelock_lock_new(client, "two", options, &two, &err));
     fencelock_lock_options_free(options);
-    fencelock_lease *of_one = acquired(one), *of_two = acquired(two);
+    fencelock_lease *first_lease = must_acquire(one), *second_lease = must_acquire(two);
     fencelock_info *info;
-    OK(fencelock_inspect(client, "one", &info, &err));
-    CHECK_TEXT(fencelock_info_metadata(info), "first");
+    CHECK_OK(fencelock_inspect(client, "one", &info, &err));
+    CHECK_STR_EQ(fencelock_info_metadata(info), "first");
     fencelock_info_free(info);
-    OK(fencelock_inspect(client, "two", &info, &err));
-    CHECK_TEXT(fencelock_info_metadata(info), "second");
+    CHECK_OK(fencelock_inspect(client, "two", &info, &err));
+    CHECK_STR_EQ(fencelock_info_metadata(info), "second");
     fencelock_info_free(info);
-    fencelock_lease_free(of_one), fencelock_lease_free(of_two);
+    fencelock_lease_free(first_lease), fencelock_lease_free(second_lease);
     fencelock_lock_free(one), fencelock_lock_free(two);
     fencelock_client_free(client);
 }
 
 static void the_default_metadata_names_c(const void *unused) {
     (void)unused;
-    fencelock_client *client = connected("memory:");
-    fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lease *lease = acquired(lock);
+    fencelock_client *client = must_connect("memory:");
+    fencelock_lock *lock = new_lock(client, "a");
+    fencelock_lease *lease = must_acquire(lock);
     fencelock_info *info;
-    OK(fencelock_inspect(client, "a", &info, &err));
+    CHECK_OK(fencelock_inspect(client, "a", &info, &err));
     CHECK(strstr(fencelock_info_metadata(info), "lang=c") != NULL);
-    CHECK_TEXT(fencelock_info_owner(info), fencelock_lease_owner(lease));
-    CHECK_TEXT(fencelock_lease_name(lease), "a");
+    CHECK_STR_EQ(fencelock_info_owner(info), fencelock_lease_owner(lease));
+    CHECK_STR_EQ(fencelock_lease_name(lease), "a");
     CHECK(fencelock_info_held_ms(info) >= 0 && fencelock_info_ttl_left_ms(info) > 20000);
     CHECK(fencelock_info_waiter_owner(info, 0) == NULL);
-    CHECK_IS(fencelock_info_waiter_waiting_ms(info, 0), -1);
+    CHECK_EQ(fencelock_info_waiter_waiting_ms(info, 0), -1);
     CHECK(fencelock_info_waiter_metadata(info, 0) == NULL);
     fencelock_info_free(info);
     fencelock_lease_free(lease);
@@ -286,39 +286,39 @@ static void the_default_metadata_names_c(const void *unused) {
     fencelock_client_free(client);
 }
 
-static void a_timeout_names_the_holder_and_the_client_tells_of_itself(const void *unused) {
+static void timeout_errors_stats_and_guarantees_have_details(const void *unused) {
     (void)unused;
-    fencelock_client *client = connected("memory:");
+    fencelock_client *client = must_connect("memory:");
     fencelock_lock_options *options = fencelock_lock_options_new();
     fencelock_lock_options_set_metadata(options, "nightly report");
     fencelock_lock_options_set_group(options, "reports");
     fencelock_lock *lock;
-    OK(fencelock_lock_new(client, "a", options, &lock, &err));
+    CHECK_OK(fencelock_lock_new(client, "a", options, &lock, &err));
     fencelock_lock_options_free(options);
-    fencelock_lease *lease = acquired(lock), *none;
-    CODE(fencelock_acquire(lock, 0, &none, &err), FENCELOCK_TIMEOUT);
-    // Made by hand, because CODE frees the error.
-    fencelock_error *late;
-    CHECK_IS(fencelock_acquire(lock, 50, &none, &late), FENCELOCK_TIMEOUT);
-    CHECK(strstr(fencelock_error_message(late), "held by \"nightly report\"") != NULL);
-    CHECK_IS(fencelock_error_ahead(late), 0);
-    fencelock_info *info = fencelock_error_info(late);
-    fencelock_error_free(late);
+    fencelock_lease *lease = must_acquire(lock), *none;
+    CHECK_CODE(fencelock_acquire(lock, 0, &none, &err), FENCELOCK_TIMEOUT);
+    /* CHECK_CODE would free the error. */
+    fencelock_error *timeout_error;
+    CHECK_EQ(fencelock_acquire(lock, 50, &none, &timeout_error), FENCELOCK_TIMEOUT);
+    CHECK(strstr(fencelock_error_message(timeout_error), "held by \"nightly report\"") != NULL);
+    CHECK_EQ(fencelock_error_ahead(timeout_error), 0);
+    fencelock_info *info = fencelock_error_info(timeout_error);
+    fencelock_error_free(timeout_error);
     CHECK(fencelock_info_holder_token(info, 0) == fencelock_lease_token(lease));
     CHECK(fencelock_info_holder_task_id(info, 0) != NULL);
     CHECK(fencelock_info_holder_trace(info, 0) == NULL && fencelock_info_waiter_task_id(info, 9) == NULL);
     fencelock_info_free(info);
 
     fencelock_json *json;
-    OK(fencelock_stats(client, &json, &err));
+    CHECK_OK(fencelock_stats(client, &json, &err));
     CHECK(strstr(fencelock_json_text(json), "\"group\":\"reports\",\"waiting\":0,\"held\":1") != NULL);
     fencelock_json_free(json);
-    OK(fencelock_guarantees(client, &json, &err));
+    CHECK_OK(fencelock_guarantees(client, &json, &err));
     CHECK(strstr(fencelock_json_text(json), "\"subject\":\"reach\"") != NULL);
     fencelock_json_free(json);
-    CHECK_TEXT(fencelock_json_text(json), "");
+    CHECK_STR_EQ(fencelock_json_text(json), "");
     CHECK(fencelock_error_info(NULL) == NULL);
-    CHECK_IS(fencelock_error_ahead(NULL), -1);
+    CHECK_EQ(fencelock_error_ahead(NULL), -1);
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
@@ -328,9 +328,9 @@ static void the_url_may_come_from_the_environment(const void *unused) {
     (void)unused;
     fencelock_client *client;
     unsetenv("FENCELOCK_URL");
-    CODE(fencelock_connect(NULL, &client, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_connect(NULL, &client, &err), FENCELOCK_INVALID_ARGUMENT);
     setenv("FENCELOCK_URL", "memory:", 1);
-    OK(fencelock_connect(NULL, &client, &err));
+    CHECK_OK(fencelock_connect(NULL, &client, &err));
     fencelock_client_free(client);
 }
 
@@ -364,9 +364,9 @@ void define_argument_tests(void) {
     TEST(arguments, freed_objects_are_errors);
     TEST(arguments, objects_of_another_type_are_errors);
     TEST(arguments, g10_texts_are_utf_8);
-    TEST(arguments, g10_the_first_wrong_option_is_told);
-    TEST(arguments, options_serve_several_times);
+    TEST(arguments, g10_the_first_invalid_option_is_reported);
+    TEST(arguments, options_are_reusable);
     TEST(arguments, the_default_metadata_names_c);
-    TEST(arguments, a_timeout_names_the_holder_and_the_client_tells_of_itself);
+    TEST(arguments, timeout_errors_stats_and_guarantees_have_details);
     TEST(arguments, the_url_may_come_from_the_environment);
 }

@@ -36,7 +36,7 @@ void define_conformance_tests(const char *selected) {
     json_array_foreach(cases, index, test) {
         char name[320];
         snprintf(name, sizeof name, "conformance.%s", json_string_value(json_object_get(test, "name")));
-        CHECK_IS(json_dump_file(test, name, 0), 0);
+        CHECK_EQ(json_dump_file(test, name, 0), 0);
         define_test(name, run_case, name);
     }
     json_decref(cases);

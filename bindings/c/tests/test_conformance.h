@@ -1,4 +1,4 @@
-/* The steps of the conformance cases: conformance_world.c executes them, and conformance_values.c
+/* The steps of the conformance cases: conformance_steps.c executes them, and conformance_values.c
  * checks their results. */
 #ifndef TEST_CONFORMANCE_H
 #define TEST_CONFORMANCE_H
@@ -12,10 +12,10 @@ void run_steps(const struct fixture *fixture, const json_t *steps);
 
 /* Returns true if an info matches `shows`. Otherwise writes the difference to `why`. `tokens` maps
  * names to numbers. */
-bool as_shown(const json_t *shows, const fencelock_info *info, const json_t *tokens, char *why,
+bool info_matches(const json_t *shows, const fencelock_info *info, const json_t *tokens, char *why,
               size_t size);
 
 /* Returns a text of the cases, to be freed. Fails the test if the value is not a text. */
-char *text_of(const json_t *value);
+char *copy_text(const json_t *value);
 
 #endif

@@ -6,7 +6,7 @@
 
 #include "support.h"
 
-enum { THREADS = 8, TURNS = 25 };
+enum { THREAD_COUNT = 8, ROUNDS = 25 };
 
 struct race {
     fencelock_client *client;
@@ -16,12 +16,12 @@ struct race {
     uint64_t last_token;
 };
 
-static void *racer(void *argument) {
+static void *increment_counter(void *argument) {
     struct race *race = argument;
-    fencelock_lock *lock = lock_of(race->client, "counter");
+    fencelock_lock *lock = new_lock(race->client, "counter");
     pthread_barrier_wait(&race->barrier);
-    for (int turn = 0; turn < TURNS; turn++) {
-        fencelock_lease *lease = acquired(lock);
+    for (int round = 0; round < ROUNDS; round++) {
+        fencelock_lease *lease = must_acquire(lock);
         long counter = race->counter;
         uint64_t token = fencelock_lease_token(lease);
         if (token <= race->last_token)
@@ -30,8 +30,8 @@ static void *racer(void *argument) {
         race->last_token = token;
         sched_yield();
         race->counter = counter + 1;
-        OK(fencelock_lease_check(lease, &err));
-        OK(fencelock_release(lease, &err));
+        CHECK_OK(fencelock_lease_check(lease, &err));
+        CHECK_OK(fencelock_release(lease, &err));
         fencelock_lease_free(lease);
     }
     fencelock_lock_free(lock);
@@ -41,57 +41,57 @@ static void *racer(void *argument) {
 static void g1_g3_threads_exclude_each_other(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    struct race race = {.client = connected(fixture.url)};
-    pthread_t threads[THREADS];
-    pthread_barrier_init(&race.barrier, NULL, THREADS);
-    for (int i = 0; i < THREADS; i++)
-        pthread_create(&threads[i], NULL, racer, &race);
-    for (int i = 0; i < THREADS; i++)
+    struct race race = {.client = must_connect(fixture.url)};
+    pthread_t threads[THREAD_COUNT];
+    pthread_barrier_init(&race.barrier, NULL, THREAD_COUNT);
+    for (int i = 0; i < THREAD_COUNT; i++)
+        pthread_create(&threads[i], NULL, increment_counter, &race);
+    for (int i = 0; i < THREAD_COUNT; i++)
         pthread_join(threads[i], NULL);
     pthread_barrier_destroy(&race.barrier);
-    CHECK_IS(race.counter, THREADS * TURNS);
-    OK(fencelock_client_close(race.client, &err));
+    CHECK_EQ(race.counter, THREAD_COUNT * ROUNDS);
+    CHECK_OK(fencelock_client_close(race.client, &err));
     fencelock_client_free(race.client);
     fixture_teardown(&fixture);
 }
 
-static int readable(int fd, int timeout_ms) {
+static int is_readable(int fd, int timeout_ms) {
     struct pollfd poller = {.fd = fd, .events = POLLIN};
-    int found = poll(&poller, 1, timeout_ms);
-    CHECK(found >= 0);
-    return found == 1 && poller.revents == POLLIN;
+    int actual = poll(&poller, 1, timeout_ms);
+    CHECK(actual >= 0);
+    return actual == 1 && poller.revents == POLLIN;
 }
 
 static void g2_the_lost_fd_is_readable_from_the_deadline_on(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    fencelock_client *client = connected(fixture.url);
-    fencelock_lock *lock = lock_with(client, "a", 1000, false);
-    fencelock_lease *lease = acquired(lock);
+    fencelock_client *client = must_connect(fixture.url);
+    fencelock_lock *lock = new_lock_with_ttl(client, "a", 1000, false);
+    fencelock_lease *lease = must_acquire(lock);
     int fd = fencelock_lease_lost_fd(lease);
     CHECK(fd >= 0);
-    CHECK_IS(fencelock_lease_lost_fd(lease), fd);
-    CHECK(fencelock_lease_is_held(lease) && !readable(fd, 0));
+    CHECK_EQ(fencelock_lease_lost_fd(lease), fd);
+    CHECK(fencelock_lease_is_held(lease) && !is_readable(fd, 0));
     double start = now_s();
     int64_t left = fencelock_lease_remaining_ms(lease);
     CHECK(left > 0 && left <= 988);
-    CHECK(readable(fd, 20000));
+    CHECK(is_readable(fd, 20000));
     CHECK((now_s() - start) * 1000 >= (double)left - 1);
     CHECK(fencelock_lease_is_lost(lease) && !fencelock_lease_is_held(lease));
     bool lost = false;
-    OK(fencelock_lease_wait_lost(lease, -1, &lost, &err));
-    CHECK(lost && readable(fd, 0));
-    CODE(fencelock_lease_check(lease, &err), FENCELOCK_LOST);
-    CODE(fencelock_release(lease, &err), FENCELOCK_LOST);
+    CHECK_OK(fencelock_lease_wait_lost(lease, -1, &lost, &err));
+    CHECK(lost && is_readable(fd, 0));
+    CHECK_CODE(fencelock_lease_check(lease, &err), FENCELOCK_LOST);
+    CHECK_CODE(fencelock_release(lease, &err), FENCELOCK_LOST);
     /* The next lease is already lost at the first call for its descriptor. */
     fencelock_lease_free(lease);
-    fencelock_lock *again = lock_with(client, "b", 100, false);
-    lease = acquired(again);
-    OK(fencelock_lease_wait_lost(lease, -1, NULL, &err));
-    CHECK(readable(fencelock_lease_lost_fd(lease), 20000));
+    fencelock_lock *again = new_lock_with_ttl(client, "b", 100, false);
+    lease = must_acquire(again);
+    CHECK_OK(fencelock_lease_wait_lost(lease, -1, NULL, &err));
+    CHECK(is_readable(fencelock_lease_lost_fd(lease), 20000));
     fencelock_lease_free(lease);
     fencelock_lock_free(again), fencelock_lock_free(lock);
-    OK(fencelock_client_close(client, &err));
+    CHECK_OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
     fixture_teardown(&fixture);
 }
@@ -99,17 +99,17 @@ static void g2_the_lost_fd_is_readable_from_the_deadline_on(const void *backend)
 static void the_lost_fd_is_not_readable_after_a_release(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    fencelock_client *client = connected(fixture.url);
-    fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lease *lease = acquired(lock);
+    fencelock_client *client = must_connect(fixture.url);
+    fencelock_lock *lock = new_lock(client, "a");
+    fencelock_lease *lease = must_acquire(lock);
     int fd = fencelock_lease_lost_fd(lease);
-    OK(fencelock_release(lease, &err));
+    CHECK_OK(fencelock_release(lease, &err));
     bool lost = true;
-    OK(fencelock_lease_wait_lost(lease, -1, &lost, &err));
+    CHECK_OK(fencelock_lease_wait_lost(lease, -1, &lost, &err));
     CHECK(!lost);
-    CHECK(!readable(fd, 200));
+    CHECK(!is_readable(fd, 200));
     CHECK(!fencelock_lease_is_lost(lease));
-    OK(fencelock_release(lease, &err));
+    CHECK_OK(fencelock_release(lease, &err));
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
     fencelock_client_free(client);
@@ -118,20 +118,20 @@ static void the_lost_fd_is_not_readable_after_a_release(const void *backend) {
 
 static void *wait_until_lost(void *lease) {
     bool lost = true;
-    OK(fencelock_lease_wait_lost(lease, -1, &lost, &err));
+    CHECK_OK(fencelock_lease_wait_lost(lease, -1, &lost, &err));
     CHECK(!lost);
     return NULL;
 }
 
 static void waiting_for_the_loss_keeps_no_lease(const void *unused) {
     (void)unused;
-    fencelock_client *client = connected("memory:");
-    fencelock_lock *lock = lock_of(client, "a");
-    fencelock_lease *lease = acquired(lock);
+    fencelock_client *client = must_connect("memory:");
+    fencelock_lock *lock = new_lock(client, "a");
+    fencelock_lease *lease = must_acquire(lock);
     bool lost = true;
-    OK(fencelock_lease_wait_lost(lease, 20, &lost, &err));
+    CHECK_OK(fencelock_lease_wait_lost(lease, 20, &lost, &err));
     CHECK(!lost);
-    CODE(fencelock_lease_wait_lost(lease, -2, &lost, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_lease_wait_lost(lease, -2, &lost, &err), FENCELOCK_INVALID_ARGUMENT);
     pthread_t thread;
     pthread_create(&thread, NULL, wait_until_lost, lease);
     sleep_ms(50);
@@ -145,13 +145,13 @@ static void waiting_for_the_loss_keeps_no_lease(const void *unused) {
 static void g7_freeing_a_lease_releases_it(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    fencelock_client *client = connected(fixture.url);
-    fencelock_lock *lock = lock_of(client, "a");
+    fencelock_client *client = must_connect(fixture.url);
+    fencelock_lock *lock = new_lock(client, "a");
     for (int i = 0; i < 3; i++)
-        fencelock_lease_free(acquired(lock));
+        fencelock_lease_free(must_acquire(lock));
     wait_for_free(client, "a");
     fencelock_lock_free(lock);
-    OK(fencelock_client_close(client, &err));
+    CHECK_OK(fencelock_client_close(client, &err));
     fencelock_client_free(client);
     fixture_teardown(&fixture);
 }
@@ -159,17 +159,17 @@ static void g7_freeing_a_lease_releases_it(const void *backend) {
 static void objects_may_be_freed_in_any_order(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    fencelock_client *client = connected(fixture.url);
-    fencelock_lock *lock = lock_with(client, "a", 2000, true);
+    fencelock_client *client = must_connect(fixture.url);
+    fencelock_lock *lock = new_lock_with_ttl(client, "a", 2000, true);
     fencelock_client_free(client);
-    fencelock_lease *lease = acquired(lock);
+    fencelock_lease *lease = must_acquire(lock);
     fencelock_lock_free(lock);
     /* Only the lease still refers to the client. The client's watchdog must continue to renew the
      * lease. */
     sleep_ms(3000);
     CHECK(fencelock_lease_is_held(lease));
-    OK(fencelock_lease_renew(lease, &err));
-    OK(fencelock_release(lease, &err));
+    CHECK_OK(fencelock_lease_renew(lease, &err));
+    CHECK_OK(fencelock_release(lease, &err));
     fencelock_lease_free(lease);
     fixture_teardown(&fixture);
 }
@@ -177,25 +177,25 @@ static void objects_may_be_freed_in_any_order(const void *backend) {
 static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    fencelock_client *client = connected(fixture.url);
-    fencelock_lock *lock = lock_of(client, "a");
+    fencelock_client *client = must_connect(fixture.url);
+    fencelock_lock *lock = new_lock(client, "a");
     fencelock_lease *lease, *second = (fencelock_lease *)(void *)&fixture;
-    OK(fencelock_try_acquire(lock, &lease, &err));
-    CODE(fencelock_try_acquire(lock, &second, &err), FENCELOCK_TIMEOUT);
+    CHECK_OK(fencelock_try_acquire(lock, &lease, &err));
+    CHECK_CODE(fencelock_try_acquire(lock, &second, &err), FENCELOCK_TIMEOUT);
     CHECK(second == NULL);
-    CODE(fencelock_acquire(lock, 0, &second, &err), FENCELOCK_TIMEOUT);
-    CODE(fencelock_acquire(lock, 20, &second, &err), FENCELOCK_TIMEOUT);
+    CHECK_CODE(fencelock_acquire(lock, 0, &second, &err), FENCELOCK_TIMEOUT);
+    CHECK_CODE(fencelock_acquire(lock, 20, &second, &err), FENCELOCK_TIMEOUT);
     /* The withdrawal may be late. Until then, a forced release would hand the lock to this waiter. */
     wait_for_queue(client, "a", 0);
     bool ended = false;
-    OK(fencelock_force_release(client, "a", &ended, &err));
+    CHECK_OK(fencelock_force_release(client, "a", &ended, &err));
     CHECK(ended);
-    OK(fencelock_force_release(client, "a", &ended, &err));
+    CHECK_OK(fencelock_force_release(client, "a", &ended, &err));
     CHECK(!ended);
-    CODE(fencelock_release(lease, &err), FENCELOCK_LOST);
+    CHECK_CODE(fencelock_release(lease, &err), FENCELOCK_LOST);
     fencelock_lease_free(lease);
     fencelock_lock_free(lock);
-    OK(fencelock_client_close(client, &err));
+    CHECK_OK(fencelock_client_close(client, &err));
     CHECK(fencelock_client_is_closed(client));
     fencelock_client_free(client);
     fixture_teardown(&fixture);

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use fencelock::Result;
 use fencelock::engine::EventLoop;
-use fencelock_shared::operation::{self, Work};
-use fencelock_shared::{OpenClient, Runtime, Value, runtime};
+use fencelock_shared::operation::{self, BoxedOperation};
+use fencelock_shared::{OpenClient, Output, Runtime, runtime};
 use futures_util::future::join_all;
 use napi::bindgen_prelude::{Either6, Function, FunctionRef, Unknown};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
@@ -31,16 +31,16 @@ type Waker = ThreadsafeFunction<(), Unknown<'static>, (), Status, false, true>;
 
 /// An operation of the core that has not begun.
 pub(crate) struct Call {
-    work: Work,
+    work: BoxedOperation,
     /// True if the process must stay alive until the call ends.
     awaited: bool,
 }
 
 impl Call {
-    pub(crate) fn new<T: Into<Value>>(
+    pub(crate) fn new<T: Into<Output>>(
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Self {
-        Call { work: operation::work(work), awaited: true }
+        Call { work: operation::boxed(work), awaited: true }
     }
 
     /// Lets the process end before this call, which only watches a lease.
@@ -61,14 +61,14 @@ struct QueueState {
     closed: bool,
     /// True while the event loop reads replies. It takes the results right after that.
     is_reading: bool,
-    ended: Vec<(CallId, bool, Result<Value>)>,
+    ended: Vec<(CallId, bool, Result<Output>)>,
     warnings: Vec<Warning>,
     /// The clients that this environment has connected. It closes them when it ends.
     clients: Vec<Weak<OpenClient>>,
 }
 
 impl CompletionQueue {
-    fn push(&self, id: CallId, awaited: bool, outcome: Result<Value>) {
+    fn push(&self, id: CallId, awaited: bool, outcome: Result<Output>) {
         self.add(|state| state.ended.push((id, awaited, outcome)));
     }
 
@@ -108,7 +108,7 @@ impl CompletionQueue {
         let clients: Vec<_> = clients.iter().filter_map(Weak::upgrade).collect();
         if let Some(runtime) = Runtime::existing().filter(|_| !clients.is_empty()) {
             let closing = join_all(clients.iter().map(|client| client.close()));
-            let closing = async { tokio::time::timeout(runtime::CLOSING, closing).await };
+            let closing = async { tokio::time::timeout(runtime::CLOSE_TIMEOUT, closing).await };
             let _ = runtime.block_on(closing);
         }
     }
@@ -189,7 +189,7 @@ impl Bridge {
         if awaited > 0 && self.awaited.get() == 0 {
             self.keep_alive(&env, false);
         }
-        let outcome = |(id, _, outcome): (CallId, bool, Result<Value>)| match outcome {
+        let outcome = |(id, _, outcome): (CallId, bool, Result<Output>)| match outcome {
             Ok(value) => Completion { id, value: self.to_js(value), error: None },
             Err(error) => Completion { id, value: None, error: Some((&error).into()) },
         };
@@ -238,8 +238,8 @@ impl Bridge {
         Ok(id)
     }
 
-    fn to_js(&self, value: Value) -> CallResult {
-        if let Value::Client(client) = &value {
+    fn to_js(&self, value: Output) -> CallResult {
+        if let Output::Client(client) = &value {
             let clients = &mut self.queue.state().clients;
             clients.retain(|client| client.strong_count() > 0);
             clients.push(Arc::downgrade(client));
@@ -277,7 +277,7 @@ impl Bridge {
 
 /// A signal that cancels an acquire.
 #[napi]
-pub struct Cancel(fencelock_shared::Cancel);
+pub struct Cancel(fencelock_shared::CancelToken);
 
 #[napi]
 impl Cancel {
@@ -285,7 +285,7 @@ impl Cancel {
     #[napi(constructor)]
     #[allow(clippy::new_without_default)] // for JavaScript
     pub fn new() -> Self {
-        Cancel(fencelock_shared::Cancel::default())
+        Cancel(fencelock_shared::CancelToken::default())
     }
 
     /// Makes the acquire withdraw from the queue and end soon.

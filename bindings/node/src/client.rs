@@ -41,7 +41,7 @@ pub struct LockOptionsInput {
 impl ClientOptionsInput {
     fn convert(self) -> fencelock::Result<ClientOptions> {
         let mut options = ClientOptions::new().language("node");
-        let expected = duration::CLIENT_TIMEOUT;
+        let expected = duration::CLIENT_TIMEOUT_RANGE;
         if let Some(time) = convert::time(self.connect_timeout, "connect_timeout", expected)? {
             options = options.connect_timeout(time);
         }
@@ -58,7 +58,7 @@ impl ClientOptionsInput {
 impl LockOptionsInput {
     fn convert(self) -> fencelock::Result<LockOptions> {
         let mut options = LockOptions::new().timeout(convert::timeout(self.timeout)?);
-        if let Some(ttl) = convert::time(self.ttl, "ttl", duration::TTL)? {
+        if let Some(ttl) = convert::time(self.ttl, "ttl", duration::TTL_RANGE)? {
             options = options.ttl(ttl);
         }
         if let Some(renew) = self.renew {
@@ -66,7 +66,7 @@ impl LockOptionsInput {
         }
         options = options
             .max_hold(convert::time(self.max_hold, "max_hold", convert::MAX_HOLD)?)
-            .min_hold(convert::time(self.min_hold, "min_hold", duration::MIN_HOLD)?);
+            .min_hold(convert::time(self.min_hold, "min_hold", duration::MIN_HOLD_RANGE)?);
         if let Some(limit) = self.limit {
             options = options.limit(operation::limit(limit)?);
         }

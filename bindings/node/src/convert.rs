@@ -15,7 +15,7 @@ pub(crate) fn time(value: Option<f64>, what: &str, expected: &str) -> Result<Opt
 
 /// Converts the timeout of a lock or a call, if one is given.
 pub(crate) fn timeout(value: Option<f64>) -> Result<Option<Duration>> {
-    let limit = time(value, "timeout", duration::WAIT)?;
+    let limit = time(value, "timeout", duration::TIMEOUT_RANGE)?;
     fencelock::check_timeout(limit)?;
     Ok(limit)
 }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use fencelock::{Error, ErrorKind};
-use fencelock_shared::operation::lost_within;
+use fencelock_shared::operation::wait_for_loss;
 use fencelock_shared::{operation, panic};
 use napi::Env;
 use napi::bindgen_prelude::BigInt;
@@ -134,7 +134,7 @@ impl Lease {
     /// keep the process alive.
     #[napi(catch_unwind)]
     pub fn ended(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
-        let work = lost_within(self.lease.watch(), None);
+        let work = wait_for_loss(self.lease.watch(), None);
         bridge.run(env, false, Call::new(work).detached())
     }
 }

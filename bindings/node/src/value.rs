@@ -1,7 +1,7 @@
 //! The results of operations. They become JavaScript values only on the thread of their
 //! environment.
 
-use fencelock_shared::Value;
+use fencelock_shared::Output;
 use napi::bindgen_prelude::Either6;
 
 use crate::bridge::CallId;
@@ -13,12 +13,12 @@ use crate::lease::Lease;
 /// = no value.
 pub(crate) type CallResult = Option<Either6<CallId, bool, Client, Lease, String, ErrorData>>;
 
-pub(crate) fn to_js(value: Value) -> CallResult {
+pub(crate) fn to_js(value: Output) -> CallResult {
     match value {
-        Value::Nothing => None,
-        Value::Flag(flag) => Some(Either6::B(flag)),
-        Value::Client(client) => Some(Either6::C(Client(client))),
-        Value::Lease(lease) => Some(Either6::D(Lease::new(lease))),
-        Value::Json(json) => Some(Either6::E(json)),
+        Output::Unit => None,
+        Output::Bool(flag) => Some(Either6::B(flag)),
+        Output::Client(client) => Some(Either6::C(Client(client))),
+        Output::Lease(lease) => Some(Either6::D(Lease::new(lease))),
+        Output::Json(json) => Some(Either6::E(json)),
     }
 }

@@ -6,8 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use fencelock::{Error, ErrorKind, Result};
-use fencelock_shared::operation::{self, Started, Work};
-use fencelock_shared::{Cancel, Runtime, Value, log, runtime};
+use fencelock_shared::operation::{self, BoxedOperation, TaskHandle};
+use fencelock_shared::{CancelToken, Output, Runtime, log, runtime};
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 
@@ -24,42 +24,42 @@ const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Converts a value to a Python object. This needs the GIL, so the engine's thread must never call
 /// it: waiting for a busy interpreter would stop renewals.
-fn to_python(py: Python<'_>, value: Value) -> PyResult<Py<PyAny>> {
+fn to_python(py: Python<'_>, value: Output) -> PyResult<Py<PyAny>> {
     Ok(match value {
-        Value::Nothing => py.None(),
-        Value::Flag(flag) => flag.into_pyobject(py)?.to_owned().into_any().unbind(),
-        Value::Client(client) => Py::new(py, Client(client))?.into_any(),
-        Value::Lease(lease) => Py::new(py, Lease(lease))?.into_any(),
-        Value::Json(json) => json.into_pyobject(py)?.into_any().unbind(),
+        Output::Unit => py.None(),
+        Output::Bool(flag) => flag.into_pyobject(py)?.to_owned().into_any().unbind(),
+        Output::Client(client) => Py::new(py, Client(client))?.into_any(),
+        Output::Lease(lease) => Py::new(py, Lease(lease))?.into_any(),
+        Output::Json(json) => json.into_pyobject(py)?.into_any().unbind(),
     })
 }
 
 /// An operation of the core that can run once.
 #[pyclass(frozen, module = "fencelock._native")]
 pub(crate) struct Call {
-    work: Mutex<Option<Work>>,
-    started: Mutex<Option<Started>>,
+    work: Mutex<Option<BoxedOperation>>,
+    started: Mutex<Option<TaskHandle>>,
     /// Cancels an acquire when a signal handler raises.
-    interrupt: Cancel,
+    interrupt: CancelToken,
 }
 
 impl Call {
-    pub(crate) fn new<T: Into<Value>>(
+    pub(crate) fn new<T: Into<Output>>(
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Self {
-        Self::interruptible(Cancel::default(), work)
+        Self::interruptible(CancelToken::default(), work)
     }
 
     /// Creates a call that ends soon after `interrupt` is cancelled.
-    pub(crate) fn interruptible<T: Into<Value>>(
-        interrupt: Cancel,
+    pub(crate) fn interruptible<T: Into<Output>>(
+        interrupt: CancelToken,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Self {
-        let work = Mutex::new(Some(operation::work(work)));
+        let work = Mutex::new(Some(operation::boxed(work)));
         Call { work, started: Mutex::new(None), interrupt }
     }
 
-    fn take_work(&self) -> Result<Work> {
+    fn take_work(&self) -> Result<BoxedOperation> {
         let work = self.work.lock().unwrap_or_else(PoisonError::into_inner).take();
         work.ok_or_else(|| Error::new(ErrorKind::Internal, "a call can be made only once"))
     }
@@ -72,7 +72,7 @@ impl Call {
         let mut work = self.take_work()?;
         let runtime = match Runtime::current() {
             Ok(runtime) => runtime,
-            Err(closed) => return finish(py, operation::wait_no_more(work, closed)),
+            Err(closed) => return finish(py, operation::poll_once(work, closed)),
         };
         let call = runtime.enter();
         let mut outcome = py.detach(|| runtime.block_on_for(SIGNAL_POLL_INTERVAL, work.as_mut()));
@@ -116,7 +116,7 @@ impl Call {
     }
 }
 
-fn finish(py: Python<'_>, outcome: Result<Value>) -> Result<Py<PyAny>, CallError> {
+fn finish(py: Python<'_>, outcome: Result<Output>) -> Result<Py<PyAny>, CallError> {
     match outcome {
         Ok(value) => Ok(to_python(py, value)?),
         Err(error) => Err(unless_exiting(py, error)?.into()),
@@ -129,7 +129,7 @@ fn finish(py: Python<'_>, outcome: Result<Value>) -> Result<Py<PyAny>, CallError
 pub(crate) fn unless_exiting(py: Python<'_>, error: Error) -> PyResult<Error> {
     let ending = runtime::check_open().is_err();
     // `logging` waits for its handlers at exit, so the log's thread must return.
-    if ending && !log::is_this_thread() && interpreter::call(py, "is_daemon", ())?.is_truthy()? {
+    if ending && !log::is_log_thread() && interpreter::call(py, "is_daemon", ())?.is_truthy()? {
         py.detach(|| std::thread::sleep(DAEMON_EXIT_TIMEOUT));
         return Err(PySystemExit::new_err(()));
     }
@@ -143,7 +143,7 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
 }
 
 /// Returns a value and an exception for `Completions::drain`. One of them is `None`.
-pub(crate) fn outcome_pair(py: Python<'_>, outcome: Result<Value>) -> (Py<PyAny>, Py<PyAny>) {
+pub(crate) fn outcome_pair(py: Python<'_>, outcome: Result<Output>) -> (Py<PyAny>, Py<PyAny>) {
     let value = match outcome {
         Ok(value) => to_python(py, value),
         Err(error) => Err(exception(py, &error)),

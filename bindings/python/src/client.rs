@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencelock::{ClientOptions, LockOptions};
-use fencelock_shared::duration::{self, CLIENT_TIMEOUT, LONGEST_TTL};
+use fencelock_shared::duration::{self, CLIENT_TIMEOUT_RANGE, LONGEST_TTL_RANGE};
 use fencelock_shared::model::ToModel;
 use fencelock_shared::{OpenClient, operation, panic};
 use pyo3::prelude::*;
@@ -27,9 +27,9 @@ impl Client {
             let name = &convert::text(&name, "the name of an option")?;
             let seconds = |expected| convert::seconds(&value, name, expected);
             options = match name.as_str() {
-                "connect_timeout" => options.connect_timeout(seconds(CLIENT_TIMEOUT)?),
-                "request_timeout" => options.request_timeout(seconds(CLIENT_TIMEOUT)?),
-                "longest_ttl" => options.longest_ttl(seconds(LONGEST_TTL)?),
+                "connect_timeout" => options.connect_timeout(seconds(CLIENT_TIMEOUT_RANGE)?),
+                "request_timeout" => options.request_timeout(seconds(CLIENT_TIMEOUT_RANGE)?),
+                "longest_ttl" => options.longest_ttl(seconds(LONGEST_TTL_RANGE)?),
                 "replicas" => options.set(name, &convert::integer(&value, name)?.to_string())?,
                 "lazy" => options.lazy(convert::flag(&value, name)?),
                 _ => options.set(name, &convert::text(&value, name)?)?,
@@ -54,11 +54,11 @@ impl Client {
                 "max_hold" | "min_hold" | "limit" | "metadata" | "group" if value.is_none() => {
                     options
                 }
-                "ttl" => options.ttl(seconds(duration::TTL)?),
+                "ttl" => options.ttl(seconds(duration::TTL_RANGE)?),
                 "timeout" => options.timeout(convert::timeout(&value)?),
                 "renew" => options.renew(convert::flag(&value, name)?),
                 "max_hold" => options.max_hold(seconds(convert::MAX_HOLD)?),
-                "min_hold" => options.min_hold(seconds(duration::MIN_HOLD)?),
+                "min_hold" => options.min_hold(seconds(duration::MIN_HOLD_RANGE)?),
                 "limit" => options.limit(operation::limit(convert::integer(&value, name)? as f64)?),
                 "shared" if convert::flag(&value, name)? => options.shared(),
                 "shared" => options,

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fencelock::Result;
 use fencelock::engine::EventLoop;
-use fencelock_shared::operation::{self, Started, Work};
-use fencelock_shared::{Runtime, Value, runtime};
+use fencelock_shared::operation::{self, BoxedOperation, TaskHandle};
+use fencelock_shared::{Output, Runtime, runtime};
 use pyo3::prelude::*;
 
 use crate::call::outcome_pair;
@@ -36,13 +36,13 @@ pub(crate) struct CompletionQueue {
 
 #[derive(Default)]
 struct QueueState {
-    ended: Vec<(u64, Result<Value>)>,
+    ended: Vec<(u64, Result<Output>)>,
     /// True while the loop reads replies. It takes the results right after that.
     is_reading: bool,
 }
 
 impl CompletionQueue {
-    pub(crate) fn push(&self, id: u64, outcome: Result<Value>) {
+    pub(crate) fn push(&self, id: u64, outcome: Result<Output>) {
         // A loop that still runs when the process ends belongs to a daemon thread. It gets no
         // exception.
         if outcome.is_err() && runtime::check_open().is_err() {
@@ -75,7 +75,7 @@ fn drain_socket(mut wake_reader: &UnixStream) {
 
 impl Completions {
     /// Starts the work and returns its id.
-    pub(crate) fn start(&self, work: Work) -> Result<(u64, Started)> {
+    pub(crate) fn start(&self, work: BoxedOperation) -> Result<(u64, TaskHandle)> {
         let (id, queue) = (self.next_id.fetch_add(1, Ordering::Relaxed), self.queue.clone());
         let ended = move |outcome| queue.push(id, outcome);
         Ok((id, operation::start_in(self.event_loop.as_ref(), work, ended)?))

@@ -68,7 +68,7 @@ impl Lease {
 
     fn renew(&self, ttl: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         self.0.check_process()?;
-        Ok(Call::new(self.0.renew(convert::maybe_seconds(ttl, "ttl", duration::TTL)?)))
+        Ok(Call::new(self.0.renew(convert::maybe_seconds(ttl, "ttl", duration::TTL_RANGE)?)))
     }
 
     fn release(&self) -> Result<Call, CallError> {
@@ -103,6 +103,6 @@ impl LeaseWatcher {
     /// was released or the time is over.
     fn wait_lost(&self, within: &Bound<'_, PyAny>) -> Result<Call, CallError> {
         self.0.check_process()?;
-        Ok(Call::new(operation::lost_within(self.0.clone(), convert::timeout(within)?)))
+        Ok(Call::new(operation::wait_for_loss(self.0.clone(), convert::timeout(within)?)))
     }
 }

@@ -1,6 +1,6 @@
 //! The native part of a lock.
 
-use fencelock_shared::{Cancel, operation};
+use fencelock_shared::{CancelToken, operation};
 use pyo3::prelude::*;
 
 use crate::call::Call;
@@ -38,7 +38,7 @@ impl Lock {
         task_id: Option<u64>,
         trace: Option<&str>,
     ) -> Result<Call, CallError> {
-        let cancel = Cancel::default();
+        let cancel = CancelToken::default();
         let caller = operation::caller(task_id, trace);
         let work = self.0.acquire(caller, convert::call_timeout(timeout)?, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))

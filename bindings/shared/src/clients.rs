@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 
 use crate::runtime::{self, Runtime};
 
-/// A client that the runtime keeps in its list until the host drops the last reference to the
-/// client. The module [`operation`](crate::operation) has its operations.
+/// A client that is closed at the exit of the process, unless the host drops it before. The module
+/// [`operation`](crate::operation) has its operations.
 pub struct OpenClient {
     client: Client,
     /// The id of the process that closes the client at its exit.
-    known_in: AtomicU32,
+    registered_pid: AtomicU32,
 }
 
 impl OpenClient {
@@ -23,14 +23,14 @@ impl OpenClient {
     ///
     /// # Errors
     ///
-    /// The errors of [`Client::connect_with`]; `Closed` when the process is ending.
+    /// The errors of [`Client::connect_with`]; `Closed` when the process is exiting.
     pub async fn connect(url: Option<String>, options: ClientOptions) -> Result<Arc<Self>> {
         let runtime = Runtime::current()?;
         let client = match url {
             Some(url) => Client::connect_with(&url, options).await?,
             None => Client::from_env_with(options).await?,
         };
-        let open = Arc::new(OpenClient { client, known_in: AtomicU32::new(process_id()) });
+        let open = Arc::new(OpenClient { client, registered_pid: AtomicU32::new(process_id()) });
         if let Err(error) = runtime.clients.add(&open) {
             open.client.close().await;
             return Err(error);
@@ -42,17 +42,17 @@ impl OpenClient {
         &self.client
     }
 
-    /// Makes sure that the exit of this process closes the client. A fork may have brought the
-    /// client here, so call this before the client takes a lock.
+    /// Makes sure that the exit of this process closes the client. A forked child may have
+    /// inherited the client, so call this before each acquire.
     ///
     /// # Errors
     ///
-    /// `Closed` when the process is ending.
-    pub(crate) fn enter(self: &Arc<Self>) -> Result<()> {
+    /// `Closed` when the process is exiting.
+    pub(crate) fn register(self: &Arc<Self>) -> Result<()> {
         let pid = process_id();
-        if self.known_in.load(Ordering::Acquire) != pid {
+        if self.registered_pid.load(Ordering::Acquire) != pid {
             Runtime::current()?.clients.add(self)?;
-            self.known_in.store(pid, Ordering::Release);
+            self.registered_pid.store(pid, Ordering::Release);
         }
         Ok(())
     }
@@ -62,15 +62,15 @@ impl Drop for OpenClient {
     /// Hands the client to the runtime while its leases are still being released. If the process
     /// ends now, its exit waits for them.
     fn drop(&mut self) {
-        if self.known_in.load(Ordering::Acquire) != process_id() || self.client.is_settled() {
+        if self.registered_pid.load(Ordering::Acquire) != process_id() || self.client.is_settled() {
             return;
         }
         let Some(runtime) = Runtime::existing() else { return };
         let client = self.client.clone();
-        runtime.clients.leaves(client.clone());
+        runtime.clients.add_draining(client.clone());
         runtime.spawn(async move {
             client.settled().await;
-            runtime.clients.has_left();
+            runtime.clients.remove_drained();
         });
     }
 }
@@ -79,7 +79,7 @@ impl Drop for OpenClient {
 pub(crate) struct Clients {
     open: Mutex<Vec<Weak<OpenClient>>>,
     /// The clients that the host has dropped while their leases are still being released.
-    leaving: Mutex<Vec<Client>>,
+    draining: Mutex<Vec<Client>>,
 }
 
 impl Clients {
@@ -93,20 +93,20 @@ impl Clients {
         Ok(())
     }
 
-    fn leaves(&self, client: Client) {
-        self.leaving.lock().unwrap_or_else(PoisonError::into_inner).push(client);
+    fn add_draining(&self, client: Client) {
+        self.draining.lock().unwrap_or_else(PoisonError::into_inner).push(client);
     }
 
-    fn has_left(&self) {
-        let mut leaving = self.leaving.lock().unwrap_or_else(PoisonError::into_inner);
-        leaving.retain(|client| !client.is_settled());
+    fn remove_drained(&self) {
+        let mut draining = self.draining.lock().unwrap_or_else(PoisonError::into_inner);
+        draining.retain(|client| !client.is_settled());
     }
 
     pub(crate) async fn close_all(&self, limit: Duration) {
         let open = std::mem::take(&mut *self.open.lock().unwrap_or_else(PoisonError::into_inner));
         let open: Vec<_> = open.iter().filter_map(Weak::upgrade).collect();
-        let leaving = self.leaving.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let all = open.iter().map(|client| &client.client).chain(&leaving);
+        let draining = self.draining.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = open.iter().map(|client| &client.client).chain(&draining);
         let closing = join_all(all.map(Client::close));
         let _ = tokio::time::timeout(limit, closing).await;
     }

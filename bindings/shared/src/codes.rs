@@ -1,4 +1,4 @@
-//! Error codes as numbers, for languages without text codes. Numbers are only ever added.
+//! Error codes as numbers, for languages that have no string codes. Numbers are only ever added.
 
 use fencelock::ErrorKind;
 
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_a_number_and_a_code_of_its_own() {
+    fn every_kind_has_a_unique_number_and_code() {
         for (index, kind) in ErrorKind::ALL.iter().enumerate() {
             assert_eq!(number(*kind), index as i32 + 1, "{kind}: numbers are only ever appended");
         }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use fencelock::{Error, ErrorKind, Result};
 
 /// The allowed ttl, for messages.
-pub const TTL: &str = "100 ms to 24 h";
+pub const TTL_RANGE: &str = "100 ms to 24 h";
 /// The allowed min_hold, for messages.
-pub const MIN_HOLD: &str = "0 to 24 h";
+pub const MIN_HOLD_RANGE: &str = "0 to 24 h";
 /// The allowed longest ttl of a client, for messages.
-pub const LONGEST_TTL: &str = "3 s to 24 h";
+pub const LONGEST_TTL_RANGE: &str = "3 s to 24 h";
 /// The allowed time limit of a wait, for messages. Each language adds its own word for "none".
-pub const WAIT: &str = "0 to 10 years";
+pub const TIMEOUT_RANGE: &str = "0 to 10 years";
 /// The allowed timeouts of a client, for messages.
-pub const CLIENT_TIMEOUT: &str = "1 ms to 1 h";
+pub const CLIENT_TIMEOUT_RANGE: &str = "1 ms to 1 h";
 
 /// Converts seconds to a duration, exact to the microsecond: 1.1 becomes 1100 ms, although no `f64`
 /// is exactly 1.1.
@@ -24,10 +24,10 @@ pub const CLIENT_TIMEOUT: &str = "1 ms to 1 h";
 /// # Errors
 ///
 /// `InvalidArgument` for NaN, infinite and negative numbers. The message contains `what`, the name
-/// of the option, and `allowed`, its allowed values.
-pub fn from_seconds(seconds: f64, what: &str, allowed: &str) -> Result<Duration> {
+/// of the option, and `expected`, its allowed values.
+pub fn from_seconds(seconds: f64, what: &str, expected: &str) -> Result<Duration> {
     if !seconds.is_finite() || seconds < 0.0 {
-        return Err(invalid(&format!("{seconds:?} s"), what, allowed));
+        return Err(invalid(&format!("{seconds:?} s"), what, expected));
     }
     // The cast saturates at a value that is still above every limit of the core.
     let micros = (seconds * 1e6).round() as u64;
@@ -35,19 +35,19 @@ pub fn from_seconds(seconds: f64, what: &str, allowed: &str) -> Result<Duration>
 }
 
 /// Converts milliseconds with a fraction to a duration, like [`from_seconds`].
-pub fn from_float_millis(millis: f64, what: &str, allowed: &str) -> Result<Duration> {
+pub fn from_float_millis(millis: f64, what: &str, expected: &str) -> Result<Duration> {
     if !millis.is_finite() || millis < 0.0 {
-        return Err(invalid(&format!("{millis:?} ms"), what, allowed));
+        return Err(invalid(&format!("{millis:?} ms"), what, expected));
     }
     let micros = (millis * 1e3).round() as u64;
     Ok(Duration::from_micros(if millis > 0.0 { micros.max(1) } else { 0 }))
 }
 
 /// Converts whole milliseconds to a duration. The errors are those of [`from_seconds`].
-pub fn from_millis(millis: i64, what: &str, allowed: &str) -> Result<Duration> {
+pub fn from_millis(millis: i64, what: &str, expected: &str) -> Result<Duration> {
     u64::try_from(millis)
         .map(Duration::from_millis)
-        .map_err(|_| invalid(&format!("{millis} ms"), what, allowed))
+        .map_err(|_| invalid(&format!("{millis} ms"), what, expected))
 }
 
 /// Returns the whole milliseconds of a duration, at most `i64::MAX`.
@@ -55,8 +55,8 @@ pub fn to_millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn invalid(value: &str, what: &str, allowed: &str) -> Error {
-    Error::new(ErrorKind::InvalidArgument, format!("{what} is {value}; expected {allowed}"))
+fn invalid(value: &str, what: &str, expected: &str) -> Error {
+    Error::new(ErrorKind::InvalidArgument, format!("{what} is {value}; expected {expected}"))
 }
 
 #[cfg(test)]
@@ -81,7 +81,7 @@ mod tests {
             (f64::INFINITY, None),
             (f64::NEG_INFINITY, None),
         ] {
-            let found = from_seconds(seconds, "ttl", TTL);
+            let found = from_seconds(seconds, "ttl", TTL_RANGE);
             assert_eq!(found.as_ref().ok().map(Duration::as_micros), expected, "{seconds:?}");
             if let Err(error) = found {
                 assert_eq!(error.kind(), ErrorKind::InvalidArgument);
@@ -102,7 +102,7 @@ mod tests {
             (f64::NAN, None),
             (f64::INFINITY, None),
         ] {
-            let found = from_float_millis(millis, "ttl", TTL);
+            let found = from_float_millis(millis, "ttl", TTL_RANGE);
             assert_eq!(found.ok().map(|d| d.as_micros()), expected, "{millis:?}");
         }
     }
@@ -117,7 +117,7 @@ mod tests {
             (-1, None),
             (i64::MIN, None),
         ] {
-            let found = from_millis(millis, "timeout_ms", WAIT);
+            let found = from_millis(millis, "timeout_ms", TIMEOUT_RANGE);
             assert_eq!(found.ok().map(|d| d.as_millis()), expected, "{millis}");
         }
         assert_eq!(to_millis(Duration::from_micros(1999)), 1);

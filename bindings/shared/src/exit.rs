@@ -16,8 +16,8 @@ use crate::{panic, runtime, signals};
 pub fn release_at_exit() {
     // A `Once` could block a forked child forever, if another thread was inside it during the fork.
     // Registering the handler twice would do no harm.
-    static DONE: AtomicBool = AtomicBool::new(false);
-    if !DONE.swap(true, Ordering::AcqRel) {
+    static IS_REGISTERED: AtomicBool = AtomicBool::new(false);
+    if !IS_REGISTERED.swap(true, Ordering::AcqRel) {
         // SAFETY: the function neither panics nor unwinds, and its code stays loaded until the
         // process ends. If the registration fails, the leases end with their ttl.
         let _ = unsafe { libc::atexit(at_exit) };
@@ -31,12 +31,12 @@ extern "C" fn at_exit() {
     let _ = panic::catch(|| {
         // The runtime needs thread-locals, and this thread has none left. So a new thread does the
         // work.
-        let closing = || {
+        let close = || {
             signals::block();
             runtime::close_all();
         };
-        if let Ok(closing) = std::thread::Builder::new().spawn(closing) {
-            let _ = closing.join();
+        if let Ok(thread) = std::thread::Builder::new().spawn(close) {
+            let _ = thread.join();
         }
         Ok(())
     });

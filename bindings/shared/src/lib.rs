@@ -16,5 +16,5 @@ pub mod runtime;
 pub mod signals;
 
 pub use clients::OpenClient;
-pub use operation::{Cancel, Value};
+pub use operation::{CancelToken, Output};
 pub use runtime::Runtime;

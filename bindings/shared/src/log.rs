@@ -19,7 +19,7 @@ use crate::runtime::{Runtime, may_call_host};
 use crate::{panic, signals};
 
 /// The length of the queue. Warnings that don't fit are dropped.
-const QUEUE: usize = 256;
+const MAX_QUEUED_WARNINGS: usize = 256;
 
 /// A function that writes one warning to the host's log. It runs on a separate thread and may
 /// block.
@@ -30,7 +30,7 @@ pub type Handler = fn(Severity, &str);
 pub enum Severity {
     /// Something that an operator may want to know.
     Warning,
-    /// A fault of fencelock.
+    /// A bug in fencelock.
     Error,
 }
 
@@ -42,35 +42,36 @@ pub fn install(handler: Handler) {
     ONCE.call_once(|| {
         let _ = HANDLER.set(handler);
         // This fails only if a Rust host has set its own subscriber, which then shows the warnings.
-        let _ = tracing::subscriber::set_global_default(Warnings);
+        let _ = tracing::subscriber::set_global_default(WarningSubscriber);
     });
 }
 
 /// Waits up to `limit` for a [`Handler`] that still runs after
 /// [`close_all`](crate::runtime::close_all). A second call returns at once.
 pub fn finish(limit: Duration) {
-    let ended = Runtime::existing().and_then(|runtime| runtime.log.queue().ended.take());
-    if let Some(ended) = ended {
-        let _ = ended.recv_timeout(limit);
+    let thread_exit =
+        Runtime::existing().and_then(|runtime| runtime.log.queue().thread_exit.take());
+    if let Some(thread_exit) = thread_exit {
+        let _ = thread_exit.recv_timeout(limit);
     }
 }
 
 type Record = (Severity, String);
 
-/// The queue of one process.
+/// The warnings of one process that wait for delivery.
 #[derive(Default)]
-pub(crate) struct Log(Mutex<Queue>);
+pub(crate) struct WarningQueue(Mutex<QueueState>);
 
 #[derive(Default)]
-struct Queue {
+struct QueueState {
     sender: Option<SyncSender<Record>>,
     /// Disconnects when the thread has ended.
-    ended: Option<Receiver<()>>,
+    thread_exit: Option<Receiver<()>>,
     closed: bool,
 }
 
-impl Log {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+impl WarningQueue {
+    fn queue(&self) -> MutexGuard<'_, QueueState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -81,17 +82,17 @@ impl Log {
             return;
         }
         if queue.sender.is_none() {
-            let (sender, receiver) = sync_channel(QUEUE);
-            let (running, ended) = sync_channel(0);
+            let (sender, receiver) = sync_channel(MAX_QUEUED_WARNINGS);
+            let (running, thread_exit) = sync_channel(0);
             let thread = std::thread::Builder::new().name("fencelock-log".to_owned());
             let work = move || {
                 signals::block();
-                hand_over(&receiver, handler);
+                deliver(&receiver, handler);
                 drop(running);
             };
             if thread.spawn(work).is_ok() {
                 queue.sender = Some(sender);
-                queue.ended = Some(ended);
+                queue.thread_exit = Some(thread_exit);
             }
         }
         if let Some(sender) = &queue.sender {
@@ -101,16 +102,16 @@ impl Log {
 
     /// Accepts no more warnings, and waits up to `limit` until the queued ones are delivered.
     pub(crate) fn close(&self, limit: Duration) {
-        let ended = {
+        let thread_exit = {
             let mut queue = self.queue();
             queue.closed = true;
             queue.sender = None;
-            queue.ended.take()
+            queue.thread_exit.take()
         };
-        if let Some(ended) = ended
-            && ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout)
+        if let Some(thread_exit) = thread_exit
+            && thread_exit.recv_timeout(limit) == Err(RecvTimeoutError::Timeout)
         {
-            self.queue().ended.get_or_insert(ended);
+            self.queue().thread_exit.get_or_insert(thread_exit);
         }
     }
 
@@ -120,16 +121,16 @@ impl Log {
 }
 
 thread_local! {
-    static HANDS_OVER: Cell<bool> = const { Cell::new(false) };
+    static IS_LOG_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Returns true on the thread that calls the [`Handler`].
-pub fn is_this_thread() -> bool {
-    HANDS_OVER.get()
+pub fn is_log_thread() -> bool {
+    IS_LOG_THREAD.get()
 }
 
-fn hand_over(queue: &Receiver<Record>, handler: Handler) {
-    HANDS_OVER.set(true);
+fn deliver(queue: &Receiver<Record>, handler: Handler) {
+    IS_LOG_THREAD.set(true);
     for (severity, message) in queue.iter().take_while(|_| may_call_host()) {
         // If the handler fails for one warning, the later ones must still arrive.
         let _ = panic::catch(|| {
@@ -141,9 +142,9 @@ fn hand_over(queue: &Receiver<Record>, handler: Handler) {
 
 /// A minimal subscriber. It writes fencelock's warnings and errors as one line each, and ignores
 /// spans.
-struct Warnings;
+struct WarningSubscriber;
 
-impl Subscriber for Warnings {
+impl Subscriber for WarningSubscriber {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if self.enabled(metadata) { Interest::always() } else { Interest::never() }
     }
@@ -166,11 +167,11 @@ impl Subscriber for Warnings {
             Level::ERROR => Severity::Error,
             _ => Severity::Warning,
         };
-        if severity == Severity::Error && HANDS_OVER.get() {
+        if severity == Severity::Error && IS_LOG_THREAD.get() {
             // The handler itself caused this error. Logging it would cause the next one, forever.
             return;
         }
-        let mut line = Line::default();
+        let mut line = LineFormatter::default();
         event.record(&mut line);
         runtime.log.push(severity, line.finish());
     }
@@ -188,14 +189,14 @@ impl Subscriber for Warnings {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// The text of an event: `message (field=value, field=value)`.
+/// Formats an event as `message (field=value, field=value)`.
 #[derive(Default)]
-struct Line {
+struct LineFormatter {
     message: String,
     fields: String,
 }
 
-impl Line {
+impl LineFormatter {
     fn finish(self) -> String {
         match self.fields.is_empty() {
             true => self.message,
@@ -204,7 +205,7 @@ impl Line {
     }
 }
 
-impl Visit for Line {
+impl Visit for LineFormatter {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Writing to a String cannot fail.
         let _ = if field.name() == "message" {

@@ -23,35 +23,37 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::handles::Handled;
+use crate::handles::HandleTarget;
 use crate::model::ToModel;
 use crate::{OpenClient, Runtime, panic};
 
 /// The result of an operation. The binding turns it into an object of the host, on a thread where
 /// the host allows that.
 #[allow(missing_docs)]
-pub enum Value {
-    Nothing,
-    Flag(bool),
+pub enum Output {
+    Unit,
+    Bool(bool),
     Client(Arc<OpenClient>),
     Lease(Lease),
     /// A value of the [`model`](crate::model).
     Json(String),
 }
 
-/// An operation that has not begun.
-pub type Work = Pin<Box<dyn Future<Output = Result<Value>> + Send>>;
+/// An operation that has not started.
+pub type BoxedOperation = Pin<Box<dyn Future<Output = Result<Output>> + Send>>;
 
-/// Turns any operation into [`Work`]. A panic in the operation becomes an error.
-pub fn work<T: Into<Value>>(operation: impl Future<Output = Result<T>> + Send + 'static) -> Work {
+/// Turns any operation into a [`BoxedOperation`]. A panic in the operation becomes an error.
+pub fn boxed<T: Into<Output>>(
+    operation: impl Future<Output = Result<T>> + Send + 'static,
+) -> BoxedOperation {
     Box::pin(panic::catch_async(async move { Ok(operation.await?.into()) }))
 }
 
 /// Returns the [`Caller`] for the number that a host gives: `None` if no thread or task waits for
 /// the call, 0 for the current thread, or the number of a task. `trace` has the format of the
 /// header `traceparent`.
-pub fn caller(unit: Option<u64>, trace: Option<&str>) -> Caller {
-    let caller = match unit {
+pub fn caller(task_id: Option<u64>, trace: Option<&str>) -> Caller {
+    let caller = match task_id {
         None => Caller::default(),
         Some(0) => Caller::here(),
         Some(task) => Caller::task(task),
@@ -164,7 +166,7 @@ impl Lock {
     ) -> impl Future<Output = Result<Lease>> + Send + use<C> {
         let (lock, client) = (self.lock.called_by(caller), self.client.clone());
         async move {
-            client.enter()?;
+            client.register()?;
             Ok(Lease::new(lock.acquire_unless(timeout, cancelled).await?, client))
         }
     }
@@ -176,7 +178,7 @@ impl Lock {
     ) -> impl Future<Output = Result<Option<Lease>>> + Send + use<> {
         let (lock, client) = (self.lock.called_by(caller), self.client.clone());
         async move {
-            client.enter()?;
+            client.register()?;
             Ok(lock.try_acquire().await?.map(|lease| Lease::new(lease, client)))
         }
     }
@@ -184,18 +186,18 @@ impl Lock {
 
 /// A lease and its client. Dropping the last clone releases the lease.
 #[derive(Clone)]
-pub struct Lease(Arc<Shared>);
+pub struct Lease(Arc<LeaseInner>);
 
-struct Shared {
+struct LeaseInner {
     lease: fencelock::Lease,
     _client: Arc<OpenClient>,
     /// True once the host has received the lease, so that the work under the lock may have begun.
-    is_used: AtomicBool,
+    is_delivered: AtomicBool,
 }
 
-impl Drop for Shared {
+impl Drop for LeaseInner {
     fn drop(&mut self) {
-        if !*self.is_used.get_mut() {
+        if !*self.is_delivered.get_mut() {
             self.lease.skip_min_hold();
         }
     }
@@ -211,14 +213,14 @@ impl Deref for Lease {
 
 impl Lease {
     fn new(lease: fencelock::Lease, client: Arc<OpenClient>) -> Self {
-        Lease(Arc::new(Shared { lease, _client: client, is_used: AtomicBool::new(false) }))
+        Lease(Arc::new(LeaseInner { lease, _client: client, is_delivered: AtomicBool::new(false) }))
     }
 
-    /// Marks the lease as received by the host. A release does that too. A lease without this mark
-    /// belonged to a cancelled call, so its end ignores `min_hold`.
+    /// Records that the host has received the lease. A release does that too. An undelivered lease
+    /// belonged to a cancelled call, so its release ignores `min_hold`.
     #[must_use]
-    pub fn used(self) -> Self {
-        self.0.is_used.store(true, Ordering::Release);
+    pub fn delivered(self) -> Self {
+        self.0.is_delivered.store(true, Ordering::Release);
         self
     }
 
@@ -235,7 +237,7 @@ impl Lease {
 
     /// Releases the lock.
     pub fn release(&self) -> impl Future<Output = Result<()>> + Send + use<> {
-        let lease = self.clone().used();
+        let lease = self.clone().delivered();
         async move { fencelock::Lease::release(&lease).await }
     }
 
@@ -247,16 +249,16 @@ impl Lease {
     }
 
     /// Keeps a lease until it ends, although the host has garbage-collected its object. The work
-    /// under the lock may still be running. Returns false when the process is ending.
+    /// under the lock may still be running. Returns false when the process is exiting.
     pub fn keep(&self) -> bool {
-        let lease = self.clone().used();
+        let lease = self.clone().delivered();
         start(async move { Ok(lease.ended().await) }, |_| ()).is_ok()
     }
 }
 
 /// Waits up to `limit` for the end of the lease, and returns true if the lease was lost. `None` =
 /// no limit. This doesn't keep the lease alive.
-pub async fn lost_within(watch: LeaseWatcher, limit: Option<Duration>) -> Result<bool> {
+pub async fn wait_for_loss(watch: LeaseWatcher, limit: Option<Duration>) -> Result<bool> {
     let ended = match limit {
         Some(limit) => timeout(limit, watch.ended()).await.ok(),
         None => Some(watch.ended().await),
@@ -268,21 +270,20 @@ pub async fn lost_within(watch: LeaseWatcher, limit: Option<Duration>) -> Result
 ///
 /// # Errors
 ///
-/// The errors of the work; `Closed` when the process is ending.
+/// The errors of the work; `Closed` when the process is exiting.
 pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
     match Runtime::current() {
         Ok(runtime) => {
             let _call = runtime.enter();
             block_on(runtime, work)
         }
-        Err(closed) => wait_no_more(work, closed),
+        Err(closed) => poll_once(work, closed),
     }
 }
 
-/// Does the same as [`wait`] for a process that is ending. Work that would have to wait fails with
-/// `closed`. Other work still gets its result, such as the release of a lease that was released
-/// before.
-pub fn wait_no_more<T: Send>(
+/// Polls work once, while the process is exiting. Work that would have to wait fails with `closed`.
+/// Other work still gets its result, such as the release of a lease that was released before.
+pub fn poll_once<T: Send>(
     work: impl Future<Output = Result<T>> + Send,
     closed: Error,
 ) -> Result<T> {
@@ -295,39 +296,39 @@ pub fn wait_no_more<T: Send>(
 fn block_on<F: Future<Output: Send> + Send>(runtime: &Runtime, work: F) -> F::Output {
     match Handle::try_current() {
         Err(error) if error.is_thread_local_destroyed() => std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| runtime.block_on(work));
-            waiting.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            let thread = scope.spawn(|| runtime.block_on(work));
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         }),
         _ => runtime.block_on(work),
     }
 }
 
-/// Starts work and passes its result to `ended`. That function runs on the engine's thread, so it
+/// Starts work and passes its result to `on_done`. That function runs on the engine's thread, so it
 /// must not wait for the host. A panic in the work becomes an error.
 ///
 /// # Errors
 ///
-/// `Closed` when the process is ending.
+/// `Closed` when the process is exiting.
 pub fn start<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
-    ended: impl FnOnce(Result<T>) + Send + 'static,
-) -> Result<Started> {
-    start_in(None, work, ended)
+    on_done: impl FnOnce(Result<T>) + Send + 'static,
+) -> Result<TaskHandle> {
+    start_in(None, work, on_done)
 }
 
-/// Starts work like [`start`]. If there is an event loop, it reads the answers, and `ended` can run
+/// Starts work like [`start`]. If there is an event loop, it reads the replies, and `on_done` can run
 /// on its thread too.
 ///
 /// # Errors
 ///
-/// `Closed` when the process is ending.
+/// `Closed` when the process is exiting.
 pub fn start_in<T: Send + 'static>(
     event_loop: Option<&Arc<EventLoop>>,
     work: impl Future<Output = Result<T>> + Send + 'static,
-    ended: impl FnOnce(Result<T>) + Send + 'static,
-) -> Result<Started> {
+    on_done: impl FnOnce(Result<T>) + Send + 'static,
+) -> Result<TaskHandle> {
     let runtime = Runtime::current()?;
-    let (work, abort) = abortable(async move { ended(panic::catch_async(work).await) });
+    let (work, abort) = abortable(async move { on_done(panic::catch_async(work).await) });
     let work = async move {
         let _ = work.await;
     };
@@ -335,16 +336,16 @@ pub fn start_in<T: Send + 'static>(
         Some(event_loop) => event_loop.begin(work),
         None => runtime.spawn(work),
     }
-    Ok(Started { abort, process: process_id() })
+    Ok(TaskHandle { abort, process: process_id() })
 }
 
-/// Work that was started. Dropping this value doesn't stop the work.
-pub struct Started {
+/// A handle to cancel running work. Dropping the handle doesn't stop the work.
+pub struct TaskHandle {
     abort: AbortHandle,
     process: u32,
 }
 
-impl Started {
+impl TaskHandle {
     /// Cancels the work, unless it has ended. A cancelled acquire withdraws from the queue. In a
     /// forked child this does nothing, because a thread of the parent may have held a mutex of the
     /// engine during the fork.
@@ -360,9 +361,9 @@ impl Started {
 /// A call that has already succeeded keeps its result. So does a call that succeeds at once because
 /// the lock is free.
 #[derive(Clone, Default)]
-pub struct Cancel(CancellationToken);
+pub struct CancelToken(CancellationToken);
 
-impl Cancel {
+impl CancelToken {
     /// Cancels the call. You can call this from any thread and repeatedly; it never blocks.
     pub fn cancel(&self) {
         self.0.cancel();
@@ -375,64 +376,64 @@ impl Cancel {
     }
 }
 
-impl From<()> for Value {
+impl From<()> for Output {
     fn from((): ()) -> Self {
-        Value::Nothing
+        Output::Unit
     }
 }
 
-impl From<bool> for Value {
+impl From<bool> for Output {
     fn from(flag: bool) -> Self {
-        Value::Flag(flag)
+        Output::Bool(flag)
     }
 }
 
-impl From<Arc<OpenClient>> for Value {
+impl From<Arc<OpenClient>> for Output {
     fn from(client: Arc<OpenClient>) -> Self {
-        Value::Client(client)
+        Output::Client(client)
     }
 }
 
-impl From<Lease> for Value {
+impl From<Lease> for Output {
     fn from(lease: Lease) -> Self {
-        Value::Lease(lease)
+        Output::Lease(lease)
     }
 }
 
-impl From<Option<Lease>> for Value {
+impl From<Option<Lease>> for Output {
     fn from(lease: Option<Lease>) -> Self {
-        lease.map_or(Value::Nothing, Value::Lease)
+        lease.map_or(Output::Unit, Output::Lease)
     }
 }
 
-impl From<LockInfo> for Value {
+impl From<LockInfo> for Output {
     fn from(info: LockInfo) -> Self {
-        Value::Json(info.to_json())
+        Output::Json(info.to_json())
     }
 }
 
-impl From<Vec<Guarantee>> for Value {
+impl From<Vec<Guarantee>> for Output {
     fn from(guarantees: Vec<Guarantee>) -> Self {
-        Value::Json(guarantees.to_json())
+        Output::Json(guarantees.to_json())
     }
 }
 
-impl From<Vec<LockInfo>> for Value {
+impl From<Vec<LockInfo>> for Output {
     fn from(infos: Vec<LockInfo>) -> Self {
-        Value::Json(infos.to_json())
+        Output::Json(infos.to_json())
     }
 }
 
-impl Handled for OpenClient {
-    const WHAT: &'static str = "client";
+impl HandleTarget for OpenClient {
+    const TYPE_NAME: &'static str = "client";
 }
 
-impl Handled for Lock {
-    const WHAT: &'static str = "lock";
+impl HandleTarget for Lock {
+    const TYPE_NAME: &'static str = "lock";
 }
 
-impl Handled for Lease {
-    const WHAT: &'static str = "lease";
+impl HandleTarget for Lease {
+    const TYPE_NAME: &'static str = "lease";
 }
 
 #[cfg(test)]
@@ -442,15 +443,15 @@ mod tests {
     use fencelock::{ClientOptions, LockState};
 
     #[test]
-    fn g7_a_lease_that_nobody_got_leaves_no_rest() {
+    fn g7_an_undelivered_lease_leaves_no_cooldown() {
         let url = Some("memory:".to_owned());
         let client = wait(OpenClient::connect(url, ClientOptions::new())).unwrap();
         let options = LockOptions::new().min_hold(Duration::from_secs(60));
         let lock = client.lock(["a"], options).unwrap();
         let state = || wait(client.inspect("a".to_owned())).unwrap().state;
-        for (is_used, expected) in [(false, LockState::Free), (true, LockState::Cooldown)] {
+        for (is_delivered, expected) in [(false, LockState::Free), (true, LockState::Cooldown)] {
             let lease = wait(lock.try_acquire(Caller::here())).unwrap().unwrap();
-            drop(if is_used { lease.used() } else { lease });
+            drop(if is_delivered { lease.delivered() } else { lease });
             while state() == LockState::Held {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -466,28 +467,28 @@ mod tests {
         let lease = wait(lock.acquire(
             Caller::here(),
             CallTimeout::NotGiven,
-            Cancel::default().cancelled(),
+            CancelToken::default().cancelled(),
         ))
         .unwrap();
-        let cancel = Cancel::default();
+        let cancel = CancelToken::default();
         let waiter = {
             let (lock, cancelled) = (lock.clone(), cancel.cancelled());
             std::thread::spawn(move || {
                 wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancelled)).map(drop)
             })
         };
-        let waiting = || wait(client.inspect("a".to_owned())).unwrap().queue.len();
-        while waiting() == 0 {
+        let queue_len = || wait(client.inspect("a".to_owned())).unwrap().queue.len();
+        while queue_len() == 0 {
             std::thread::sleep(Duration::from_millis(1));
         }
         cancel.cancel();
         cancel.clone().cancel();
         assert_eq!(waiter.join().unwrap().unwrap_err().kind(), ErrorKind::Cancelled);
-        assert_eq!(waiting(), 0);
+        assert_eq!(queue_len(), 0);
         let error =
             wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancel.cancelled())).map(drop);
-        assert_eq!(error.unwrap_err().kind(), ErrorKind::Cancelled, "cancelled before it began");
-        assert_eq!(waiting(), 0);
+        assert_eq!(error.unwrap_err().kind(), ErrorKind::Cancelled, "cancelled before it started");
+        assert_eq!(queue_len(), 0);
         wait(lease.release()).unwrap();
     }
 }

@@ -13,13 +13,13 @@ use futures_util::FutureExt;
 pub fn catch<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     // Unwind safety: the values that a caught panic has touched are not used again. The core and
     // this crate ignore poisoned mutexes.
-    std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(error(&*panic)))
+    std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(to_error(&*panic)))
 }
 
 /// Does the same as [`catch`] for a future.
 pub async fn catch_async<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let outcome = AssertUnwindSafe(work).catch_unwind().await;
-    outcome.unwrap_or_else(|panic| Err(error(&*panic)))
+    outcome.unwrap_or_else(|panic| Err(to_error(&*panic)))
 }
 
 /// Sends panic messages to the log instead of the host's standard error. Each binding is a shared
@@ -31,7 +31,7 @@ pub fn log_panics() {
     });
 }
 
-fn error(panic: &(dyn Any + Send)) -> Error {
+fn to_error(panic: &(dyn Any + Send)) -> Error {
     let text = panic
         .downcast_ref::<&str>()
         .copied()

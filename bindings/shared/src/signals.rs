@@ -8,7 +8,7 @@ use std::mem::MaybeUninit;
 
 /// The signals that a thread causes itself, or that a profiler sends to each thread. They stay
 /// unblocked.
-const OURS: [libc::c_int; 7] = [
+const UNBLOCKED_SIGNALS: [libc::c_int; 7] = [
     libc::SIGSEGV,
     libc::SIGBUS,
     libc::SIGFPE,
@@ -20,29 +20,29 @@ const OURS: [libc::c_int; 7] = [
 
 /// Blocks the host's signals permanently, in this thread and in the threads that it starts.
 pub fn block() {
-    let _ = Blocked::here();
+    let _ = SavedMask::block_signals();
 }
 
-/// The signal mask that this thread had before.
-pub(crate) struct Blocked(libc::sigset_t);
+/// The signal mask that this thread had before it blocked the host's signals.
+pub(crate) struct SavedMask(libc::sigset_t);
 
-impl Blocked {
-    pub(crate) fn here() -> Self {
-        let (mut all, mut before) = (MaybeUninit::uninit(), MaybeUninit::uninit());
+impl SavedMask {
+    pub(crate) fn block_signals() -> Self {
+        let (mut all, mut previous) = (MaybeUninit::uninit(), MaybeUninit::uninit());
         // SAFETY: both sets are filled before they are read, and only this thread's mask is changed.
         unsafe {
             libc::sigfillset(all.as_mut_ptr());
-            for signal in OURS {
+            for signal in UNBLOCKED_SIGNALS {
                 libc::sigdelset(all.as_mut_ptr(), signal);
             }
-            libc::sigemptyset(before.as_mut_ptr());
-            libc::pthread_sigmask(libc::SIG_BLOCK, all.as_ptr(), before.as_mut_ptr());
-            Blocked(before.assume_init())
+            libc::sigemptyset(previous.as_mut_ptr());
+            libc::pthread_sigmask(libc::SIG_BLOCK, all.as_ptr(), previous.as_mut_ptr());
+            SavedMask(previous.assume_init())
         }
     }
 
     /// Restores the previous mask.
-    pub(crate) fn undo(self) {
+    pub(crate) fn restore(self) {
         // SAFETY: the set was filled by the system, and only this thread's mask is changed.
         unsafe {
             libc::pthread_sigmask(libc::SIG_SETMASK, &raw const self.0, std::ptr::null_mut())
@@ -54,7 +54,7 @@ impl Blocked {
 mod tests {
     use super::*;
 
-    fn blocked(signal: libc::c_int) -> bool {
+    fn is_blocked(signal: libc::c_int) -> bool {
         let mut now = MaybeUninit::uninit();
         // SAFETY: without a new set, the call only fills `now`.
         unsafe {
@@ -64,21 +64,23 @@ mod tests {
     }
 
     #[test]
-    fn threads_of_the_runtime_take_no_signals_of_the_host() {
+    fn runtime_threads_block_the_signals_of_the_host() {
         let runtime = crate::Runtime::current().expect("a runtime");
-        assert!(!blocked(libc::SIGTERM), "the caller's thread is left as it was");
-        let (tell, told) = std::sync::mpsc::channel();
-        let worker = tell.clone();
+        assert!(!is_blocked(libc::SIGTERM), "the caller's thread is left as it was");
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let worker = sender.clone();
         runtime.spawn(async move {
             // Work begins on the calling thread.
             tokio::task::yield_now().await;
             worker
-                .send(blocked(libc::SIGTERM) && blocked(libc::SIGPIPE))
+                .send(is_blocked(libc::SIGTERM) && is_blocked(libc::SIGPIPE))
                 .expect("the test listens");
         });
         runtime.call_host(move || {
-            tell.send(blocked(libc::SIGTERM) && !blocked(libc::SIGSEGV)).expect("the test listens");
+            sender
+                .send(is_blocked(libc::SIGTERM) && !is_blocked(libc::SIGSEGV))
+                .expect("the test listens");
         });
-        assert_eq!(told.iter().take(2).collect::<Vec<_>>(), [true, true]);
+        assert_eq!(receiver.iter().take(2).collect::<Vec<_>>(), [true, true]);
     }
 }

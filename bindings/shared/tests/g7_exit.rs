@@ -9,21 +9,21 @@ use fencelock_shared::log::{self, Severity};
 use fencelock_shared::{Runtime, runtime};
 
 static SENDER: Mutex<Option<Sender<()>>> = Mutex::new(None);
-static STEP: Barrier = Barrier::new(2);
+static BARRIER: Barrier = Barrier::new(2);
 
 thread_local! {
     /// Closes the channel when the log's thread ends.
-    static LATE: RefCell<Option<Sender<()>>> = const { RefCell::new(None) };
+    static LATE_WARNINGS: RefCell<Option<Sender<()>>> = const { RefCell::new(None) };
 }
 
 /// Blocks in the first warning, and reports each later one.
 fn handler(_: Severity, _: &str) {
-    LATE.with_borrow_mut(|late| match late {
+    LATE_WARNINGS.with_borrow_mut(|late| match late {
         Some(late) => late.send(()).expect("the test listens"),
         None => {
             *late = SENDER.lock().expect("no panic").take();
-            STEP.wait();
-            STEP.wait();
+            BARRIER.wait();
+            BARRIER.wait();
         }
     });
 }
@@ -37,9 +37,9 @@ fn g7_no_function_of_the_host_starts_after_the_exit() {
     for _ in 0..300 {
         tracing::warn!(target: "fencelock", "lease lost");
     }
-    STEP.wait();
+    BARRIER.wait();
     runtime::close_all();
-    STEP.wait();
+    BARRIER.wait();
 
     let (sender, called) = channel();
     runtime.call_host(move || sender.send(()).unwrap());

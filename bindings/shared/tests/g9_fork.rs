@@ -1,7 +1,7 @@
 //! G9: a forked child can't use the parent's leases, and its clients connect again. These tests are
 //! not in the core, because forking needs unsafe code.
 
-// A test that cannot go on has failed; the lint's own exception covers only #[test] functions.
+// A test that cannot continue has failed; the lint's own exception covers only #[test] functions.
 #![allow(clippy::unwrap_used)]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::ErrorKind;
 use fencelock::blocking::Client;
-use fencelock_shared::handles::{self, Handled};
+use fencelock_shared::handles::{self, HandleTarget};
 
 /// Runs `work` in a forked child. Returns true if it ended without a panic.
 fn in_child(work: impl FnOnce()) -> bool {
@@ -35,16 +35,16 @@ fn in_child(work: impl FnOnce()) -> bool {
 fn a_child_touches_nothing_of_its_parent(url: &str) {
     let client = Client::connect(url).unwrap();
     let lease = client.lock("g9").unwrap().acquire().unwrap();
-    let ended_well = in_child(|| {
+    let succeeded = in_child(|| {
         assert!(!lease.is_held() && !lease.is_lost());
-        for refused in [lease.check(), lease.renew(), lease.release()] {
-            assert_eq!(refused.unwrap_err().kind().code(), "FORKED");
+        for result in [lease.check(), lease.renew(), lease.release()] {
+            assert_eq!(result.unwrap_err().kind().code(), "FORKED");
         }
         // SAFETY: the parent keeps its own copies, so the child may drop these.
         drop(unsafe { std::ptr::read(&lease) });
         drop(unsafe { std::ptr::read(&client) });
     });
-    assert!(ended_well);
+    assert!(succeeded);
     assert!(lease.is_held());
     let info = client.inspect("g9").unwrap();
     assert_eq!(info.token, Some(lease.token()));
@@ -58,7 +58,7 @@ fn clients_work_in_the_child(url: &str) {
     let lock = client.lock("g9 of both").unwrap();
     let lease = client.lock("g9 new").unwrap().acquire().unwrap();
     let token = lease.token();
-    let ended_well = in_child(|| {
+    let succeeded = in_child(|| {
         for client in [client.clone(), Client::connect(url).unwrap()] {
             assert!(client.lock("g9 new").unwrap().try_acquire().unwrap().is_none());
             let own = client.lock("g9 of the child").unwrap().acquire().unwrap();
@@ -68,15 +68,15 @@ fn clients_work_in_the_child(url: &str) {
         }
         assert_eq!(lock.acquire().unwrap_err().kind(), ErrorKind::Closed);
     });
-    assert!(ended_well);
-    let ended_well = in_child(|| {
+    assert!(succeeded);
+    let succeeded = in_child(|| {
         let own = lock.acquire().unwrap();
         let pid = format!("pid={} ", std::process::id());
         assert!(client.inspect("g9 of both").unwrap().metadata.unwrap().contains(&pid));
         assert!(in_child(|| assert!(lock.try_acquire().unwrap().is_none())));
         own.release().unwrap();
     });
-    assert!(ended_well);
+    assert!(succeeded);
     assert!(lease.is_held());
     assert_eq!(client.inspect("g9 new").unwrap().token, Some(token));
     lease.release().unwrap();
@@ -88,19 +88,19 @@ fn clients_work_in_the_child(url: &str) {
 
 /// Tests that a child gets a clear error instead of a hang, because the driver's threads don't
 /// exist there.
-fn clients_in_the_child_are_refused_at_once(url: &str) {
+fn clients_in_the_child_are_rejected_at_once(url: &str) {
     let client = Client::connect(url).unwrap();
     let lease = client.lock("g9 new").unwrap().acquire().unwrap();
-    let ended_well = in_child(|| {
+    let succeeded = in_child(|| {
         let start = Instant::now();
-        let anew = client.lock("other").unwrap().acquire().map(drop);
-        for error in [Client::connect(url).map(drop).unwrap_err(), anew.unwrap_err()] {
+        let acquired = client.lock("other").unwrap().acquire().map(drop);
+        for error in [Client::connect(url).map(drop).unwrap_err(), acquired.unwrap_err()] {
             assert_eq!(error.kind().code(), "UNSUPPORTED");
             assert!(error.to_string().contains("fork"));
         }
         assert!(start.elapsed() < Duration::from_secs(1));
     });
-    assert!(ended_well);
+    assert!(succeeded);
     assert!(lease.is_held());
     lease.release().unwrap();
 }
@@ -171,33 +171,39 @@ fn g9_clients_work_in_the_child_mongodb() {
 }
 
 #[test]
-fn g9_clients_in_the_child_are_refused_at_once_zookeeper() {
-    clients_in_the_child_are_refused_at_once(&zookeeper_url("child"));
+fn g9_clients_in_the_child_are_rejected_at_once_zookeeper() {
+    clients_in_the_child_are_rejected_at_once(&zookeeper_url("child"));
 }
 
 struct Number(u32);
 
-impl Handled for Number {
-    const WHAT: &'static str = "number";
+impl HandleTarget for Number {
+    const TYPE_NAME: &'static str = "number";
 }
 
 #[test]
-fn g9_handles_of_the_parent_are_foreign_in_a_child() {
-    let ours = handles::add(Arc::new(Number(1))).unwrap();
-    let ended_well = in_child(|| {
-        assert_eq!(handles::get::<Number>(ours).map(drop).unwrap_err().kind(), ErrorKind::Forked);
-        assert_eq!(handles::take::<Number>(ours).map(drop).unwrap_err().kind(), ErrorKind::Forked);
+fn g9_handles_of_the_parent_are_rejected_in_a_child() {
+    let parents = handles::add(Arc::new(Number(1))).unwrap();
+    let succeeded = in_child(|| {
+        assert_eq!(
+            handles::get::<Number>(parents).map(drop).unwrap_err().kind(),
+            ErrorKind::Forked
+        );
+        assert_eq!(
+            handles::take::<Number>(parents).map(drop).unwrap_err().kind(),
+            ErrorKind::Forked
+        );
         let own = handles::add(Arc::new(Number(2))).unwrap();
-        assert_ne!(own, ours);
+        assert_ne!(own, parents);
         assert_eq!(handles::get::<Number>(own).unwrap().0, 2);
         assert!(in_child(|| {
-            for foreign in [ours, own] {
+            for foreign in [parents, own] {
                 let found = handles::get::<Number>(foreign).map(drop);
                 assert_eq!(found.unwrap_err().kind(), ErrorKind::Forked);
             }
         }));
         handles::take::<Number>(own).unwrap();
     });
-    assert!(ended_well);
-    assert_eq!(handles::take::<Number>(ours).unwrap().0, 1);
+    assert!(succeeded);
+    assert_eq!(handles::take::<Number>(parents).unwrap().0, 1);
 }

@@ -1,22 +1,22 @@
-//! Tests of the runtime at the exit of a process. The Python tests cover forked children, because a
-//! fork would need unsafe code here.
+//! Tests of the runtime at the exit of a process.
 
 use std::time::{Duration, Instant};
 
 use fencelock::{Caller, ClientOptions, ErrorKind, LockOptions};
 use fencelock_shared::operation::wait;
-use fencelock_shared::{Cancel, OpenClient, Runtime, runtime};
+use fencelock_shared::{CancelToken, OpenClient, Runtime, runtime};
 
 #[test]
-fn g7_exit_releases_leases_ends_waits_and_refuses_new_work_slow() {
+fn g7_exit_releases_leases_ends_waits_and_rejects_new_work_slow() {
     let connect =
         || wait(OpenClient::connect(Some("memory:exit".to_owned()), ClientOptions::new()));
     let client = connect().unwrap();
     let lock = client.lock(["a"], LockOptions::new()).unwrap();
-    let lease =
-        wait(lock.acquire(Caller::here(), None.into(), Cancel::default().cancelled())).unwrap();
+    let lease = wait(lock.acquire(Caller::here(), None.into(), CancelToken::default().cancelled()))
+        .unwrap();
     let waiter = std::thread::spawn(move || {
-        wait(lock.acquire(Caller::here(), None.into(), Cancel::default().cancelled())).map(drop)
+        wait(lock.acquire(Caller::here(), None.into(), CancelToken::default().cancelled()))
+            .map(drop)
     });
     while wait(client.inspect("a".to_owned())).unwrap().queue.is_empty() {
         std::thread::sleep(Duration::from_millis(1));

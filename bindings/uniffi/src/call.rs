@@ -4,7 +4,7 @@ use std::future::Future;
 
 use fencelock::{Error, ErrorKind, Result};
 use fencelock_shared::Runtime;
-use fencelock_shared::operation::{Started, start};
+use fencelock_shared::operation::{TaskHandle, start};
 use tokio::sync::oneshot;
 
 use crate::error::FencelockError;
@@ -18,51 +18,52 @@ use crate::host;
 pub(crate) async fn run<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> std::result::Result<T, FencelockError> {
-    let mut task = begin(work)?;
-    task.end().await
+    let mut task = spawn(work)?;
+    task.join().await
 }
 
 /// Does the same as [`run`], but the work continues after this future is dropped. Use it for
 /// cleanup.
-pub(crate) async fn run_to_the_end<T: Send + 'static>(
+pub(crate) async fn run_detached<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> std::result::Result<T, FencelockError> {
-    let mut task = begin(work)?;
-    task.work = None;
-    task.end().await
+    let mut task = spawn(work)?;
+    task.handle = None;
+    task.join().await
 }
 
-fn begin<T: Send + 'static>(
+fn spawn<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<Task<T>> {
     let runtime = Runtime::current()?;
     let (sender, outcome) = oneshot::channel();
-    let work = start(work, move |outcome| {
-        runtime.call_host(move || match host::is_ending() {
+    let handle = start(work, move |outcome| {
+        runtime.call_host(move || match host::is_exiting() {
             // Dropping the sender would wake the host too, and the host is exiting.
             true => std::mem::forget(sender),
             false => drop(sender.send(outcome)),
         });
     })?;
-    Ok(Task { work: Some(work), outcome })
+    Ok(Task { handle: Some(handle), outcome })
 }
 
+/// Running work. Dropping it cancels the work, unless `handle` is `None`.
 struct Task<T> {
-    work: Option<Started>,
+    handle: Option<TaskHandle>,
     outcome: oneshot::Receiver<Result<T>>,
 }
 
 impl<T> Task<T> {
-    async fn end(&mut self) -> std::result::Result<T, FencelockError> {
-        let ended = |_| Err(Error::new(ErrorKind::Closed, "the process is ending"));
-        Ok((&mut self.outcome).await.unwrap_or_else(ended)?)
+    async fn join(&mut self) -> std::result::Result<T, FencelockError> {
+        let closed = |_| Err(Error::new(ErrorKind::Closed, "the process is exiting"));
+        Ok((&mut self.outcome).await.unwrap_or_else(closed)?)
     }
 }
 
 impl<T> Drop for Task<T> {
     fn drop(&mut self) {
-        if let Some(work) = &self.work {
-            work.cancel();
+        if let Some(handle) = &self.handle {
+            handle.cancel();
         }
     }
 }

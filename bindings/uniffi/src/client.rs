@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use fencelock::Result;
 use fencelock_shared::OpenClient;
-use fencelock_shared::duration::{CLIENT_TIMEOUT, from_seconds};
+use fencelock_shared::duration::{CLIENT_TIMEOUT_RANGE, from_seconds};
 use fencelock_shared::model::{Guarantee, LockInfo, Stats, ToModel};
 
-use crate::call::{run, run_to_the_end};
-use crate::claim::Connecting;
+use crate::call::{run, run_detached};
 use crate::error::FencelockError;
 use crate::host::Language;
 use crate::lock::{Lock, LockOptions};
+use crate::pending::PendingConnect;
 
-/// Options of a client. Each option that is missing has its default.
+/// Options of a client. A missing option has its default.
 #[derive(Clone, Debug, Default, uniffi::Record)]
 pub struct ClientOptions {
-    /// Seconds.
+    /// The connect timeout in seconds.
     pub connect_timeout: Option<f64>,
-    /// Seconds.
+    /// The request timeout in seconds.
     pub request_timeout: Option<f64>,
     /// The other options by their names in URLs.
     pub texts: HashMap<String, String>,
@@ -38,8 +38,8 @@ pub fn connect(
     url: Option<String>,
     options: ClientOptions,
     language: Language,
-) -> std::result::Result<Arc<Connecting>, FencelockError> {
-    Ok(Connecting::new(url, options.of(language)?, language))
+) -> std::result::Result<Arc<PendingConnect>, FencelockError> {
+    Ok(PendingConnect::new(url, options.into_core(language)?, language))
 }
 
 #[uniffi::export]
@@ -50,7 +50,7 @@ impl Client {
         names: Vec<String>,
         options: LockOptions,
     ) -> std::result::Result<Arc<Lock>, FencelockError> {
-        let lock = self.client.lock(names, options.checked()?)?;
+        let lock = self.client.lock(names, options.into_core()?)?;
         Ok(Arc::new(Lock { lock, language: self.language }))
     }
 
@@ -69,20 +69,20 @@ impl Client {
         Ok(run(self.client.guarantees()).await?.to_model())
     }
 
-    /// Returns the numbers of this client in this process.
+    /// Returns the statistics of this client in this process.
     pub fn stats(&self) -> Vec<Stats> {
         self.client.stats().to_model()
     }
 
-    /// Ends all leases of a name. Returns false if there were none.
+    /// Revokes all leases of a name. Returns false if there were none.
     pub async fn force_release(&self, name: String) -> std::result::Result<bool, FencelockError> {
         run(self.client.force_release(name)).await
     }
 
     /// Releases all leases and ends all waits. It isn't named `close`, because uniffi's Kotlin code
     /// uses that name for freeing this object.
-    pub async fn end(&self) -> std::result::Result<(), FencelockError> {
-        run_to_the_end(self.client.close()).await
+    pub async fn shutdown(&self) -> std::result::Result<(), FencelockError> {
+        run_detached(self.client.close()).await
     }
 
     /// Panics, so that a test can check that the host gets an error.
@@ -92,15 +92,21 @@ impl Client {
 }
 
 impl ClientOptions {
-    fn of(self, language: Language) -> Result<fencelock::ClientOptions> {
+    fn into_core(self, language: Language) -> Result<fencelock::ClientOptions> {
         let mut options = fencelock::ClientOptions::new().language(language.name());
         if let Some(seconds) = self.connect_timeout {
-            options =
-                options.connect_timeout(from_seconds(seconds, "connect_timeout", CLIENT_TIMEOUT)?);
+            options = options.connect_timeout(from_seconds(
+                seconds,
+                "connect_timeout",
+                CLIENT_TIMEOUT_RANGE,
+            )?);
         }
         if let Some(seconds) = self.request_timeout {
-            options =
-                options.request_timeout(from_seconds(seconds, "request_timeout", CLIENT_TIMEOUT)?);
+            options = options.request_timeout(from_seconds(
+                seconds,
+                "request_timeout",
+                CLIENT_TIMEOUT_RANGE,
+            )?);
         }
         for (name, value) in &self.texts {
             options = options.set(name, value)?;

@@ -6,7 +6,7 @@ use fencelock::{Error, ErrorKind};
 #[derive(Debug, thiserror::Error, uniffi::Error)]
 #[uniffi(flat_error)]
 pub enum FencelockError {
-    /// The wait reached its limit.
+    /// The wait timed out.
     #[error("{0}")]
     Timeout(Error),
     /// The lock was lost: the lease passed its deadline, or the backend no longer has the lease.
@@ -21,19 +21,19 @@ pub enum FencelockError {
     /// The client or lease belongs to the parent of this forked process.
     #[error("{0}")]
     Forked(Error),
-    /// A name, option, time limit or URL is not allowed.
+    /// A name, option, timeout or URL is not allowed.
     #[error("{0}")]
     InvalidArgument(Error),
     /// This version can't use the server, the URL scheme or the stored layout.
     #[error("{0}")]
     Unsupported(Error),
-    /// The backend doesn't answer, or can't serve locks now.
+    /// The backend doesn't reply, or can't serve locks now.
     #[error("{0}")]
     Unavailable(Error),
     /// The backend rejected the credentials, or they lack a permission that the lock needs.
     #[error("{0}")]
     AuthFailed(Error),
-    /// The backend has other data in the lock's place.
+    /// The backend has other data under the lock's name.
     #[error("{0}")]
     Conflict(Error),
     /// A bug in fencelock.

@@ -1,11 +1,11 @@
-//! The host: its language, its log, and the end of its process.
+//! The host: its language, its log, and the exit of its process.
 
 use std::sync::{Once, OnceLock};
 
 use fencelock_shared::{exit, log, panic, runtime};
 
-/// The language of the host. It appears in the default metadata. It also decides the fate of a
-/// lease that the program no longer refers to.
+/// The language of the host. It appears in the default metadata. It also decides what happens to
+/// a lease that the program no longer refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Enum)]
 pub enum Language {
     /// Has a garbage collector, which never releases a lease, because the work may still run.
@@ -48,26 +48,26 @@ pub fn prepare(logger: Box<dyn Logger>) {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let _ = LOGGER.set(logger);
-        log::install(hand_over);
+        log::install(write_to_logger);
         panic::log_panics();
         exit::release_at_exit();
     });
 }
 
-fn hand_over(severity: log::Severity, message: &str) {
+fn write_to_logger(severity: log::Severity, message: &str) {
     let severity = match severity {
         log::Severity::Warning => Severity::Warning,
         log::Severity::Error => Severity::Error,
     };
     if let Some(logger) = LOGGER.get()
-        && !is_ending()
+        && !is_exiting()
     {
         logger.log(severity, message.to_owned());
     }
 }
 
 /// Returns true while the process is exiting. A call into a host that has ended would wait forever.
-pub(crate) fn is_ending() -> bool {
+pub(crate) fn is_exiting() -> bool {
     runtime::check_open().is_err()
 }
 

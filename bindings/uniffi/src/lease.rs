@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fencelock_shared::operation::{self, lost_within};
+use fencelock_shared::operation::{self, wait_for_loss};
 
-use crate::call::{run, run_to_the_end};
+use crate::call::{run, run_detached};
 use crate::error::FencelockError;
 use crate::host::Language;
 
@@ -16,12 +16,12 @@ pub struct Lease {
     language: Language,
     /// True once the host no longer needs the lease. Dropping the lease then releases it without a
     /// warning.
-    let_go: AtomicBool,
+    release_on_drop: AtomicBool,
 }
 
 impl Lease {
     pub(crate) fn new(lease: operation::Lease, language: Language) -> Self {
-        Lease { lease: lease.used(), language, let_go: AtomicBool::new(false) }
+        Lease { lease: lease.delivered(), language, release_on_drop: AtomicBool::new(false) }
     }
 }
 
@@ -47,7 +47,7 @@ impl Lease {
         self.lease.tokens().map(|(name, token)| (name.to_owned(), token.get())).collect()
     }
 
-    /// Returns true while the lock is held, by the clock.
+    /// Returns true while the lock is held. This only reads the clock.
     pub fn is_held(&self) -> bool {
         self.lease.is_held()
     }
@@ -70,7 +70,7 @@ impl Lease {
     /// Waits for the end of the lease, and returns true if the lease was lost. The wait doesn't
     /// keep the lease alive.
     pub async fn ended(&self) -> Result<bool, FencelockError> {
-        run(lost_within(self.lease.watch(), None)).await
+        run(wait_for_loss(self.lease.watch(), None)).await
     }
 
     /// Extends the lease to a full ttl from now.
@@ -80,19 +80,21 @@ impl Lease {
 
     /// Releases the lock. The release continues if the host cancels this call.
     pub async fn release(&self) -> Result<(), FencelockError> {
-        run_to_the_end(self.lease.release()).await
+        run_detached(self.lease.release()).await
     }
 
     /// Makes the drop of this object release the lease in the background.
-    pub fn let_go(&self) {
-        self.let_go.store(true, Ordering::Release);
+    pub fn release_on_drop(&self) {
+        self.release_on_drop.store(true, Ordering::Release);
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let collected = self.language == Language::Kotlin;
-        let forgotten = collected && self.lease.is_held() && !self.let_go.load(Ordering::Acquire);
+        let is_garbage_collected = self.language == Language::Kotlin;
+        let forgotten = is_garbage_collected
+            && self.lease.is_held()
+            && !self.release_on_drop.load(Ordering::Acquire);
         if forgotten && self.lease.keep() {
             tracing::warn!(
                 lock = %self.lease.name(),

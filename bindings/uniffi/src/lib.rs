@@ -4,19 +4,19 @@
 //! Times are passed in seconds. The core checks their limits.
 
 mod call;
-mod claim;
 mod client;
 mod error;
 mod host;
 mod info;
 mod lease;
 mod lock;
+mod pending;
 
-pub use claim::{Attempt, Connecting};
 pub use client::{Client, ClientOptions, connect};
 pub use error::{FencelockError, fail_for_test};
 pub use host::{Language, Logger, Severity, prepare, version};
 pub use lease::Lease;
 pub use lock::{Lock, LockOptions};
+pub use pending::{PendingAcquire, PendingConnect};
 
 uniffi::setup_scaffolding!("fencelock");

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fencelock::Result;
-use fencelock_shared::duration::{MIN_HOLD, TTL, WAIT, from_seconds};
+use fencelock_shared::duration::{MIN_HOLD_RANGE, TIMEOUT_RANGE, TTL_RANGE, from_seconds};
 use fencelock_shared::operation;
 
-use crate::claim::{Attempt, Wait};
 use crate::error::FencelockError;
 use crate::host::Language;
+use crate::pending::{AcquireMode, PendingAcquire};
 
-/// Options of a lock. Each option that is missing has its default.
+/// Options of a lock. A missing option has its default.
 #[derive(Clone, Debug, uniffi::Record)]
 pub struct LockOptions {
     /// The ttl in seconds; 30 by default.
@@ -36,19 +36,19 @@ pub struct LockOptions {
 }
 
 impl LockOptions {
-    pub(crate) fn checked(self) -> Result<fencelock::LockOptions> {
+    pub(crate) fn into_core(self) -> Result<fencelock::LockOptions> {
         let max_hold = seconds(self.max_hold, "max_hold", "a time longer than ttl, or none")?;
-        let min_hold = seconds(self.min_hold, "min_hold", MIN_HOLD)?;
+        let min_hold = seconds(self.min_hold, "min_hold", MIN_HOLD_RANGE)?;
         let mut options =
             fencelock::LockOptions::new().renew(self.renew).max_hold(max_hold).min_hold(min_hold);
-        options = options.timeout(seconds(self.timeout, "timeout", WAIT)?);
+        options = options.timeout(seconds(self.timeout, "timeout", TIMEOUT_RANGE)?);
         if let Some(limit) = self.limit {
             options = options.limit(limit);
         }
         if self.shared {
             options = options.shared();
         }
-        if let Some(ttl) = seconds(self.ttl, "ttl", TTL)? {
+        if let Some(ttl) = seconds(self.ttl, "ttl", TTL_RANGE)? {
             options = options.ttl(ttl);
         }
         if let Some(text) = self.metadata {
@@ -61,8 +61,8 @@ impl LockOptions {
     }
 }
 
-fn seconds(seconds: Option<f64>, what: &str, allowed: &str) -> Result<Option<Duration>> {
-    seconds.map(|seconds| from_seconds(seconds, what, allowed)).transpose()
+fn seconds(seconds: Option<f64>, what: &str, expected: &str) -> Result<Option<Duration>> {
+    seconds.map(|seconds| from_seconds(seconds, what, expected)).transpose()
 }
 
 /// A name plus options.
@@ -79,13 +79,13 @@ impl Lock {
     pub fn acquire(
         &self,
         timeout: Option<f64>,
-    ) -> std::result::Result<Arc<Attempt>, FencelockError> {
-        let limit = seconds(timeout, "timeout", WAIT)?;
-        Ok(Attempt::new(self.lock.clone(), self.language, Wait::Within(limit)))
+    ) -> std::result::Result<Arc<PendingAcquire>, FencelockError> {
+        let limit = seconds(timeout, "timeout", TIMEOUT_RANGE)?;
+        Ok(PendingAcquire::new(self.lock.clone(), self.language, AcquireMode::Wait(limit)))
     }
 
-    /// Prepares a single request, which never joins the queue.
-    pub fn try_acquire(&self) -> Arc<Attempt> {
-        Attempt::new(self.lock.clone(), self.language, Wait::Once)
+    /// Prepares a single attempt, which never joins the queue.
+    pub fn try_acquire(&self) -> Arc<PendingAcquire> {
+        PendingAcquire::new(self.lock.clone(), self.language, AcquireMode::Once)
     }
 }

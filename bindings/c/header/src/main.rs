@@ -17,7 +17,7 @@ const SOURCES: &[&str] = &[
     "operation",
     "lease",
     "info",
-    "report",
+    "json",
     "log",
 ];
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_header_is_what_the_sources_say() {
+    fn the_committed_header_is_up_to_date() {
         let committed = fs::read_to_string(path()).unwrap();
         let differs = header().unwrap() != committed;
         assert!(!differs, "include/fencelock.h is out of date: run `make c-header`");

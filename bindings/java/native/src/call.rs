@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use fencelock::{Error, ErrorKind, Result};
-use fencelock_shared::handles::{self, Handled};
+use fencelock_shared::handles::{self, HandleTarget};
 use fencelock_shared::model::ToModel;
-use fencelock_shared::operation::{self, Work};
-use fencelock_shared::{Cancel, Runtime, Value, panic};
+use fencelock_shared::operation::{self, BoxedOperation};
+use fencelock_shared::{CancelToken, Output, Runtime, panic};
 use futures_util::future::{Either, select};
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray};
@@ -36,20 +36,20 @@ pub(crate) struct Reply {
     pub(crate) details: Option<Vec<u8>>,
 }
 
-impl From<Result<Value>> for Reply {
-    fn from(outcome: Result<Value>) -> Self {
+impl From<Result<Output>> for Reply {
+    fn from(outcome: Result<Output>) -> Self {
         outcome.and_then(Reply::of).unwrap_or_else(Reply::failed)
     }
 }
 
 impl Reply {
-    fn of(value: Value) -> Result<Reply> {
+    fn of(value: Output) -> Result<Reply> {
         let (number, details) = match value {
-            Value::Nothing => (0, None),
-            Value::Flag(flag) => (flag.into(), None),
-            Value::Client(client) => (handle(client)?, None),
-            Value::Lease(lease) => (handle(Arc::new(lease))?, None),
-            Value::Json(json) => (0, Some(json.into_bytes())),
+            Output::Unit => (0, None),
+            Output::Bool(flag) => (flag.into(), None),
+            Output::Client(client) => (handle(client)?, None),
+            Output::Lease(lease) => (handle(Arc::new(lease))?, None),
+            Output::Json(json) => (0, Some(json.into_bytes())),
         };
         Ok(Reply { status: SUCCEEDED, number, details })
     }
@@ -60,16 +60,16 @@ impl Reply {
 }
 
 /// Returns the handle by which Java refers to a value.
-pub(crate) fn handle<T: Handled>(value: Arc<T>) -> Result<jlong> {
+pub(crate) fn handle<T: HandleTarget>(value: Arc<T>) -> Result<jlong> {
     Ok(handles::add(value)? as jlong)
 }
 
 /// Returns the value of a handle.
-pub(crate) fn get<T: Handled>(handle: jlong) -> Result<Arc<T>> {
+pub(crate) fn get<T: HandleTarget>(handle: jlong) -> Result<Arc<T>> {
     handles::get(handle as u64)
 }
 
-static PENDING_CALLS: Mutex<BTreeMap<jlong, Cancel>> = Mutex::new(BTreeMap::new());
+static PENDING_CALLS: Mutex<BTreeMap<jlong, CancelToken>> = Mutex::new(BTreeMap::new());
 
 /// Begins an operation. When the future that `work` gets completes, the operation must end soon by
 /// itself. `out` has the nanoseconds for which the calling thread may block.
@@ -82,16 +82,16 @@ pub(crate) fn begin<'l, F, W, T>(
 where
     F: FnOnce(&mut Env<'l>, Cancelled) -> Result<W>,
     W: Future<Output = Result<T>> + Send + 'static,
-    T: Into<Value>,
+    T: Into<Output>,
 {
     env.with_env(|env| {
         let mut max_wait = [0];
         out.get_region(env, 0, &mut max_wait)?;
         let max_wait = Duration::from_nanos(max_wait[0].try_into().unwrap_or(0));
-        let cancel = Cancel::default();
+        let cancel = CancelToken::default();
         let cancelled = Box::pin(cancel.cancelled());
         let reply = match panic::catch(|| work(env, cancelled)) {
-            Ok(work) => start(call_id, cancel, max_wait, operation::work(work)),
+            Ok(work) => start(call_id, cancel, max_wait, operation::boxed(work)),
             Err(error) => Some(Reply::failed(error)),
         };
         write_reply(env, out, reply)
@@ -144,7 +144,12 @@ pub(crate) async fn cancellable<T>(
     }
 }
 
-fn start(call_id: jlong, cancel: Cancel, max_wait: Duration, mut work: Work) -> Option<Reply> {
+fn start(
+    call_id: jlong,
+    cancel: CancelToken,
+    max_wait: Duration,
+    mut work: BoxedOperation,
+) -> Option<Reply> {
     let runtime = match Runtime::current() {
         Ok(runtime) => runtime,
         Err(closed) => return Some(Reply::failed(closed)),
@@ -155,14 +160,14 @@ fn start(call_id: jlong, cancel: Cancel, max_wait: Duration, mut work: Work) -> 
         return Some(outcome.into());
     }
     with_pending_calls(|calls| calls.insert(call_id, cancel));
-    let ended = move |outcome: Result<Value>| {
+    let ended = move |outcome: Result<Output>| {
         with_pending_calls(|calls| calls.remove(&call_id));
         completions::push(call_id, outcome.into());
     };
     operation::start(work, ended).err().map(Reply::failed)
 }
 
-fn with_pending_calls<T>(change: impl FnOnce(&mut BTreeMap<jlong, Cancel>) -> T) -> T {
+fn with_pending_calls<T>(change: impl FnOnce(&mut BTreeMap<jlong, CancelToken>) -> T) -> T {
     change(&mut PENDING_CALLS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 

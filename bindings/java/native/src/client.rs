@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencelock::{ClientOptions, LockOptions};
-use fencelock_shared::duration::{CLIENT_TIMEOUT, MIN_HOLD, TTL, WAIT};
+use fencelock_shared::duration::{CLIENT_TIMEOUT_RANGE, MIN_HOLD_RANGE, TIMEOUT_RANGE, TTL_RANGE};
 use fencelock_shared::model::ToModel;
 use fencelock_shared::{OpenClient, operation};
 use jni::EnvUnowned;
@@ -27,7 +27,8 @@ extern "system" fn Java_dev_fencelock_Native_connect<'l>(
     begin(&mut env, &out, call_id, |env, cancelled| {
         let url = bytes::maybe_text(env, &url)?;
         let mut options = ClientOptions::new().language("java");
-        let names = [("connect_timeout", CLIENT_TIMEOUT), ("request_timeout", CLIENT_TIMEOUT)];
+        let names =
+            [("connect_timeout", CLIENT_TIMEOUT_RANGE), ("request_timeout", CLIENT_TIMEOUT_RANGE)];
         let [connect, request] = bytes::times(env, &times, names)?;
         if let Some(limit) = connect {
             options = options.connect_timeout(limit);
@@ -59,10 +60,10 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
     run_sync(&mut env, &out, |env| {
         let names = bytes::texts(env, &names)?;
         let allowed = [
-            ("timeout", WAIT),
-            ("ttl", TTL),
+            ("timeout", TIMEOUT_RANGE),
+            ("ttl", TTL_RANGE),
             ("max_hold", "a time longer than ttl, or none"),
-            ("min_hold", MIN_HOLD),
+            ("min_hold", MIN_HOLD_RANGE),
         ];
         let [timeout, ttl, max_hold, min_hold] = bytes::times(env, &times, allowed)?;
         let mut options =

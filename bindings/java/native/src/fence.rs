@@ -1,7 +1,7 @@
 //! Provides the SQL of `fencelock::fence` for transactions in Java.
 
 use fencelock::fence::{CONSTRAINT_NAME, Dialect};
-use fencelock_shared::duration::WAIT;
+use fencelock_shared::duration::TIMEOUT_RANGE;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray};
@@ -43,6 +43,6 @@ extern "system" fn Java_dev_fencelock_Native_fenceSql<'l>(
 ) -> JByteArray<'l> {
     run_sync_text(&mut env, &out, |env| {
         let database = bytes::text(env, &database, "database")?.parse::<Dialect>()?;
-        Ok(database.fence_sql(bytes::time(seconds, nanos, "timeout", WAIT)?))
+        Ok(database.fence_sql(bytes::time(seconds, nanos, "timeout", TIMEOUT_RANGE)?))
     })
 }

@@ -1,8 +1,8 @@
 //! The native methods of `NativeLease`.
 
 use fencelock::{Error, ErrorKind};
-use fencelock_shared::handles::{self, Handled};
-use fencelock_shared::operation::{Lease, lost_within};
+use fencelock_shared::handles::{self, HandleTarget};
+use fencelock_shared::operation::{Lease, wait_for_loss};
 use fencelock_shared::panic;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
@@ -151,7 +151,7 @@ extern "system" fn Java_dev_fencelock_Native_watch<'l>(
     begin(&mut env, &out, call_id, |_, cancelled| {
         let watch = get::<Lease>(handle)?.watch();
         Ok(cancellable(cancelled, async move {
-            if lost_within(watch, None).await? {
+            if wait_for_loss(watch, None).await? {
                 return Ok(());
             }
             Err(Error::new(ErrorKind::Cancelled, "the lease was released, not lost"))
@@ -171,6 +171,6 @@ extern "system" fn Java_dev_fencelock_Native_freeLease(
 }
 
 /// Frees a handle. Dropping the value may panic, and no caller waits for the error.
-pub(crate) fn free<T: Handled>(handle: jlong) {
+pub(crate) fn free<T: HandleTarget>(handle: jlong) {
     let _ = panic::catch(|| handles::take::<T>(handle as u64).map(drop));
 }

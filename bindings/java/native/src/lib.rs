@@ -66,7 +66,7 @@ extern "system" fn Java_dev_fencelock_Native_openHandles(
     _: EnvUnowned<'_>,
     _: JClass<'_>,
 ) -> jlong {
-    fencelock_shared::handles::open() as jlong
+    fencelock_shared::handles::open_count() as jlong
 }
 
 /// Panics, at once or later, so that a test can check that Java gets an error.

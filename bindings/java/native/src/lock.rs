@@ -1,7 +1,7 @@
 //! The native methods of `NamedLock`.
 
 use fencelock::{Caller, Result};
-use fencelock_shared::duration::WAIT;
+use fencelock_shared::duration::TIMEOUT_RANGE;
 use fencelock_shared::operation::{self, Lock};
 use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::{jint, jlong};
@@ -20,7 +20,7 @@ extern "system" fn Java_dev_fencelock_Native_checkTimeout<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync(&mut env, &out, |_| {
-        fencelock::check_timeout(bytes::time(seconds, nanos, "timeout", WAIT)?)?;
+        fencelock::check_timeout(bytes::time(seconds, nanos, "timeout", TIMEOUT_RANGE)?)?;
         Ok(0)
     })
 }
@@ -40,7 +40,7 @@ extern "system" fn Java_dev_fencelock_Native_acquire<'l>(
     begin(&mut env, &out, call_id, |env, cancelled| {
         let caller = caller(env, thread, &trace)?;
         let lock = get::<Lock>(handle)?;
-        let timeout = bytes::time(seconds, nanos, "timeout", WAIT)?;
+        let timeout = bytes::time(seconds, nanos, "timeout", TIMEOUT_RANGE)?;
         fencelock::check_timeout(timeout)?;
         Ok(lock.acquire(caller, timeout.into(), cancelled))
     })

@@ -123,7 +123,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * first, because a body of [Lock.withLock] continues *without* the lock. You can call this
      * again. A cancelled coroutine also completes the shutdown.
      */
-    public suspend fun shutdown(): Unit = withContext(NonCancellable) { translateErrors { client.end() } }
+    public suspend fun shutdown(): Unit = withContext(NonCancellable) { translateErrors { client.shutdown() } }
 
     /**
      * Does the same as [shutdown], but blocks the thread. This is for `use`, and for code outside
@@ -210,7 +210,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             return translateErrors {
                 dev.fencelock.kotlin.ffi.connect(checkedUrl, options, Language.KOTLIN).use {
                     it.connected()
-                    Fencelock(checkNotNull(it.claim()))
+                    Fencelock(checkNotNull(it.takeClient()))
                 }
             }
         }

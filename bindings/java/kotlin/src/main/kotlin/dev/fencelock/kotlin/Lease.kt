@@ -96,7 +96,7 @@ public class Lease internal constructor(
      *   background until the deadline
      */
     public suspend fun release() {
-        lease.letGo()
+        lease.releaseOnDrop()
         withContext(NonCancellable) { translateErrors { lease.release() } }
     }
 

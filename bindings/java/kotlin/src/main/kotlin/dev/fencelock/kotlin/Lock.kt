@@ -1,6 +1,6 @@
 package dev.fencelock.kotlin
 
-import dev.fencelock.kotlin.ffi.Attempt
+import dev.fencelock.kotlin.ffi.PendingAcquire
 import kotlin.time.Duration
 import dev.fencelock.kotlin.ffi.Lock as FfiLock
 
@@ -40,11 +40,11 @@ public class Lock internal constructor(
     public suspend fun tryAcquire(): Lease? = claim(lock.tryAcquire())
 
     // `use` always frees the attempt, which releases a lease that was granted but not claimed.
-    private suspend fun claim(attempt: Attempt): Lease? = attempt.use {
+    private suspend fun claim(attempt: PendingAcquire): Lease? = attempt.use {
         try {
-            translateErrors { if (it.granted()) Lease(client, name, checkNotNull(it.claim())) else null }
+            translateErrors { if (it.granted()) Lease(client, name, checkNotNull(it.takeLease())) else null }
         } catch (error: LockTimeoutException) {
-            val blocked = it.blocked()
+            val blocked = it.timeoutInfo()
             val holder = blocked?.holder?.let(LockInfo.Holder::of)
             throw LockTimeoutException(error.message.orEmpty(), holder, blocked?.ahead?.toInt())
         }

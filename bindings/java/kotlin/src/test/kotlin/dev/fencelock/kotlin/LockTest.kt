@@ -215,7 +215,7 @@ class LockTest {
             val cancelled = raw.acquire(null)
             assertTrue(cancelled.granted())
             cancelled.cancel()
-            assertNull(cancelled.claim())
+            assertNull(cancelled.takeLease())
             awaitFree(client, "a")
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use fencelock::Caller;
 use fencelock_shared::model::{ErrorInfo, HolderInfo, ToModel};
-use fencelock_shared::{Cancel, OpenClient, operation};
+use fencelock_shared::{CancelToken, OpenClient, operation};
 
 use crate::call::run;
 use crate::client::Client;
@@ -19,11 +19,11 @@ use crate::host::Language;
 use crate::lease::Lease;
 
 /// Holds one result until the host takes it.
-struct Place<T>(Mutex<Option<T>>);
+struct ResultSlot<T>(Mutex<Option<T>>);
 
-impl<T> Place<T> {
+impl<T> ResultSlot<T> {
     fn empty() -> Self {
-        Place(Mutex::new(None))
+        ResultSlot(Mutex::new(None))
     }
 
     fn put(&self, value: Option<T>) {
@@ -35,57 +35,58 @@ impl<T> Place<T> {
     }
 }
 
-/// One attempt to acquire a lock. Dropping the attempt ends its wait, and releases a lease that was
-/// not claimed.
+/// An acquire in progress. Dropping it cancels the wait, and releases a lease that the host hasn't
+/// taken.
 #[derive(uniffi::Object)]
-pub struct Attempt {
+pub struct PendingAcquire {
     lock: operation::Lock,
     language: Language,
-    wait: Wait,
-    cancel: Cancel,
-    lease: Place<operation::Lease>,
-    blocked: Place<Blocked>,
+    mode: AcquireMode,
+    cancel: CancelToken,
+    lease: ResultSlot<operation::Lease>,
+    timeout_info: ResultSlot<TimeoutInfo>,
 }
 
 /// The state of the lock when a wait timed out.
 #[derive(Debug, uniffi::Record)]
-pub struct Blocked {
+pub struct TimeoutInfo {
     /// The holder of the lock.
     pub holder: Option<HolderInfo>,
     /// The number of waiters ahead of this one.
     pub ahead: Option<u32>,
 }
 
-/// The kind of an attempt: a single request, or a wait with an optional time limit.
-pub(crate) enum Wait {
+/// A single attempt, or a wait with an optional timeout.
+pub(crate) enum AcquireMode {
     Once,
-    Within(Option<Duration>),
+    Wait(Option<Duration>),
 }
 
-impl Attempt {
-    pub(crate) fn new(lock: operation::Lock, language: Language, wait: Wait) -> Arc<Self> {
-        let (cancel, lease, blocked) = (Cancel::default(), Place::empty(), Place::empty());
-        Arc::new(Attempt { lock, language, wait, cancel, lease, blocked })
+impl PendingAcquire {
+    pub(crate) fn new(lock: operation::Lock, language: Language, mode: AcquireMode) -> Arc<Self> {
+        let (cancel, lease, timeout_info) =
+            (CancelToken::default(), ResultSlot::empty(), ResultSlot::empty());
+        Arc::new(PendingAcquire { lock, language, mode, cancel, lease, timeout_info })
     }
 }
 
 #[uniffi::export]
-impl Attempt {
-    /// Waits until there is a lease to claim. Returns false if this is a single request and the
+impl PendingAcquire {
+    /// Waits until there is a lease to take. Returns false if this is a single attempt and the
     /// lock is taken.
     pub async fn granted(&self) -> Result<bool, FencelockError> {
         // The host has no numeric ids for its coroutines.
         let caller = Caller::default();
-        let lease = match self.wait {
-            Wait::Once => run(self.lock.try_acquire(caller)).await?,
-            Wait::Within(limit) => {
-                let waiting =
+        let lease = match self.mode {
+            AcquireMode::Once => run(self.lock.try_acquire(caller)).await?,
+            AcquireMode::Wait(limit) => {
+                let outcome =
                     run(self.lock.acquire(caller, limit.into(), self.cancel.cancelled())).await;
-                if let Err(FencelockError::Timeout(error)) = &waiting {
+                if let Err(FencelockError::Timeout(error)) = &outcome {
                     let ErrorInfo { holder, ahead, .. } = error.to_model();
-                    self.blocked.put(Some(Blocked { holder, ahead }));
+                    self.timeout_info.put(Some(TimeoutInfo { holder, ahead }));
                 }
-                Some(waiting?)
+                Some(outcome?)
             }
         };
         let granted = lease.is_some();
@@ -94,44 +95,45 @@ impl Attempt {
     }
 
     /// Returns the lease. Later calls return `None`.
-    pub fn claim(&self) -> Option<Arc<Lease>> {
+    pub fn take_lease(&self) -> Option<Arc<Lease>> {
         self.lease.take().map(|lease| Arc::new(Lease::new(lease, self.language)))
     }
 
-    /// Returns the holder and the place in the queue after a timeout. Later calls return `None`.
-    pub fn blocked(&self) -> Option<Blocked> {
-        self.blocked.take()
+    /// Returns the holder and the queue position after a timeout. Later calls return `None`.
+    pub fn timeout_info(&self) -> Option<TimeoutInfo> {
+        self.timeout_info.take()
     }
 
-    /// Ends the wait, which then fails with `Cancelled`. A lease that was not claimed is released.
+    /// Makes the wait fail with `Cancelled`, and releases a lease that the host hasn't taken.
     pub fn cancel(&self) {
         self.cancel.cancel();
         drop(self.lease.take());
     }
 }
 
-/// One attempt to connect. Dropping the attempt ends it, and closes a client that was not claimed.
+/// A connect in progress. Dropping it cancels the connect, and closes a client that the host hasn't
+/// taken.
 #[derive(uniffi::Object)]
-pub struct Connecting {
+pub struct PendingConnect {
     url: Option<String>,
     options: fencelock::ClientOptions,
     language: Language,
-    client: Place<Arc<OpenClient>>,
+    client: ResultSlot<Arc<OpenClient>>,
 }
 
-impl Connecting {
+impl PendingConnect {
     pub(crate) fn new(
         url: Option<String>,
         options: fencelock::ClientOptions,
         language: Language,
     ) -> Arc<Self> {
-        Arc::new(Connecting { url, options, language, client: Place::empty() })
+        Arc::new(PendingConnect { url, options, language, client: ResultSlot::empty() })
     }
 }
 
 #[uniffi::export]
-impl Connecting {
-    /// Waits until there is a client to claim.
+impl PendingConnect {
+    /// Waits until there is a client to take.
     pub async fn connected(&self) -> Result<(), FencelockError> {
         let connecting = OpenClient::connect(self.url.clone(), self.options.clone());
         let client = run(connecting).await?;
@@ -140,7 +142,7 @@ impl Connecting {
     }
 
     /// Returns the client. Later calls return `None`.
-    pub fn claim(&self) -> Option<Arc<Client>> {
+    pub fn take_client(&self) -> Option<Arc<Client>> {
         let language = self.language;
         self.client.take().map(|client| Arc::new(Client { client, language }))
     }

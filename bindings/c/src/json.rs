@@ -1,16 +1,16 @@
-//! Reports about a client, as JSON.
+//! Statistics and guarantees, as JSON.
 
 use std::ffi::{CString, c_char};
 use std::ptr;
 
-use fencelock_shared::handles::Handled;
+use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::model::ToModel;
 use fencelock_shared::operation::wait;
 
-use crate::call::{call, free, value};
+use crate::call::{call, free, value_or};
 use crate::client::fencelock_client;
 use crate::errors::{fencelock_code, fencelock_error};
-use crate::place::{self, Opaque, Place};
+use crate::pointer::{self, Opaque, OutPtr};
 use crate::text;
 
 /// A JSON text. Freed by the caller with fencelock_json_free().
@@ -19,16 +19,16 @@ pub struct fencelock_json {
 }
 
 impl Opaque for fencelock_json {
-    type Value = Text;
+    type Value = JsonText;
 }
 
-pub(crate) struct Text(CString);
+pub(crate) struct JsonText(CString);
 
-impl Handled for Text {
-    const WHAT: &'static str = "json";
+impl HandleTarget for JsonText {
+    const TYPE_NAME: &'static str = "json";
 }
 
-/// Returns the numbers of a client in this process since it connected: an array with an object for
+/// Returns the statistics of a client in this process since it connected: an array with an object for
 /// each group of locks. No I/O.
 ///
 /// An object has group, waiting, held, expired, revoked, renewal_failures, use_time, and wait_time
@@ -45,12 +45,12 @@ pub unsafe extern "C" fn fencelock_stats(
     json: *mut *mut fencelock_json,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (json, err) = unsafe { (Place::new(json), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (json, err) = unsafe { (OutPtr::new(json), OutPtr::new(err)) };
     call(err, || {
-        let place = json.required("json", ptr::null_mut())?;
-        let client = place::get(client.cast_const())?;
-        place.give(Text(text::owned(&client.stats().to_json())))
+        let out = json.required("json", ptr::null_mut())?;
+        let client = pointer::get(client.cast_const())?;
+        out.write_object(JsonText(text::to_c_string(&client.stats().to_json())))
     })
 }
 
@@ -69,12 +69,12 @@ pub unsafe extern "C" fn fencelock_guarantees(
     json: *mut *mut fencelock_json,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on places for results.
-    let (json, err) = unsafe { (Place::new(json), Place::new(err)) };
+    // SAFETY: see the header's preamble on output parameters.
+    let (json, err) = unsafe { (OutPtr::new(json), OutPtr::new(err)) };
     call(err, || {
-        let place = json.required("json", ptr::null_mut())?;
-        let client = place::get(client.cast_const())?;
-        place.give(Text(text::owned(&wait(client.guarantees())?.to_json())))
+        let out = json.required("json", ptr::null_mut())?;
+        let client = pointer::get(client.cast_const())?;
+        out.write_object(JsonText(text::to_c_string(&wait(client.guarantees())?.to_json())))
     })
 }
 
@@ -83,7 +83,7 @@ pub unsafe extern "C" fn fencelock_guarantees(
 /// @return UTF-8, valid until the JSON is freed; "" for NULL or a freed JSON.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_json_text(json: *const fencelock_json) -> *const c_char {
-    value(c"".as_ptr(), || Ok(place::get(json)?.0.as_ptr()))
+    value_or(c"".as_ptr(), || Ok(pointer::get(json)?.0.as_ptr()))
 }
 
 /// Frees a JSON text. NULL and a freed text have no effect.
