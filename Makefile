@@ -66,7 +66,7 @@ RUST_SLOW := $(call tier,$(addprefix --skip ,_slow g9_ signals:: terminal::))
 # The crates that `make test-core` tests. Each binding has its own step, with the tools of its
 # language.
 RUST_TESTED := $(call tier,-p fencelock -p fencelock-shared -p fencelock-metrics -p fencelock-testkit,--workspace \
-	$(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen chaos))
+	$(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen))
 
 # No target with a plain name makes a file of that name.
 .PHONY: $(shell sed -n 's/^\([a-z][a-z-]*\):.*/\1/p' Makefile)
@@ -309,7 +309,7 @@ lint-python: .venv/.ready
 		tests/scripts/publish.py tests/scripts/build_site.py
 	$(VENV)/mypy --strict tests/chaos/mutate.py
 	tests/chaos/mutate.py --check applies
-	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/bench/peers.py
+	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/bench/driver.py
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/languages
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/transactions
 	MYPYPATH=bindings/python/python $(VENV)/mypy --strict tests/e2e/docs
@@ -346,7 +346,7 @@ site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with sea
 	cd target/tools && tar -xzf "$$(npm pack --silent mermaid@13.0.0)" package/dist/mermaid.min.js
 	$(VENV)/python tests/scripts/build_site.py
 
-bench: tools-bench ## measure against targets and peers, as ratios in one run; see target/bench/report.md
+bench: tools-bench ## measure the speeds that the pages publish, as ratios in one run
 	tests/bench/run.sh
 	$(TESTKIT) run redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py
 

@@ -1,53 +1,42 @@
 #!/usr/bin/env bash
-# Measures speed against the targets. Every figure is a ratio to a bare request or to a peer,
-# measured in the same run. Writes target/bench/report.md and its charts. The section `languages`
-# also rewrites the table of speed in core/docs/results.md.
+# Measures the speeds that the pages publish, and writes them below target/bench. Without arguments,
+# it also rewrites the tables of speed and their picture in core/docs.
 #
-# usage: tests/bench/run.sh [--quick] [SECTION...]     (all of them without a name; --help lists them)
-#
-# The Python rows use the interpreter FENCELOCK_BENCH_PYTHON. By default, they use .venv with the
-# wheel that users get, which is built first. The Curator rows use the class path
-# FENCELOCK_BENCH_CURATOR, by default the jars that Maven finds. The rows of all languages need npm,
-# Maven, a JDK and hiredis.
+# usage: tests/bench/run.sh [--quick] [SECTION...]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-arguments=("$@")
+out=target/bench
+publish=$(($# == 0))
+quick=
+if [[ ${1:-} == --quick ]]; then quick=$1 && shift; fi
+sections=$*
 
-# Succeeds if the caller asked for one of these sections, or for all.
-wanted() {
-	local word all=yes
-	for word in "${arguments[@]}"; do
-		if [[ $word != -* ]]; then
-			all=
-			if [[ " $* " == *" $word "* ]]; then return 0; fi
-		fi
-	done
-	[[ $all ]]
-}
-
-if [[ -z ${FENCELOCK_BENCH_PYTHON:-} ]]; then
-	if wanted redis python python-handover languages zookeeper zookeeper-peers; then
-		make python
-	fi
-	export FENCELOCK_BENCH_PYTHON=$PWD/.venv/bin/python
-fi
-if [[ -z ${FENCELOCK_BENCH_CURATOR:-} ]] && wanted zookeeper zookeeper-peers; then
-	make fleets
-	FENCELOCK_BENCH_CURATOR=$(<target/interop/classpath)
-	export FENCELOCK_BENCH_CURATOR
-fi
-if wanted redis languages zookeeper zookeeper-languages; then
-	make node java c
-	mvn -B -ntp -q -f tests/bench/java package -DskipTests
-	FENCELOCK_BENCH_JAVA=$PWD/tests/bench/java/target/peers.jar:$PWD/tests/bench/java/target/libraries/*
-	FENCELOCK_BENCH_C=$PWD/target/bench/peers-c
-	tests/bench/c/build.sh target/install "$FENCELOCK_BENCH_C"
-	export FENCELOCK_BENCH_JAVA FENCELOCK_BENCH_C
-fi
+# The drivers use the optimised builds that users get.
+make testkit python node java c
+mvn -B -ntp -q -f tests/bench/java compile dependency:copy-dependencies
+export FENCELOCK_BENCH_PYTHON=$PWD/.venv/bin/python FENCELOCK_BENCH_C=$PWD/$out/driver-c
+mkdir -p $out
+read -ra flags <<<"$(PKG_CONFIG_PATH=target/install/lib/pkgconfig pkg-config --cflags --libs fencelock hiredis)"
+cc -std=c11 -D_GNU_SOURCE -O2 -Wall -Wextra -Wpedantic -Werror tests/bench/c/*.c "${flags[@]}" \
+	"-Wl,-rpath,$PWD/target/install/lib" -o "$FENCELOCK_BENCH_C"
 # With fencelock-shared, core has the features that it has in the bindings, and isn't built again.
 cargo build --quiet --release ${CI:+--locked} -p fencelock-bench -p fencelock-shared
-target/release/fencelock-bench --out target/bench "$@"
-if wanted languages; then
-	tests/scripts/publish.py speed <target/bench/peers.md
-	cp target/bench/languages-spread.svg core/docs/speed.svg
+
+# Each section only starts the servers that it needs, because even an idle ensemble uses the processor.
+measure() { # SECTION SERVERS
+	[[ -z $sections || " $sections " == *" $1 "* ]] || return 0
+	FENCELOCK_TEST_TIER=all target/debug/testkit run "$2" target/release/fencelock-bench measure "$1" $out $quick
+}
+measure python-handover redis
+measure languages redis
+measure zookeeper-peers zookeeper
+measure zookeeper-languages zookeeper
+measure backends redis,mongodb,zookeeper
+
+if ((publish)); then
+	printf '| fencelock | The other lock | Ratio | Median times |\n|---|---|--:|---|\n' |
+		cat - $out/{python-handover,languages,zookeeper-peers,zookeeper-languages}.md |
+		tests/scripts/publish.py speed
+	tests/scripts/publish.py "backend speed" <$out/backends.md
+	cp $out/speed.svg core/docs/
 fi

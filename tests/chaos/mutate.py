@@ -109,9 +109,15 @@ def copy_work_tree() -> None:
         if not copy.exists() or copy.read_bytes() != source.read_bytes():
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(source, copy)
-    for path in list(COPY.rglob("*")):
-        if path.is_file() and str(path.relative_to(COPY)) not in names:
+    # Unlike a recursive glob, this walk never follows the link below.
+    for path in [Path(folder, name) for folder, _, files in os.walk(COPY) for name in files]:
+        if str(path.relative_to(COPY)) not in names:
             path.unlink()
+    # Tests that start their own servers find the programs there.
+    tools = COPY / "target" / "tools"
+    if not tools.is_symlink():
+        tools.parent.mkdir(exist_ok=True)
+        tools.symlink_to(ROOT / "target" / "tools")
 
 
 @contextmanager

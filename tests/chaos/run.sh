@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Runs faults at random moments against real servers, and fails on any broken promise. A run of all
-# scenarios also rewrites the first table of core/docs/results.md.
+# Injects faults at random moments, and fails on any violation of a guarantee. Without arguments, it
+# runs all scenarios, and rewrites the first table of core/docs/results.md.
 #
-# usage: tests/chaos/run.sh [SCENARIO [OPTION...]]     (all of them without arguments; --help lists them)
+# usage: tests/chaos/run.sh [SCENARIO [OPTION...]]     (--help lists the scenarios)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-target/debug/testkit run all \
-	cargo run --quiet ${CI:+--locked} -p fencelock-chaos -- "${@:-all}"
-if (($# == 0)); then tests/scripts/publish.py faults <target/chaos/table.md; fi
+tests/scripts/tools.sh rust redis mongodb zookeeper
+chaos=(cargo run --quiet ${CI:+--locked} -p fencelock-chaos --)
+if (($# > 0)); then exec "${chaos[@]}" "$@"; fi
+"${chaos[@]}" all target/chaos.md
+tests/scripts/publish.py faults <target/chaos.md

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replaces a section of results.md and the README, and notes date, machine and commit.
+"""Replaces a section of the pages, and notes date, machine and commit.
 
 usage: tests/scripts/publish.py SECTION <TABLE     (the section stands between two comments with its name)
 """
@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "core" / "docs" / "results.md", ROOT / "README.md"]
+PAGES = [ROOT / "README.md", *(ROOT / "core" / "docs").rglob("*.md")]
 
 
 def main(section: str) -> None:

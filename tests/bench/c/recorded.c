@@ -5,7 +5,7 @@
 #include <string.h>
 #include <strings.h>
 
-static _Noreturn void give_up(const char *what, const char *why) {
+_Noreturn void fail(const char *what, const char *why) {
     fprintf(stderr, "%s: %s\n", what, why);
     exit(1);
 }
@@ -13,16 +13,16 @@ static _Noreturn void give_up(const char *what, const char *why) {
 redisContext *connect_to(const char *host, int port) {
     redisContext *redis = redisConnect(host, port);
     if (redis == NULL || redis->err != 0)
-        give_up("Redis", redis != NULL ? redis->errstr : "no memory");
+        fail("Redis", redis != NULL ? redis->errstr : "no memory");
     return redis;
 }
 
 redisReply *checked(redisContext *redis, void *reply) {
     redisReply *checked = reply;
     if (checked == NULL)
-        give_up("Redis", redis->errstr);
+        fail("Redis", redis->errstr);
     if (checked->type == REDIS_REPLY_ERROR)
-        give_up("Redis", checked->str);
+        fail("Redis", checked->str);
     return checked;
 }
 
@@ -30,10 +30,10 @@ static int hex(char digit) {
     return digit <= '9' ? digit - '0' : (digit | 32) - 'a' + 10;
 }
 
-/* Returns a quoted word from a line of MONITOR, without its escapes. `end` points behind its last
+/* Returns a quoted word from a line of MONITOR, without its escapes. `end` points after its closing
  * quote. */
 static char *unquoted(const char *from, const char **end) {
-    static const char ESCAPED[] = "n\nr\rt\ta\ab\b";
+    static const char ESCAPES[] = "n\nr\rt\ta\ab\b";
     char *word = malloc(strlen(from) + 1), *to = word;
     for (from++; *from != '"' && *from != '\0'; from++) {
         if (*from != '\\') {
@@ -42,8 +42,8 @@ static char *unquoted(const char *from, const char **end) {
             *to++ = (char)(hex(from[1]) << 4 | hex(from[2]));
             from += 2;
         } else {
-            const char *known = *from == '\0' ? NULL : strchr(ESCAPED, *from);
-            *to++ = known != NULL ? known[1] : *from;
+            const char *escape = *from == '\0' ? NULL : strchr(ESCAPES, *from);
+            *to++ = escape != NULL ? escape[1] : *from;
         }
     }
     *to = '\0';
@@ -52,7 +52,7 @@ static char *unquoted(const char *from, const char **end) {
 }
 
 /* Splits a line like `1700000000.123456 [0 127.0.0.1:4711] "EVALSHA" "..."` into words. Commands
- * inside a script have `lua` in place of the address. They are no calls of a client. */
+ * inside a script have `lua` instead of the address. This skips them. */
 static bool parse(const char *line, struct call *call) {
     memset(call, 0, sizeof *call);
     if (strstr(line, " lua] ") != NULL)
@@ -63,8 +63,8 @@ static bool parse(const char *line, struct call *call) {
             free(word);
             return false;
         }
-        if (call->count == MOST_WORDS)
-            give_up("MONITOR", line);
+        if (call->count == MAX_WORDS)
+            fail("MONITOR", line);
         call->words[call->count++] = word;
     }
     return call->count > 0;
@@ -72,7 +72,7 @@ static bool parse(const char *line, struct call *call) {
 
 void record(struct recorded *recorded, const char *host, int port, void (*cycle)(void *), void *data) {
     redisContext *monitor = connect_to(host, port), *marker = connect_to(host, port);
-    struct call *calls[] = {&recorded->contend, &recorded->release};
+    struct call *calls[] = {&recorded->acquire, &recorded->release};
     size_t found = 0;
     /* The first cycle loads the scripts. */
     cycle(data);
@@ -83,34 +83,34 @@ void record(struct recorded *recorded, const char *host, int port, void (*cycle)
         void *line;
         struct call call;
         if (redisGetReply(monitor, &line) != REDIS_OK)
-            give_up("MONITOR", monitor->errstr);
+            fail("MONITOR", monitor->errstr);
         const char *text = checked(monitor, line)->str;
         over = strstr(text, "\"the-cycle-is-over\"") != NULL;
         if (parse(text, &call)) {
             if (found == 2)
-                give_up("more than two calls in one cycle", text);
+                fail("more than two calls in one cycle", text);
             *calls[found++] = call;
         }
         freeReplyObject(line);
     }
     if (found != 2 || recorded->release.count != RELEASE_WORDS)
-        give_up("MONITOR", "a cycle is not the two calls that this program knows");
+        fail("MONITOR", "expected one acquire call and one release call");
     redisFree(monitor), redisFree(marker);
 }
 
-static redisReply *sent(redisContext *redis, const struct call *call) {
+static redisReply *send_call(redisContext *redis, const struct call *call) {
     return checked(redis, redisCommandArgv(redis, call->count, (const char **)call->words, NULL));
 }
 
 void replay(redisContext *redis, const struct recorded *recorded) {
-    redisReply *token = sent(redis, &recorded->contend);
+    redisReply *token = send_call(redis, &recorded->acquire);
     if (token->type != REDIS_REPLY_STRING)
-        give_up("the contend script", "not granted");
+        fail("the acquire script", "not granted");
     struct call release = recorded->release;
-    release.words[TOKEN_AT] = token->str;
-    redisReply *reply = sent(redis, &release);
+    release.words[TOKEN_INDEX] = token->str;
+    redisReply *reply = send_call(redis, &release);
     freeReplyObject(token);
     if (reply->type != REDIS_REPLY_STRING || strcmp(reply->str, "released") != 0)
-        give_up("the release script", "not released");
+        fail("the release script", "not released");
     freeReplyObject(reply);
 }

@@ -7,25 +7,30 @@
 
 /* The words of a release: EVALSHA, hash, number of keys, four keys, owner value, channel prefix,
  * token, tombstone. */
-enum { TOKEN_AT = 9, RELEASE_WORDS = 11, MOST_WORDS = 13 };
+enum { TOKEN_INDEX = 9, RELEASE_WORDS = 11, MAX_WORDS = 13 };
 
 struct call {
     int count;
-    char *words[MOST_WORDS];
+    char *words[MAX_WORDS];
 };
 
 struct recorded {
-    struct call contend, release;
+    struct call acquire, release;
 };
 
 /* Records the two calls of one `cycle` at the server. Afterwards the server knows the scripts. */
 void record(struct recorded *recorded, const char *host, int port, void (*cycle)(void *), void *data);
 
-/* Sends both calls and nothing else. Ends the program unless the lock was granted and released. */
+/* Sends both calls and nothing else. Exits unless the lock was granted and released. */
 void replay(redisContext *redis, const struct recorded *recorded);
 
-/* Opens a connection. Ends the program if that fails, or if a reply is an error. */
+/* Opens a connection, or exits. */
 redisContext *connect_to(const char *host, int port);
+
+/* Returns the reply, or exits if the reply is missing or an error. */
 redisReply *checked(redisContext *redis, void *reply);
+
+/* Prints a message and exits. */
+_Noreturn void fail(const char *what, const char *why);
 
 #endif

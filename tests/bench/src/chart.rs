@@ -1,99 +1,60 @@
-//! Charts of the ratios with their targets, and of the spread of the samples.
+//! Draws the quantiles of measured times as SVG.
 
+use fencelock_chaos::samples::Samples;
 use svg::Document;
 use svg::node::element::{Group, Line, Rectangle, Text};
 
-use crate::report::{Section, number};
-
 const WIDTH: f64 = 1060.0;
-const LEFT: f64 = 440.0;
-const PLOT: f64 = 420.0;
-const RIGHT: f64 = LEFT + PLOT;
-const TOP: f64 = 72.0;
-const ROW: f64 = 32.0;
+const PLOT_LEFT: f64 = 440.0;
+const PLOT_WIDTH: f64 = 420.0;
+const PLOT_RIGHT: f64 = PLOT_LEFT + PLOT_WIDTH;
+const PLOT_TOP: f64 = 72.0;
+const ROW_HEIGHT: f64 = 32.0;
 
-const INK: &str = "#1e293b";
-const FAINT: &str = "#64748b";
-const GRID: &str = "#e2e8f0";
-const NOW: &str = "#2563eb";
-const BEFORE: &str = "#94a3b8";
-const MISSED: &str = "#dc2626";
-const BAND: &str = "#93c5fd";
+const TEXT_COLOUR: &str = "#1e293b";
+const AXIS_COLOUR: &str = "#64748b";
+const GRID_COLOUR: &str = "#e2e8f0";
+const P50_COLOUR: &str = "#2563eb";
+const P99_COLOUR: &str = "#94a3b8";
+const BAND_COLOUR: &str = "#93c5fd";
 
-/// Draws a bar from zero for each row, and its target as an upright line.
-pub(crate) fn ratios(section: &Section) -> String {
-    let values = section
-        .rows
-        .iter()
-        .flat_map(|row| [Some(row.measured), row.before, row.target.limit()].into_iter().flatten());
-    let most = values.fold(0.0, f64::max) * 1.08;
-    let x = |value: f64| LEFT + PLOT * (value / most).clamp(0.0, 1.0);
-    let step = tick_step(most);
-    let count = (most / step) as usize;
-    let ticks: Vec<_> = (0..=count).map(|i| i as f64 * step).map(|t| (x(t), short(t))).collect();
-
-    let mut rows = Group::new();
-    for (i, row) in section.rows.iter().enumerate() {
-        let y = TOP + ROW * i as f64;
-        let colour = if row.met() { NOW } else { MISSED };
-        rows = rows.add(label(&row.what, y));
-        let mut figures = number(row.measured);
-        if let Some(before) = row.before {
-            rows = rows.add(bar(LEFT, y + 5.0, x(before) - LEFT, 5.0, BEFORE));
-            figures = format!("{} → {figures}", number(before));
-        }
-        rows = rows.add(bar(LEFT, y + 11.0, x(row.measured) - LEFT, 14.0, colour));
-        if let Some(limit) = row.target.limit() {
-            let mark = line(x(limit), y + 2.0, x(limit), y + 28.0);
-            rows = rows.add(mark.set("stroke", INK).set("stroke-width", 2));
-        }
-        let colour = if row.met() { INK } else { MISSED };
-        rows = rows
-            .add(text(RIGHT + 12.0, y + 22.0, &figures).set("fill", colour))
-            .add(text(RIGHT + 118.0, y + 22.0, &row.target.words()).set("fill", FAINT));
-    }
-    let mut legend = vec![(NOW, "now")];
-    let mut explain =
-        |colour, words, needed: bool| legend.extend(needed.then_some((colour, words)));
-    explain(BEFORE, "before", section.rows.iter().any(|row| row.before.is_some()));
-    explain(MISSED, "target missed", section.rows.iter().any(|row| !row.met()));
-    explain(INK, "target", true);
-    frame(&section.title, "", section.rows.len(), &legend, &ticks).add(rows).to_string()
-}
-
-/// Draws a band from p10 to p90 for each series, with marks at p50 and p99, on a logarithmic axis.
-pub(crate) fn spread(title: &str, unit: &str, series: &[(&str, [f64; 4])]) -> String {
+/// Draws a band from p10 to p90 for each series, with lines at p50 and p99, on a logarithmic axis.
+pub(crate) fn quantiles(title: &str, unit: &str, series: &[(&str, Samples)]) -> String {
+    let quantiles = |samples: &Samples| [0.1, 0.5, 0.9, 0.99].map(|share| samples.quantile(share));
+    let series: Vec<_> = series.iter().map(|(name, samples)| (name, quantiles(samples))).collect();
     let all = || series.iter().flat_map(|(_, quantiles)| *quantiles).filter(|v| *v > 0.0);
-    let (least, most) = (all().fold(f64::MAX, f64::min), all().fold(0.0, f64::max));
-    let ticks = log_ticks(least, most);
+    let (min, max) = (all().fold(f64::MAX, f64::min), all().fold(0.0, f64::max));
+    let ticks = log_ticks(min, max);
     let (from, until) = match &ticks[..] {
         [first, .., last] => (first.ln(), last.ln()),
         _ => (0.0, 1.0),
     };
-    let x = |value: f64| LEFT + PLOT * ((value.ln() - from) / (until - from)).clamp(0.0, 1.0);
-    // Three labels in each decade only fit next to each other if there are few decades.
-    let few = ticks.len() <= 10;
+    let x = |value: f64| {
+        PLOT_LEFT + PLOT_WIDTH * ((value.ln() - from) / (until - from)).clamp(0.0, 1.0)
+    };
+    // Three labels per decade only fit if there are few decades.
+    let label_all = ticks.len() <= 10;
     let ticks: Vec<_> = ticks
         .iter()
         .map(|&t| {
-            let whole = (t.log10() - t.log10().round()).abs() < 1e-9;
-            (x(t), if few || whole { short(t) } else { String::new() })
+            let is_power_of_ten = (t.log10() - t.log10().round()).abs() < 1e-9;
+            (x(t), if label_all || is_power_of_ten { tick_label(t) } else { String::new() })
         })
         .collect();
 
     let mut rows = Group::new();
-    for (i, (what, quantiles)) in series.iter().enumerate() {
-        let y = TOP + ROW * i as f64;
+    for (i, (name, quantiles)) in series.iter().enumerate() {
+        let y = PLOT_TOP + ROW_HEIGHT * i as f64;
         let [p10, p50, p90, p99] = quantiles.map(x);
         rows = rows
-            .add(label(what, y))
-            .add(line(p90, y + 16.0, p99, y + 16.0).set("stroke", BEFORE))
-            .add(bar(p10, y + 8.0, (p90 - p10).max(1.0), 16.0, BAND))
-            .add(bar(p50 - 1.5, y + 5.0, 3.0, 22.0, NOW))
-            .add(bar(p99 - 1.0, y + 11.0, 2.0, 10.0, BEFORE))
-            .add(text(RIGHT + 12.0, y + 20.0, &format!("{:.0}", quantiles[1])));
+            .add(label(name, y))
+            .add(line(p90, y + 16.0, p99, y + 16.0).set("stroke", P99_COLOUR))
+            .add(bar(p10, y + 8.0, (p90 - p10).max(1.0), 16.0, BAND_COLOUR))
+            .add(bar(p50 - 1.5, y + 5.0, 3.0, 22.0, P50_COLOUR))
+            .add(bar(p99 - 1.0, y + 11.0, 2.0, 10.0, P99_COLOUR))
+            .add(text(PLOT_RIGHT + 12.0, y + 20.0, &format!("{:.0}", quantiles[1])));
     }
-    let legend: &[_] = &[(NOW, "p50"), (BAND, "p10 to p90"), (BEFORE, "p99")];
+    let legend: &[_] = &[(P50_COLOUR, "p50"), (BAND_COLOUR, "p10 to p90"), (P99_COLOUR, "p99")];
     frame(title, unit, series.len(), legend, &ticks).add(rows).to_string()
 }
 
@@ -104,23 +65,23 @@ fn frame(
     legend: &[(&str, &str)],
     ticks: &[(f64, String)],
 ) -> Document {
-    let bottom = TOP + ROW * rows as f64;
-    let height = bottom + if unit.is_empty() { 34.0 } else { 52.0 };
+    let bottom = PLOT_TOP + ROW_HEIGHT * rows as f64;
+    let height = bottom + 52.0;
     let mut grid = Group::new();
-    for (x, words) in ticks {
-        grid = grid
-            .add(line(*x, TOP, *x, bottom).set("stroke", GRID))
-            .add(text(*x, bottom + 18.0, words).set("text-anchor", "middle").set("fill", FAINT));
+    for (x, caption) in ticks {
+        grid = grid.add(line(*x, PLOT_TOP, *x, bottom).set("stroke", GRID_COLOUR)).add(
+            text(*x, bottom + 18.0, caption).set("text-anchor", "middle").set("fill", AXIS_COLOUR),
+        );
     }
-    let middle = LEFT + PLOT / 2.0;
-    grid = grid
-        .add(line(LEFT, TOP, LEFT, bottom).set("stroke", INK))
-        .add(text(middle, bottom + 38.0, unit).set("text-anchor", "middle").set("fill", FAINT));
-    for (i, (colour, words)) in legend.iter().enumerate() {
-        let x = LEFT + 105.0 * i as f64;
+    let middle = PLOT_LEFT + PLOT_WIDTH / 2.0;
+    grid = grid.add(line(PLOT_LEFT, PLOT_TOP, PLOT_LEFT, bottom).set("stroke", TEXT_COLOUR)).add(
+        text(middle, bottom + 38.0, unit).set("text-anchor", "middle").set("fill", AXIS_COLOUR),
+    );
+    for (i, (colour, caption)) in legend.iter().enumerate() {
+        let x = PLOT_LEFT + 105.0 * i as f64;
         grid = grid
             .add(bar(x, 47.0, 10.0, 10.0, colour))
-            .add(text(x + 15.0, 56.0, words).set("fill", FAINT));
+            .add(text(x + 15.0, 56.0, caption).set("fill", AXIS_COLOUR));
     }
     Document::new()
         .set("viewBox", format!("0 0 {WIDTH} {height}"))
@@ -128,33 +89,26 @@ fn frame(
         .set("height", height)
         .set("font-family", "sans-serif")
         .set("font-size", 12)
-        .set("fill", INK)
+        .set("fill", TEXT_COLOUR)
         .add(Rectangle::new().set("width", "100%").set("height", "100%").set("fill", "#ffffff"))
         .add(text(16.0, 28.0, title).set("font-size", 17).set("font-weight", "bold"))
         .add(grid)
 }
 
-/// Returns 1, 2 or 5 times a power of ten, for at most eight ticks.
-fn tick_step(most: f64) -> f64 {
-    let power = 10_f64.powf((most / 8.0).log10().floor());
-    let steps = [1.0, 2.0, 5.0, 10.0].map(|factor| factor * power);
-    steps.into_iter().find(|step| most / step <= 8.0).unwrap_or(most)
-}
-
 /// Returns 1, 2 and 5 times the powers of ten, from the last one below all values to the first one
 /// above.
-fn log_ticks(least: f64, most: f64) -> Vec<f64> {
-    let decades = least.log10().floor() as i32..=most.log10().ceil() as i32;
+fn log_ticks(min: f64, max: f64) -> Vec<f64> {
+    let decades = min.log10().floor() as i32..=max.log10().ceil() as i32;
     let ticks: Vec<f64> = decades
         .flat_map(|decade| [1.0, 2.0, 5.0].map(|factor| factor * 10_f64.powi(decade)))
         .collect();
-    let first = ticks.iter().rposition(|t| *t <= least).unwrap_or(0);
-    let last = ticks.iter().position(|t| *t >= most).unwrap_or(ticks.len() - 1);
+    let first = ticks.iter().rposition(|t| *t <= min).unwrap_or(0);
+    let last = ticks.iter().position(|t| *t >= max).unwrap_or(ticks.len() - 1);
     ticks[first..=last.max(first + 1).min(ticks.len() - 1)].to_vec()
 }
 
 /// Formats a value for an axis, without insignificant digits.
-fn short(value: f64) -> String {
+fn tick_label(value: f64) -> String {
     match value {
         v if v >= 10_000.0 => format!("{:.0}k", v / 1e3),
         v if v >= 100.0 => format!("{v:.0}"),
@@ -163,7 +117,7 @@ fn short(value: f64) -> String {
 }
 
 fn label(content: &str, y: f64) -> Text {
-    text(LEFT - 10.0, y + 20.0, content).set("text-anchor", "end")
+    text(PLOT_LEFT - 10.0, y + 20.0, content).set("text-anchor", "end")
 }
 
 fn text(x: f64, y: f64, content: &str) -> Text {
@@ -194,13 +148,6 @@ fn rounded(value: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_linear_axis_has_a_few_round_ticks() {
-        for (most, step) in [(1.5, 0.2), (3.2, 0.5), (1.0, 0.2), (0.55, 0.1)] {
-            assert!((tick_step(most) - step).abs() < 1e-9, "{most}: {}", tick_step(most));
-        }
-    }
 
     #[test]
     fn a_logarithmic_axis_holds_all_values() {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use fencelock_test_support::redis_server::RedisServer;
+use fencelock_testkit::redis::RedisServer;
 use rustix::process::Signal;
 
 use crate::fixture::{Fixture, Running, is_alive, on_each_backend, state, until};
@@ -93,7 +93,7 @@ on_each_backend! {
 
 #[test]
 fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command_slow() {
-    let server = RedisServer::start().unwrap();
+    let server = RedisServer::start();
     let fixture = Fixture { url: server.url(), ..Fixture::file() };
     let (_, mut run) = start(&fixture, &["--ttl", "1s"], EXITS_ON_TERM);
     let _ = run.line();
@@ -108,7 +108,7 @@ fn g2_a_server_that_is_gone_for_longer_than_the_ttl_stops_the_command_slow() {
 
 #[test]
 fn an_unanswered_release_keeps_the_exit_code_of_the_command_slow() {
-    let server = RedisServer::start().unwrap();
+    let server = RedisServer::start();
     let fixture = Fixture { url: server.url(), ..Fixture::file() };
     let (_, mut run) = start(&fixture, &[], "echo ready; cat; exit 5");
     assert_eq!(run.line(), "ready");

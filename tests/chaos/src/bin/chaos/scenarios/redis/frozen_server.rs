@@ -1,0 +1,110 @@
+//! The server is frozen at a random moment while a lease is held.
+//!
+//! The server expires the lock one ttl after it ran the last renewal. The client counts
+//! from the moment when it sent that renewal, so its lease must end earlier. MONITOR shows when the
+//! server ran the renewal.
+
+use std::time::Duration;
+
+use super::monitor::{Command, Monitor};
+use anyhow::{Context, Result, ensure};
+use fencelock::{Client, Lease, LockOptions};
+use fencelock_chaos::clock::{ms, wall_micros};
+use fencelock_chaos::samples::Samples;
+use fencelock_testkit::redis::RedisServer;
+use futures_util::future::try_join_all;
+
+use crate::outcome::Outcome;
+use crate::roles::result_code;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Times that the server is frozen
+    #[arg(long, default_value_t = 50)]
+    times: u32,
+    /// Number of servers that are frozen at the same time
+    #[arg(long, default_value_t = 5)]
+    parallel: u32,
+}
+
+const TTL: Duration = ms(1000);
+const KEY: &str = "fencelock:frozen";
+
+/// The result of one freeze. Times are in milliseconds before the server's expiry.
+struct Freeze {
+    /// Time at which `is_held` became false.
+    unheld: f64,
+    /// Time at which the task that waited for `lost` woke up.
+    woken: f64,
+    /// Result of the release, which must be `LOST`.
+    release: String,
+}
+
+pub(crate) async fn run(options: Options) -> Result<Outcome> {
+    let each = options.times.div_ceil(options.parallel);
+    let series = try_join_all((0..options.parallel).map(|_| run_series(each))).await?;
+    let freezes: Vec<Freeze> = series.into_iter().flatten().collect();
+
+    let mut outcome = Outcome::default();
+    let unheld: Samples = freezes.iter().map(|t| t.unheld).collect();
+    let woken: Samples = freezes.iter().map(|t| t.woken).collect();
+    let early = freezes.iter().filter(|t| t.unheld > 0.0).count();
+    outcome.report(
+        "held was false before the server's expiry",
+        format!("{early} of {}", freezes.len()),
+    );
+    outcome.report("held was false before the server's expiry by", unheld.summary("ms"));
+    outcome.report("lost() returned before the server's expiry by", woken.summary("ms"));
+    for t in &freezes {
+        outcome
+            .check(t.unheld > 0.0, || format!("held until {:.1} ms after the expiry", -t.unheld));
+        outcome.check(t.release == "LOST", || format!("the release returned {}", t.release));
+    }
+    Ok(outcome)
+}
+
+async fn run_series(times: u32) -> Result<Vec<Freeze>> {
+    let server = RedisServer::start();
+    let monitor = Monitor::start(server.port())?;
+    let client = Client::connect(&server.url()).await?;
+    let lock = client.lock_with("frozen", LockOptions::new().ttl(TTL))?;
+    let mut freezes = Vec::new();
+    for _ in 0..times {
+        let lease = lock.acquire().await?;
+        tokio::time::sleep(ms(fastrand::u64(0..1500))).await;
+        ensure!(lease.is_held(), "the lease was lost before any fault");
+        server.freeze();
+        freezes.push(watch(lease, &monitor).await?);
+        server.thaw();
+    }
+    Ok(freezes)
+}
+
+/// Watches a lease while its server is frozen.
+async fn watch(lease: Lease, monitor: &Monitor) -> Result<Freeze> {
+    let (unheld, woken) = tokio::join!(
+        async {
+            while lease.is_held() {
+                tokio::time::sleep(ms(1)).await;
+            }
+            wall_micros()
+        },
+        async {
+            lease.lost().await;
+            wall_micros()
+        }
+    );
+    let release = result_code(&lease.release().await);
+    let last = monitor.take().into_iter().rev().find(resets_ttl);
+    // The server truncates its clock to whole milliseconds. The expiry may therefore be up to 1 ms
+    // earlier than the stamp suggests.
+    let expiry = last.context("no grant seen")?.at + TTL.as_micros() as u64 - 1000;
+    let before = |at: u64| (expiry as i64 - at as i64) as f64 / 1e3;
+    Ok(Freeze { unheld: before(unheld), woken: before(woken), release })
+}
+
+/// Returns true if this command gives the lock a full ttl.
+fn resets_ttl(command: &Command) -> bool {
+    let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
+    matches!(words[..], ["SET" | "set", KEY, ..] | ["PEXPIRE" | "pexpire", KEY, ..])
+}

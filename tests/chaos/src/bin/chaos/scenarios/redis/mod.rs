@@ -1,0 +1,50 @@
+//! The scenarios for Redis only.
+
+mod failover_loses_grant;
+mod frozen_holder;
+mod frozen_server;
+mod frozen_waiter;
+mod handover;
+mod lost_replies;
+mod many_leases;
+pub(super) mod monitor;
+mod quorum;
+
+use anyhow::Result;
+
+use crate::outcome::Outcome;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Scenario {
+    /// Fails over to a replica without the newest grant: no token repeats, and with replicas = 1 no overlap
+    FailoverLosesGrant(failover_loses_grant::Options),
+    /// Freezes a holder: its first check afterwards reports the loss
+    FrozenHolder(frozen_holder::Options),
+    /// Freezes the server: no lease outlives its key
+    FrozenServer(frozen_server::Options),
+    /// Freezes a waiter until its grant expires: no overlap
+    FrozenWaiter(frozen_waiter::Options),
+    /// Passes a lock among many waiters: in order, and with few requests
+    Handover(handover::Options),
+    /// Breaks connections and drops replies: no overlap, correct results and no leftovers
+    LostReplies(lost_replies::Options),
+    /// Holds many leases over a slow connection: none is lost
+    ManyLeases(many_leases::Options),
+    /// Lets a minority of independent servers fail at any time: no overlap
+    Quorum(quorum::Options),
+}
+
+impl Scenario {
+    pub(crate) async fn run(self) -> Result<Outcome> {
+        match self {
+            Scenario::FailoverLosesGrant(options) => failover_loses_grant::run(options).await,
+            Scenario::FrozenHolder(options) => frozen_holder::run(options).await,
+            Scenario::FrozenServer(options) => frozen_server::run(options).await,
+            Scenario::FrozenWaiter(options) => frozen_waiter::run(options).await,
+            Scenario::Handover(options) => handover::run(options).await,
+            Scenario::LostReplies(options) => lost_replies::run(options).await,
+            Scenario::ManyLeases(options) => many_leases::run(options).await,
+            Scenario::Quorum(options) => quorum::run(options).await,
+        }
+    }
+}

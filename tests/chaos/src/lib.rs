@@ -1,0 +1,9 @@
+//! Child processes, clocks and lease records, for the chaos scenarios and for the benchmark.
+
+pub mod agent;
+pub mod clock;
+mod platform;
+pub mod process;
+pub mod records;
+pub mod samples;
+pub mod waiter_pool;
