@@ -8,7 +8,7 @@ use crate::protocol::owner::{OwnerId, OwnerMetadata};
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
-/// The limit of a shared lease.
+/// The holder limit of a shared lease, which admits any number of other shared leases.
 pub(crate) const NO_LIMIT: u32 = u32::MAX;
 
 /// Returns a limit as `inspect` shows it: `None` for a shared lease.

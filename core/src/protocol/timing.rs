@@ -80,8 +80,8 @@ impl PollSchedule {
 
     /// Returns the timeout of one request for a lock of this ttl. Two attempts fit into the waiter
     /// ttl.
-    pub(crate) fn request_limit(self, ttl: Duration, request_timeout: Duration) -> Duration {
-        self.poll_interval(ttl).min(request_timeout)
+    pub(crate) fn request_timeout(self, ttl: Duration, max: Duration) -> Duration {
+        self.poll_interval(ttl).min(max)
     }
 }
 
@@ -112,7 +112,7 @@ mod tests {
             assert_eq!(claim_window(ttl), window);
             assert_eq!(PollSchedule::FAST.poll_interval(ttl), poll_interval);
             assert_eq!(PollSchedule::FAST.waiter_ttl(ttl), waiter_ttl);
-            assert!(PollSchedule::FAST.request_limit(ttl, ms(2_000)) * 2 < waiter_ttl);
+            assert!(PollSchedule::FAST.request_timeout(ttl, ms(2_000)) * 2 < waiter_ttl);
         }
     }
 

@@ -50,7 +50,7 @@ impl WaitConfig {
     fn initial_request_timeout(&self, first_mode: AcquireMode) -> Duration {
         match first_mode {
             AcquireMode::Try => self.max_request_timeout(),
-            _ => self.schedule.request_limit(self.ttl, self.request_timeout),
+            _ => self.schedule.request_timeout(self.ttl, self.request_timeout),
         }
     }
 

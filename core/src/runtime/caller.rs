@@ -39,7 +39,7 @@ impl Caller {
         }
     }
 
-    /// Returns the task with this number in the host's runtime.
+    /// Returns the task with this number in the runtime of a binding's language.
     pub fn task(number: u64) -> Self {
         Caller { task_number: Some(number.wrapping_mul(2) | 1), trace: None }
     }
@@ -66,7 +66,7 @@ impl Caller {
     }
 }
 
-/// Returns the number inside an id. tokio shows it only to a hasher.
+/// Returns the number inside a task id. tokio exposes it only through `Hash`.
 fn number_of(task: tokio::task::Id) -> u64 {
     struct IdentityHasher(u64);
     impl Hasher for IdentityHasher {

@@ -41,8 +41,8 @@ impl Engine {
         ENGINE.get_or_try_make(|| Engine::start(None))
     }
 
-    /// [`current`](Engine::current) for a binding, which closes all clients when the process
-    /// exits. Each new thread of the engine calls `on_thread_start` first.
+    /// Returns the engine like [`current`](Engine::current), for a binding that closes all clients
+    /// when the process exits. Each new thread of the engine calls `on_thread_start` first.
     pub fn for_host(on_thread_start: fn()) -> Result<&'static Engine> {
         ENGINE.get_or_try_make(|| Engine::start(Some(on_thread_start)))
     }
@@ -151,7 +151,7 @@ impl Engine {
 }
 
 impl Drop for Engine {
-    /// Stops a surplus engine: another thread started the engine of this process a moment earlier.
+    /// Stops the engine. That happens only if two threads started one at the same time.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The id of this process if the host reports forks, or 0.
+/// The id of this process if a binding reports each fork, or 0.
 static REPORTED_PID: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
@@ -32,7 +32,7 @@ pub fn id() -> u32 {
 
 /// Stores the id of a new process. [`id`] then makes no system call.
 ///
-/// For a host that calls this in every forked child before any other function.
+/// A binding may use this function if it calls it in every forked child before any other function.
 pub fn report() {
     REPORTED_PID.store(std::process::id(), Ordering::Relaxed);
 }
@@ -83,7 +83,8 @@ impl<T> Deref for ForkSafeLazy<T> {
     }
 }
 
-/// A value of this process. A forked child gets a new one and never touches its parent's.
+/// A value that each process has separately. A forked child gets a new one and never touches its
+/// parent's.
 pub struct PerProcess<T>(OnceLock<Box<Slot<T>>>);
 
 struct Slot<T> {

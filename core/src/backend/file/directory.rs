@@ -51,7 +51,7 @@ impl Directory {
     ///
     /// The future holds no lock while it waits, because its caller may stop polling it.
     ///
-    /// A child that is forked during a operation holds the lock too, but only until the parent's
+    /// A child that is forked during an operation holds the lock too, but only until the parent's
     /// operation ends.
     pub(super) async fn with_lock<T>(
         &self,

@@ -122,7 +122,7 @@ fn directory_of(url: &BackendUrl) -> Result<String> {
     if path.contains(['?', '#']) {
         return Err(invalid("has options of its own"));
     }
-    // A line break at the end comes from reading the URL from a file. It isn't part of the path.
+    // Ignore a line break at the end, which a URL that was read from a file often has.
     let path = percent_decode_str(path.trim_ascii_end());
     let path = path.decode_utf8().map_err(|_| invalid("is not UTF-8"))?;
     // The path must not end with a slash, or the system would follow a symbolic link there. `..`

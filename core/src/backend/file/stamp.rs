@@ -1,4 +1,5 @@
-//! The clock of the files. It ignores time namespaces, and carries `min_hold` over a reboot.
+//! The clock for the times in lock files. It is the same in all time namespaces, and `min_hold`
+//! survives a reboot.
 //!
 //! Files store times since boot, which mean nothing after the next boot. Leases and waiters end
 //! with their processes, but a released lease stays until its `min_hold` is over. So its file has a

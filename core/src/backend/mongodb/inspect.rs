@@ -9,7 +9,7 @@ use super::document::{self, SCHEMA_VERSION};
 use super::error::RequestError;
 use super::{MongoDbInner, pipeline};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::shown_limit;
 use crate::token::Token;
@@ -33,7 +33,7 @@ impl MongoDbInner {
         let timed = self.parse_row(&row)?;
         match document::check_all_fields(timed.document, name.as_str()) {
             Ok(()) => Ok(timed.info(name.as_str())),
-            Err(error) if error.kind() == crate::ErrorKind::Unsupported => Err(error),
+            Err(error) if error.kind() == ErrorKind::Unsupported => Err(error),
             Err(_) => Ok(timed.foreign_info(name.as_str())),
         }
     }

@@ -362,6 +362,6 @@ impl MongoDbInner {
 
     /// Returns how long one request for a lock with this ttl may take.
     fn timeout_for(&self, ttl: Duration) -> Duration {
-        PollSchedule::SLOW.request_limit(ttl, self.request_timeout)
+        PollSchedule::SLOW.request_timeout(ttl, self.request_timeout)
     }
 }

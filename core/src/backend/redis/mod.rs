@@ -430,8 +430,10 @@ impl RedisInner {
     fn replica_wait(&self, ttl: Duration) -> Option<ReplicaWait> {
         (self.replicas > 0).then(|| ReplicaWait {
             replicas: self.replicas,
-            timeout_ms: millis(PollSchedule::FAST.request_limit(ttl, self.request_timeout) * 2 / 5)
-                .max(1),
+            timeout_ms: millis(
+                PollSchedule::FAST.request_timeout(ttl, self.request_timeout) * 2 / 5,
+            )
+            .max(1),
         })
     }
 

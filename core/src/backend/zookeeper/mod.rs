@@ -33,6 +33,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
+use crate::token::Token;
 
 mod address;
 mod create;
@@ -125,7 +126,7 @@ impl Backend for ZooKeeper {
     fn release(
         &self,
         waiter: &Arc<LockRequest>,
-        _: Option<crate::Token>,
+        _: Option<Token>,
         _: bool,
     ) -> ReplyFuture<ReleaseReply> {
         let inner = self.inner.clone();

@@ -18,6 +18,7 @@ use super::address::Address;
 use super::error::RequestError;
 use super::tls;
 use crate::config::settings::Settings;
+use crate::error::Result;
 use crate::runtime::clock::Instant;
 
 /// The process that has the crate's reactor thread; 0 if there is none yet.
@@ -118,7 +119,7 @@ impl NodeWatch {
 
 impl SessionConfig {
     /// Reads the certificate files. Does no network I/O.
-    pub(super) fn new(address: Address, settings: &Settings) -> crate::Result<Self> {
+    pub(super) fn new(address: Address, settings: &Settings) -> Result<Self> {
         let files = &settings.tls;
         let tls = if files.is_empty() { None } else { Some(tls::options(files)?) };
         // The connect timeout must leave time for another server.

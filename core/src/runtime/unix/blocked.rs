@@ -112,8 +112,8 @@ impl BlockedThread {
             [PollFd::new(&socket, PollFlags::IN), PollFd::new(&wakeup_fd, PollFlags::IN)];
         // A signal or an error ends the sleep too. The caller then polls the work again.
         let _ = poll(&mut ready, timeout.as_ref());
-        // Reading the reply calls this thread's waker. The state `AWAKE` spares that call a system
-        // call.
+        // Reading the reply calls this thread's waker. In the state `AWAKE`, the waker makes no
+        // system call.
         self.state.store(AWAKE, Ordering::SeqCst);
         let [is_readable, is_woken] = ready.map(|fd| !fd.revents().is_empty());
         if is_woken {

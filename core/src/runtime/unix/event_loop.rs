@@ -104,8 +104,8 @@ impl EventLoop {
         });
     }
 
-    /// Makes the descriptor readable whenever the host's `wakeup` descriptor is. A turn then calls
-    /// `reset`.
+    /// Makes the descriptor readable whenever the host's `wakeup` descriptor is.
+    /// [`turn`](EventLoop::turn) then calls `reset`.
     ///
     /// # Errors
     ///
@@ -294,8 +294,8 @@ impl Call {
         }
     }
 
-    /// Queues a woken call on its event loop if that runs on this thread, or moves it to the
-    /// engine.
+    /// Queues a woken call if this thread is running its event loop. Otherwise moves the call to
+    /// the engine.
     fn schedule(self: &Arc<Self>) {
         // A thread that is exiting has already destroyed this list.
         let is_here = WOKEN_CALLS.try_with(|woken| match &mut *woken.borrow_mut() {

@@ -464,7 +464,7 @@ impl QuorumInner {
     }
 
     fn request_limit(&self, waiter: &LockRequest) -> Duration {
-        PollSchedule::FAST.request_limit(waiter.ttl, self.request_timeout)
+        PollSchedule::FAST.request_timeout(waiter.ttl, self.request_timeout)
     }
 
     /// Subscribes to the messages of the servers. A server sends one when it gives a vote or wants

@@ -12,7 +12,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use redis::{Cmd, ConnectionAddr, Pipeline, Value};
@@ -26,6 +26,7 @@ use crate::backend::redis::transport::connector::Connector;
 use crate::backend::redis::transport::manager::ConnectionManager;
 use crate::backend::redis::transport::script_runner::{ScriptReply, ScriptRunner};
 use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::Instant;
 
 /// The timeout for one node's reply, when another node can be asked instead.
 pub(crate) const NODE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -335,7 +336,7 @@ impl Cluster {
         next_refresh_at: Instant,
         result: watch::Sender<Option<Result<(), RequestError>>>,
     ) {
-        tokio::time::sleep_until(next_refresh_at.into()).await;
+        tokio::time::sleep(Instant::now().until(next_refresh_at)).await;
         let fetched = self.fetch_layout().await;
         let mut table = self.table();
         table.refresh = None;
@@ -344,7 +345,7 @@ impl Cluster {
         } else {
             (table.refresh_interval * 2).min(MAX_REFRESH_INTERVAL)
         };
-        table.next_refresh_at = Instant::now() + table.refresh_interval;
+        table.next_refresh_at = Instant::now().plus(table.refresh_interval);
         let outcome = fetched.map(|layout| table.replace(layout));
         drop(table);
         result.send_replace(Some(outcome));

@@ -1,7 +1,7 @@
 //! Keeps a client's connection to one server open, and reconnects when it breaks.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::{Cmd, Pipeline, RedisError, Value};
 use tokio::sync::watch;
@@ -12,7 +12,7 @@ use super::connector::Connector;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::PRIMARY_CACHE_TTL;
-use crate::runtime::clock;
+use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 
 /// The first delay between two attempts to connect. It doubles after each failure.
@@ -48,7 +48,7 @@ enum ConnectionState {
 struct OpenConnection {
     connection: Arc<Connection>,
     /// A request that starts after this time needs the sentinels to confirm the primary again.
-    confirmed_until: clock::Instant,
+    confirmed_until: Instant,
 }
 
 /// The time of the next attempt to connect, and the delay if that attempt fails.
@@ -65,7 +65,7 @@ impl Backoff {
 
     fn after_failure(self) -> Self {
         let delay = (self.delay * 2).min(MAX_BACKOFF);
-        Backoff { next_attempt_at: Instant::now() + self.delay, delay }
+        Backoff { next_attempt_at: Instant::now().plus(self.delay), delay }
     }
 }
 
@@ -137,7 +137,7 @@ impl ConnectionSlot {
 
     /// Returns the current connection, and opens or confirms it if necessary.
     async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, RequestError> {
-        let started = clock::Instant::now();
+        let started = Instant::now();
         loop {
             let mut outcome = match &mut *self.state() {
                 ConnectionState::Connected(OpenConnection { connection, confirmed_until })
@@ -186,9 +186,9 @@ impl ConnectionSlot {
         previous: ConnectionState,
     ) -> Result<OpenConnection, RequestError> {
         let limit = self.connector.limit();
-        let mut confirmed_until = clock::Instant::NEVER;
+        let mut confirmed_until = Instant::NEVER;
         if let Endpoint::Primary(sentinels) = &self.endpoint {
-            confirmed_until = clock::Instant::now().plus(PRIMARY_CACHE_TTL);
+            confirmed_until = Instant::now().plus(PRIMARY_CACHE_TTL);
             if let ConnectionState::Connected(OpenConnection { connection, .. }) = previous
                 && connection.is_usable()
                 && connection.is_primary(sentinels, limit).await
@@ -213,7 +213,7 @@ impl ConnectionSlot {
         let mut backoff = Backoff::immediate();
         if let ConnectionState::Disconnected(next) = previous {
             backoff = next;
-            tokio::time::sleep_until(backoff.next_attempt_at.into()).await;
+            tokio::time::sleep(Instant::now().until(backoff.next_attempt_at)).await;
         }
         let opened = self.confirm_or_connect(previous).await;
         let mut state = self.state();
