@@ -25,15 +25,15 @@
  *
  * Objects. All types are opaque. You free each object with the function of its type. Free functions
  * accept NULL. You may free objects in any order, from any thread and while other threads are using
- * them: a call under way runs to its end. A freed object, or an object of another type, never
+ * them: a call in progress runs to its end. A freed object, or an object of another type, never
  * causes a crash. The call fails with FENCELOCK_INVALID_ARGUMENT, or returns its value for "none".
- * Pointers to objects are not addresses. Never follow them.
+ * Pointers to objects are not addresses. Never dereference them.
  *
  * Threads. You may call every function from any thread at any time, also from the callbacks of this
  * library, but not from a signal handler. No function keeps a lock that belongs to your program.
  *
- * Texts. All texts are UTF-8 and end with NUL. The library copies the texts that you pass. A
- * returned text belongs to the object that it came from, and is valid until you free that object.
+ * Strings. All strings are UTF-8 and end with NUL. The library copies the strings that you pass. A
+ * returned string belongs to its object, and is valid until you free that object.
  *
  * Times. All times are in milliseconds, and their names end in _ms.
  *
@@ -73,7 +73,7 @@
 #define FENCELOCK_OK 0
 
 /**
- * The wait for the lock reached its time limit.
+ * The wait for the lock timed out.
  */
 #define FENCELOCK_TIMEOUT 1
 
@@ -89,7 +89,7 @@
 #define FENCELOCK_CANCELLED 3
 
 /**
- * The client has been closed, or the process is ending.
+ * The client has been closed, or the process is exiting.
  */
 #define FENCELOCK_CLOSED 4
 
@@ -109,7 +109,7 @@
 #define FENCELOCK_UNSUPPORTED 7
 
 /**
- * The backend did not answer, or cannot serve locks now.
+ * The backend did not reply, or cannot serve locks now.
  */
 #define FENCELOCK_UNAVAILABLE 8
 
@@ -119,7 +119,7 @@
 #define FENCELOCK_AUTH_FAILED 9
 
 /**
- * The backend has something else in the place of the lock. fencelock left it untouched.
+ * The backend has other data under the lock's name. fencelock left it untouched.
  */
 #define FENCELOCK_CONFLICT 10
 
@@ -154,7 +154,7 @@
 #define FENCELOCK_STATE_COOLDOWN 3
 
 /**
- * A warning for operators, such as a lost lease or a release without an answer.
+ * A warning for operators, such as a lost lease or a release without a reply.
  */
 #define FENCELOCK_LOG_WARNING 1
 
@@ -164,7 +164,7 @@
 #define FENCELOCK_LOG_ERROR 2
 
 /**
- * The connections to one backend, with one watchdog for all locks. Made by fencelock_connect(),
+ * The connections to one backend, with one watchdog for all locks. Created by fencelock_connect(),
  * freed by the caller with fencelock_client_free(). All threads may use it at the same time.
  */
 typedef struct fencelock_client fencelock_client;
@@ -179,7 +179,7 @@ typedef struct fencelock_client fencelock_client;
 typedef struct fencelock_client_options fencelock_client_options;
 
 /**
- * The details of a failure. Made by a call that fails, freed by the caller with
+ * The details of a failure. Created by a call that fails, freed by the caller with
  * fencelock_error_free().
  */
 typedef struct fencelock_error fencelock_error;
@@ -197,25 +197,25 @@ typedef struct fencelock_info fencelock_info;
 typedef struct fencelock_info_list fencelock_info_list;
 
 /**
- * A JSON text. Freed by the caller with fencelock_json_free().
+ * A JSON string. Freed by the caller with fencelock_json_free().
  */
 typedef struct fencelock_json fencelock_json;
 
 /**
- * A held lock. Any thread may release it. Made by fencelock_acquire() and similar functions, freed
- * by the caller with fencelock_lease_free().
+ * A held lock. Any thread may release it. Created by fencelock_acquire() and similar functions,
+ * freed by the caller with fencelock_lease_free().
  */
 typedef struct fencelock_lease fencelock_lease;
 
 /**
  * A name plus options. Creating a lock object does not acquire anything. All threads may share it,
- * and each acquire is a separate waiter. Made by fencelock_lock_new(), freed by the caller with
+ * and each acquire is a separate waiter. Created by fencelock_lock_new(), freed by the caller with
  * fencelock_lock_free().
  */
 typedef struct fencelock_lock fencelock_lock;
 
 /**
- * Options of a lock. An option that you don't set has its default. Made by
+ * Options of a lock. An option that you don't set has its default. Created by
  * fencelock_lock_options_new(), freed by the caller with fencelock_lock_options_free(). You may
  * use them for several calls, and free them as soon as a call has returned.
  *
@@ -224,13 +224,13 @@ typedef struct fencelock_lock fencelock_lock;
 typedef struct fencelock_lock_options fencelock_lock_options;
 
 /**
- * An acquire in the background. Made by fencelock_acquire_async(), freed by the caller with
+ * An acquire in the background. Created by fencelock_acquire_async(), freed by the caller with
  * fencelock_op_free(), before or after its end.
  */
 typedef struct fencelock_op fencelock_op;
 
 /**
- * The result of a call: FENCELOCK_OK or one of the codes that have a constant here. Later versions
+ * The result of a call: FENCELOCK_OK or one of the error codes below. Later versions
  * may add codes, so treat an unknown code as a failure.
  */
 typedef int32_t fencelock_code;
@@ -275,7 +275,7 @@ extern "C" {
 /**
  * Returns the version of the loaded library. FENCELOCK_VERSION is the version of the header.
  *
- * @return A constant text such as "1.2.3".
+ * @return A constant string such as "1.2.3".
  */
 const char *fencelock_version(void);
 
@@ -304,19 +304,19 @@ const char *fencelock_error_message(const fencelock_error *err);
 const char *fencelock_error_cause(const fencelock_error *err);
 
 /**
- * Returns the holders and the queue of the lock, as they were when a wait reached its time limit.
+ * Returns the holders and the queue of the lock, as they were when a wait timed out.
  *
  * @param err Any error.
  * @return To be freed with fencelock_info_free(); NULL for other errors, or if the backend did not
- * answer in time.
+ * reply in time.
  */
 fencelock_info *fencelock_error_info(const fencelock_error *err);
 
 /**
- * Returns the number of waiters ahead of this one when its wait reached its time limit.
+ * Returns the number of waiters ahead of this one when its wait timed out.
  *
  * @param err Any error.
- * @return -1 for other errors, or if the backend did not answer in time.
+ * @return -1 for other errors, or if the backend did not reply in time.
  */
 int64_t fencelock_error_ahead(const fencelock_error *err);
 
@@ -324,7 +324,7 @@ int64_t fencelock_error_ahead(const fencelock_error *err);
  * Returns the stable name of a code, the same in every language: "TIMEOUT", "LOST" and so on.
  *
  * @param code Any number.
- * @return A constant text; "OK" for FENCELOCK_OK, "UNKNOWN" for an unknown number.
+ * @return A constant string; "OK" for FENCELOCK_OK, "UNKNOWN" for an unknown number.
  */
 const char *fencelock_code_name(fencelock_code code);
 
@@ -348,7 +348,7 @@ fencelock_client_options *fencelock_client_options_new(void);
 void fencelock_client_options_free(fencelock_client_options *options);
 
 /**
- * Sets the limit for the first connection, and for an acquire that never gets an answer.
+ * Sets the timeout of the first connection, and for an acquire that never gets a reply.
  *
  * @param connect_timeout_ms Milliseconds; default 5000, allowed 1 to 3600000.
  */
@@ -356,7 +356,7 @@ void fencelock_client_options_set_connect_timeout_ms(fencelock_client_options *o
                                                      int64_t connect_timeout_ms);
 
 /**
- * Sets the limit for one request. A request for a lock never takes longer than its ttl.
+ * Sets the timeout of one request. A request for a lock never takes longer than its ttl.
  *
  * @param request_timeout_ms Milliseconds; default 2000, allowed 1 to 3600000.
  */
@@ -388,7 +388,7 @@ void fencelock_client_options_set_longest_ttl_ms(fencelock_client_options *optio
                                                  int64_t longest_ttl_ms);
 
 /**
- * Sets the text before the name in the key (Redis).
+ * Sets the key prefix (Redis).
  *
  * @param prefix UTF-8, copied; default "fencelock:". With "", the key is the name.
  */
@@ -430,7 +430,7 @@ void fencelock_client_options_set_tls_ca(fencelock_client_options *options, cons
  * Sets the PEM files with the client's certificate and its private key (Redis and ZooKeeper with
  * TLS).
  *
- * @param cert UTF-8, copied: the path of the certificate, with those between it and its authority.
+ * @param cert UTF-8, copied: the path of the certificate, with its intermediate certificates.
  * @param key UTF-8, copied: the path of the private key.
  */
 void fencelock_client_options_set_tls_cert(fencelock_client_options *options,
@@ -461,8 +461,8 @@ fencelock_lock_options *fencelock_lock_options_new(void);
 void fencelock_lock_options_free(fencelock_lock_options *options);
 
 /**
- * Sets how long an acquire waits if you pass it FENCELOCK_DEFAULT_TIMEOUT. Any other timeout of the
- * call overrides this option, and fencelock_try_acquire() ignores it.
+ * Sets how long an acquire waits if you pass it FENCELOCK_DEFAULT_TIMEOUT. Any other timeout of
+ * the call overrides this option, and fencelock_try_acquire() ignores it.
  *
  * @param timeout_ms Milliseconds, up to 10 years; 0 = one attempt; -1 = forever, the default.
  */
@@ -510,17 +510,18 @@ void fencelock_lock_options_set_min_hold_ms(fencelock_lock_options *options, int
 void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t limit);
 
 /**
- * Makes the lock a reader: any number of readers share a name, and an exclusive lock excludes them.
+ * Makes the lock a reader: any number of readers share a name, and an exclusive lock excludes
+ * them.
  *
  * @param shared Default false.
  */
 void fencelock_lock_options_set_shared(fencelock_lock_options *options, bool shared);
 
 /**
- * Sets a short text that fencelock_inspect() shows with the holder.
+ * Sets a short string that fencelock_inspect() shows with the holder.
  *
- * @param metadata UTF-8, copied: up to 256 bytes without control characters. Default: host, process
- * id and language.
+ * @param metadata UTF-8, copied: up to 256 bytes without control characters. Default: host,
+ * process id and language.
  */
 void fencelock_lock_options_set_metadata(fencelock_lock_options *options, const char *metadata);
 
@@ -541,7 +542,7 @@ void fencelock_lock_options_set_group(fencelock_lock_options *options, const cha
  * @param[out] client The new client, to be freed with fencelock_client_free(); NULL on failure.
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, FENCELOCK_UNSUPPORTED, FENCELOCK_AUTH_FAILED;
- * FENCELOCK_UNAVAILABLE within the connect timeout; FENCELOCK_CLOSED when the process is ending.
+ * FENCELOCK_UNAVAILABLE within the connect timeout; FENCELOCK_CLOSED when the process is exiting.
  */
 fencelock_code fencelock_connect(const char *url, fencelock_client **client, fencelock_error **err);
 
@@ -549,7 +550,7 @@ fencelock_code fencelock_connect(const char *url, fencelock_client **client, fen
  * Connects like fencelock_connect(), with options. They take precedence over options in the URL.
  *
  * @param url As in fencelock_connect().
- * @param options NULL = the defaults. They stay yours.
+ * @param options NULL = the defaults. You still own them.
  * @param[out] client As in fencelock_connect().
  * @param[out] err See fencelock_error.
  * @return As fencelock_connect().
@@ -590,7 +591,7 @@ void fencelock_client_free(fencelock_client *client);
  *
  * @param client The client; it may be freed before the lock.
  * @param name UTF-8, copied: 1 to 1024 bytes, not beginning with "~fl".
- * @param options NULL = the defaults. They stay yours.
+ * @param options NULL = the defaults. You still own them.
  * @param[out] lock The new lock, to be freed with fencelock_lock_free(); NULL on failure.
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK; FENCELOCK_INVALID_ARGUMENT, with the allowed values in the message;
@@ -612,7 +613,7 @@ fencelock_code fencelock_lock_new(fencelock_client *client,
  * @param client The client; it may be freed before the lock.
  * @param names UTF-8, copied.
  * @param names_len The number of names, at least 1.
- * @param options NULL = the defaults. They apply to each name. They stay yours.
+ * @param options NULL = the defaults. They apply to each name. You still own them.
  * @param[out] lock As in fencelock_lock_new().
  * @param[out] err See fencelock_error.
  * @return As fencelock_lock_new().
@@ -627,7 +628,7 @@ fencelock_code fencelock_lock_all_new(fencelock_client *client,
 /**
  * Returns the name of a lock. For several names, returns the first in the order of their bytes.
  *
- * @return UTF-8, valid until the lock is freed; NULL for no lock.
+ * @return UTF-8, valid until the lock is freed; NULL for an invalid lock.
  */
 const char *fencelock_lock_name(const fencelock_lock *lock);
 
@@ -644,13 +645,13 @@ void fencelock_lock_free(fencelock_lock *lock);
  * @param lock The lock.
  * @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
  * but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
- * returns by the timeout + 50 ms, even if the server does not answer; with 0, by the request
+ * returns by the timeout + 50 ms, even if the server does not reply; with 0, by the request
  * timeout + 50 ms.
- * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
- * on failure.
+ * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
+ * NULL on failure.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not obtained.
- * FENCELOCK_UNAVAILABLE: the backend never answered within the connect timeout or, once queued,
+ * @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired.
+ * FENCELOCK_UNAVAILABLE: the backend never replied within the connect timeout or, once queued,
  * for 30 s. FENCELOCK_AUTH_FAILED, FENCELOCK_CONFLICT, FENCELOCK_UNSUPPORTED as the backend says.
  * FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
@@ -666,7 +667,7 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
  * @param lock The lock.
  * @param[out] lease As in fencelock_acquire(); NULL on failure.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not obtained. This is a failure, so
+ * @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired. This is a failure, so
  * that a caller that only checks for FENCELOCK_OK never works without the lock. All other codes as
  * in fencelock_acquire().
  */
@@ -685,8 +686,8 @@ fencelock_code fencelock_try_acquire(fencelock_lock *lock,
  * @param[out] op The operation, to be freed with fencelock_op_free(); NULL on failure. You may
  * pass NULL if you will not cancel.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED when
- * the process is ending.
+ * @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED
+ * when the process is exiting.
  */
 fencelock_code fencelock_acquire_async(fencelock_lock *lock,
                                        int64_t timeout_ms,
@@ -696,8 +697,8 @@ fencelock_code fencelock_acquire_async(fencelock_lock *lock,
                                        fencelock_error **err);
 
 /**
- * Cancels an acquire in the background. It leaves the queue, and nothing stays behind. The
- * callback still runs, with FENCELOCK_CANCELLED or with a lease that was obtained just before, so
+ * Cancels an acquire in the background. The waiter withdraws from the queue. The
+ * callback still runs, with FENCELOCK_CANCELLED or with a lease that was acquired just before, so
  * check the code. Never blocks. A second call, or a call after the end, has no effect.
  *
  * @param op The operation.
@@ -717,7 +718,7 @@ void fencelock_op_free(fencelock_op *op);
  * that only with exclusive locks, because readers and holders of a semaphore exist at the same
  * time.
  *
- * @return 0 for no lease; a token is never 0.
+ * @return 0 for an invalid lease; a token is never 0.
  */
 uint64_t fencelock_lease_token(const fencelock_lease *lease);
 
@@ -731,14 +732,14 @@ uint64_t fencelock_lease_token_of(const fencelock_lease *lease, const char *name
 /**
  * Returns the name of the lock.
  *
- * @return UTF-8, valid until the lease is freed; NULL for no lease.
+ * @return UTF-8, valid until the lease is freed; NULL for an invalid lease.
  */
 const char *fencelock_lease_name(const fencelock_lease *lease);
 
 /**
  * Returns the owner id, as fencelock_inspect() shows it.
  *
- * @return 32 hexadecimal digits, valid until the lease is freed; NULL for no lease.
+ * @return 32 hexadecimal digits, valid until the lease is freed; NULL for an invalid lease.
  */
 const char *fencelock_lease_owner(const fencelock_lease *lease);
 
@@ -753,15 +754,16 @@ int64_t fencelock_lease_remaining_ms(const fencelock_lease *lease);
  * Returns true if you hold the lock now. The result comes from the clock, without I/O. It is exact
  * even right after the process was stopped and continued.
  *
- * @return false also after a release, for no lease, and for a lease of the parent in a forked
- * child.
+ * @return false also after a release, for an invalid lease, and for a lease of the parent in a
+ * forked child.
  */
 bool fencelock_lease_is_held(const fencelock_lease *lease);
 
 /**
  * Returns true if the lease was lost. No I/O.
  *
- * @return false after a release, for no lease, and for a lease of the parent in a forked child.
+ * @return false after a release, for an invalid lease, and for a lease of the parent in a forked
+ * child.
  */
 bool fencelock_lease_is_lost(const fencelock_lease *lease);
 
@@ -782,22 +784,22 @@ fencelock_code fencelock_lease_check(const fencelock_lease *lease, fencelock_err
  * @param lease The lease.
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK; FENCELOCK_LOST when the lock is no longer yours; FENCELOCK_UNAVAILABLE
- * when the backend does not answer within the request timeout, and the lease continues until its
+ * when the backend does not reply within the request timeout, and the lease continues until its
  * deadline; FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
 fencelock_code fencelock_lease_renew(fencelock_lease *lease, fencelock_error **err);
 
 /**
  * Waits until the lease is lost or released, or until the timeout. A loss ends the wait at the
- * deadline of the lease at the latest, even if the server does not answer. The wait does not keep
+ * deadline of the lease at the latest, even if the server does not reply. The wait does not keep
  * the lease. If another thread frees the lease meanwhile, the wait ends as after a release.
  *
  * @param lease The lease.
  * @param timeout_ms Milliseconds, up to 10 years; -1 = no limit.
  * @param[out] lost True if the lease was lost. You may pass NULL.
  * @param[out] err See fencelock_error.
- * @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is ending; FENCELOCK_FORKED,
- * FENCELOCK_INVALID_ARGUMENT.
+ * @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is exiting;
+ * FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
 fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
                                          int64_t timeout_ms,
@@ -814,8 +816,8 @@ fencelock_code fencelock_lease_wait_lost(const fencelock_lease *lease,
  * neither held nor lost.
  *
  * @param lease The lease.
- * @return The descriptor; -1 for no lease and in a forked child, when the process is ending, and when
- * no descriptors are left.
+ * @return The descriptor; -1 for an invalid lease and in a forked child, when the process is
+ * exiting, and when no descriptors are left.
  */
 int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
 
@@ -829,7 +831,7 @@ int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK = the lock was yours to the end. FENCELOCK_LOST when the lease had ended
  * before; if this process knows that already, the call returns at once, without I/O.
- * FENCELOCK_UNAVAILABLE when the backend does not answer within the request timeout; the release
+ * FENCELOCK_UNAVAILABLE when the backend does not reply within the request timeout; the release
  * then continues in the background until the deadline. FENCELOCK_FORKED,
  * FENCELOCK_INVALID_ARGUMENT.
  */
@@ -871,7 +873,7 @@ fencelock_code fencelock_list(fencelock_client *client,
                               fencelock_error **err);
 
 /**
- * Ends all leases that hold a name now, and hands the lock to the next waiter. A former holder
+ * Revokes all leases of a name, and hands the lock to the next waiter. A former holder
  * finds out at its next renewal at the latest. Until then, two programs may believe that they hold
  * the lock. Use this function only in emergencies.
  *
@@ -908,7 +910,7 @@ void fencelock_info_list_free(fencelock_info_list *list);
 /**
  * Returns the name of the lock.
  *
- * @return UTF-8, valid until the info is freed; NULL for no info.
+ * @return UTF-8, valid until the info is freed; NULL for an invalid info.
  */
 const char *fencelock_info_name(const fencelock_info *info);
 
@@ -992,8 +994,8 @@ int64_t fencelock_info_holder_held_ms(const fencelock_info *info, size_t index);
 /**
  * Returns the time that one lease has left.
  *
- * @return Milliseconds; -1 if it has no limit, there is no such lease, or the backend does not know
- * (ZooKeeper).
+ * @return Milliseconds; -1 if it has no limit, there is no such lease, or the backend does not
+ * know (ZooKeeper).
  */
 int64_t fencelock_info_holder_ttl_left_ms(const fencelock_info *info, size_t index);
 
@@ -1077,8 +1079,8 @@ const char *fencelock_info_waiter_trace(const fencelock_info *info, size_t index
 void fencelock_info_free(fencelock_info *info);
 
 /**
- * Returns the numbers of a client in this process since it connected: an array with an object for
- * each group of locks. No I/O.
+ * Returns the statistics of a client in this process since it connected: an array with an object
+ * for each group of locks. No I/O.
  *
  * An object has group, waiting, held, expired, revoked, renewal_failures, use_time, and wait_time
  * by outcome: acquired, timeout, cancelled, unavailable. Times are arrays of buckets with up_to_ms
@@ -1097,7 +1099,8 @@ fencelock_code fencelock_stats(fencelock_client *client,
  * Returns the deployment's guarantees: do locks survive a restart, a full memory, a failover? The
  * function asks the servers, and some of them don't reveal everything.
  *
- * The text is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and remedy.
+ * The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
+ * remedy.
  *
  * @param client The client.
  * @param[out] json To be freed with fencelock_json_free(); NULL on failure.
@@ -1109,19 +1112,19 @@ fencelock_code fencelock_guarantees(fencelock_client *client,
                                     fencelock_error **err);
 
 /**
- * Returns the text itself.
+ * Returns the string itself.
  *
  * @return UTF-8, valid until the JSON is freed; "" for NULL or a freed JSON.
  */
 const char *fencelock_json_text(const fencelock_json *json);
 
 /**
- * Frees a JSON text. NULL and a freed text have no effect.
+ * Frees a JSON string. NULL and a freed string have no effect.
  */
 void fencelock_json_free(fencelock_json *json);
 
 /**
- * Sends the library's warnings to your function: lost leases, releases without an answer, bugs.
+ * Sends the library's warnings to your function: lost leases, releases without a reply, bugs.
  * Without a function, they are dropped. All clients of the process share one function. A later
  * call replaces it, but the earlier function may still be running when that call returns.
  *

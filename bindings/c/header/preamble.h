@@ -32,8 +32,8 @@
  * Threads. You may call every function from any thread at any time, also from the callbacks of this
  * library, but not from a signal handler. No function keeps a lock that belongs to your program.
  *
- * Texts. All texts are UTF-8 and end with NUL. The library copies the texts that you pass. A
- * returned text belongs to the object that it came from, and is valid until you free that object.
+ * Strings. All strings are UTF-8 and end with NUL. The library copies the strings that you pass. A
+ * returned string belongs to its object, and is valid until you free that object.
  *
  * Times. All times are in milliseconds, and their names end in _ms.
  *

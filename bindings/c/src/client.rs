@@ -55,7 +55,7 @@ pub unsafe extern "C" fn fencelock_connect_with(
     client: *mut *mut fencelock_client,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on output parameters.
+    // SAFETY: see the header's preamble on strings and on output parameters.
     let (url, client, err) = unsafe { (StrArg::new(url), OutPtr::new(client), OutPtr::new(err)) };
     call(err, || {
         exit::release_at_exit();

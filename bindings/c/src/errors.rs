@@ -141,7 +141,7 @@ pub extern "C" fn fencelock_error_cause(err: *const fencelock_error) -> *const c
 ///
 /// @param err Any error.
 /// @return To be freed with fencelock_info_free(); NULL for other errors, or if the backend did not
-/// answer in time.
+/// reply in time.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_error_info(err: *const fencelock_error) -> *mut fencelock_info {
     value_or(ptr::null_mut(), || match &pointer::get(err)?.info {
@@ -162,7 +162,7 @@ pub extern "C" fn fencelock_error_ahead(err: *const fencelock_error) -> i64 {
 /// Returns the stable name of a code, the same in every language: "TIMEOUT", "LOST" and so on.
 ///
 /// @param code Any number.
-/// @return A constant text; "OK" for FENCELOCK_OK, "UNKNOWN" for an unknown number.
+/// @return A constant string; "OK" for FENCELOCK_OK, "UNKNOWN" for an unknown number.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_code_name(code: fencelock_code) -> *const c_char {
     name(code).as_ptr()

@@ -103,7 +103,7 @@ pub unsafe extern "C" fn fencelock_inspect(
     info: *mut *mut fencelock_info,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on output parameters.
+    // SAFETY: see the header's preamble on strings and on output parameters.
     let (name, info, err) = unsafe { (StrArg::new(name), OutPtr::new(info), OutPtr::new(err)) };
     call(err, || {
         let info = info.required("info", ptr::null_mut())?;
@@ -152,7 +152,7 @@ pub unsafe extern "C" fn fencelock_force_release(
     ended: *mut bool,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on output parameters.
+    // SAFETY: see the header's preamble on strings and on output parameters.
     let (name, ended, err) = unsafe { (StrArg::new(name), OutPtr::new(ended), OutPtr::new(err)) };
     call(err, || {
         ended.write(false);
@@ -304,8 +304,8 @@ pub extern "C" fn fencelock_info_holder_held_ms(info: *const fencelock_info, ind
 
 /// Returns the time that one lease has left.
 ///
-/// @return Milliseconds; -1 if it has no limit, there is no such lease, or the backend does not know
-/// (ZooKeeper).
+/// @return Milliseconds; -1 if it has no limit, there is no such lease, or the backend does not
+/// know (ZooKeeper).
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_holder_ttl_left_ms(
     info: *const fencelock_info,

@@ -13,7 +13,7 @@ use crate::errors::{fencelock_code, fencelock_error};
 use crate::pointer::{self, Opaque, OutPtr};
 use crate::text;
 
-/// A JSON text. Freed by the caller with fencelock_json_free().
+/// A JSON string. Freed by the caller with fencelock_json_free().
 pub struct fencelock_json {
     _private: (),
 }
@@ -28,8 +28,8 @@ impl HandleTarget for JsonText {
     const TYPE_NAME: &'static str = "json";
 }
 
-/// Returns the statistics of a client in this process since it connected: an array with an object for
-/// each group of locks. No I/O.
+/// Returns the statistics of a client in this process since it connected: an array with an object
+/// for each group of locks. No I/O.
 ///
 /// An object has group, waiting, held, expired, revoked, renewal_failures, use_time, and wait_time
 /// by outcome: acquired, timeout, cancelled, unavailable. Times are arrays of buckets with up_to_ms
@@ -57,7 +57,8 @@ pub unsafe extern "C" fn fencelock_stats(
 /// Returns the deployment's guarantees: do locks survive a restart, a full memory, a failover? The
 /// function asks the servers, and some of them don't reveal everything.
 ///
-/// The text is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and remedy.
+/// The JSON is an array of objects with subject, safety ("safe", "unknown" or "risk"), text and
+/// remedy.
 ///
 /// @param client The client.
 /// @param[out] json To be freed with fencelock_json_free(); NULL on failure.
@@ -78,7 +79,7 @@ pub unsafe extern "C" fn fencelock_guarantees(
     })
 }
 
-/// Returns the text itself.
+/// Returns the string itself.
 ///
 /// @return UTF-8, valid until the JSON is freed; "" for NULL or a freed JSON.
 #[unsafe(no_mangle)]
@@ -86,7 +87,7 @@ pub extern "C" fn fencelock_json_text(json: *const fencelock_json) -> *const c_c
     value_or(c"".as_ptr(), || Ok(pointer::get(json)?.0.as_ptr()))
 }
 
-/// Frees a JSON text. NULL and a freed text have no effect.
+/// Frees a JSON string. NULL and a freed string have no effect.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_json_free(json: *mut fencelock_json) {
     free(json);

@@ -16,8 +16,8 @@ use crate::errors::{fencelock_code, fencelock_error};
 use crate::pointer::{self, Opaque, OutPtr};
 use crate::text::{self, StrArg};
 
-/// A held lock. Any thread may release it. Created by fencelock_acquire() and similar functions, freed
-/// by the caller with fencelock_lease_free().
+/// A held lock. Any thread may release it. Created by fencelock_acquire() and similar functions,
+/// freed by the caller with fencelock_lease_free().
 pub struct fencelock_lease {
     _private: (),
 }
@@ -91,7 +91,7 @@ pub unsafe extern "C" fn fencelock_lease_token_of(
     lease: *const fencelock_lease,
     name: *const c_char,
 ) -> u64 {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let name = unsafe { StrArg::new(name) };
     value_or(0, || {
         let name = name.required("name")?;
@@ -134,8 +134,8 @@ pub extern "C" fn fencelock_lease_remaining_ms(lease: *const fencelock_lease) ->
 /// Returns true if you hold the lock now. The result comes from the clock, without I/O. It is exact
 /// even right after the process was stopped and continued.
 ///
-/// @return false also after a release, for an invalid lease, and for a lease of the parent in a forked
-/// child.
+/// @return false also after a release, for an invalid lease, and for a lease of the parent in a
+/// forked child.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool {
     value_or(false, || Ok(pointer::get(lease)?.lease.is_held()))
@@ -143,7 +143,8 @@ pub extern "C" fn fencelock_lease_is_held(lease: *const fencelock_lease) -> bool
 
 /// Returns true if the lease was lost. No I/O.
 ///
-/// @return false after a release, for an invalid lease, and for a lease of the parent in a forked child.
+/// @return false after a release, for an invalid lease, and for a lease of the parent in a forked
+/// child.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_is_lost(lease: *const fencelock_lease) -> bool {
     value_or(false, || Ok(pointer::get(lease)?.lease.is_lost()))
@@ -194,8 +195,8 @@ pub unsafe extern "C" fn fencelock_lease_renew(
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = no limit.
 /// @param[out] lost True if the lease was lost. You may pass NULL.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is exiting; FENCELOCK_FORKED,
-/// FENCELOCK_INVALID_ARGUMENT.
+/// @return FENCELOCK_OK, lost or not; FENCELOCK_CLOSED when the process is exiting;
+/// FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_wait_lost(
     lease: *const fencelock_lease,
@@ -223,8 +224,8 @@ pub unsafe extern "C" fn fencelock_lease_wait_lost(
 /// neither held nor lost.
 ///
 /// @param lease The lease.
-/// @return The descriptor; -1 for an invalid lease and in a forked child, when the process is exiting, and when
-/// no descriptors are left.
+/// @return The descriptor; -1 for an invalid lease and in a forked child, when the process is
+/// exiting, and when no descriptors are left.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 {
     value_or(-1, || pointer::get(lease)?.lost_fd())

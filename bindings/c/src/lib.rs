@@ -4,8 +4,8 @@
 //! C never holds an address. Each opaque pointer is a handle (`fencelock_shared::handles`) in the
 //! form of a pointer, so a wrong pointer gives an error and not a crash.
 //!
-//! A callback never runs on the engine's thread, because a slow callback would stop all renewals. The
-//! library is never unloaded, because its threads would lose their code.
+//! A callback never runs on the engine's thread, because a slow callback would stop all renewals.
+//! The library is never unloaded, because its threads would lose their code.
 
 // The names follow the conventions of C.
 #![allow(non_camel_case_types)]

@@ -54,7 +54,7 @@ pub unsafe extern "C" fn fencelock_lock_new(
     lock: *mut *mut fencelock_lock,
     err: *mut *mut fencelock_error,
 ) -> fencelock_code {
-    // SAFETY: see the header's preamble on texts and on output parameters.
+    // SAFETY: see the header's preamble on strings and on output parameters.
     let (name, lock, err) = unsafe { (StrArg::new(name), OutPtr::new(lock), OutPtr::new(err)) };
     call(err, || {
         let out = lock.required("lock", ptr::null_mut())?;
@@ -92,7 +92,7 @@ pub unsafe extern "C" fn fencelock_lock_all_new(
     call(err, || {
         let out = lock.required("lock", ptr::null_mut())?;
         let client = pointer::get(client.cast_const())?;
-        // SAFETY: the caller promises that the array has `names_len` texts.
+        // SAFETY: the caller promises that the array has `names_len` strings.
         let names = unsafe { text::array(names, names_len, "names")? };
         let lock = client.lock(names, options::get(options, LockOptions::new())?)?;
         out.write_object(Lock { lock, name: OnceLock::new() })
@@ -136,8 +136,8 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
 /// but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
 /// returns by the timeout + 50 ms, even if the server does not reply; with 0, by the request
 /// timeout + 50 ms.
-/// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it; NULL
-/// on failure.
+/// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
+/// NULL on failure.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK = the lock is held. FENCELOCK_TIMEOUT = not acquired.
 /// FENCELOCK_UNAVAILABLE: the backend never replied within the connect timeout or, once queued,

@@ -88,8 +88,8 @@ impl Callback {
 /// @param[out] op The operation, to be freed with fencelock_op_free(); NULL on failure. You may
 /// pass NULL if you will not cancel.
 /// @param[out] err See fencelock_error.
-/// @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED when
-/// the process is exiting.
+/// @return FENCELOCK_OK = started. FENCELOCK_INVALID_ARGUMENT, FENCELOCK_FORKED; FENCELOCK_CLOSED
+/// when the process is exiting.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_acquire_async(
     lock: *mut fencelock_lock,

@@ -193,7 +193,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
     options: *mut fencelock_client_options,
     prefix: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let prefix = unsafe { StrArg::new(prefix) };
     set(options, |o: ClientOptions| Ok(o.prefix(prefix.required("prefix")?)));
 }
@@ -206,7 +206,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_collection(
     options: *mut fencelock_client_options,
     collection: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let collection = unsafe { StrArg::new(collection) };
     set(options, |o: ClientOptions| Ok(o.collection(collection.required("collection")?)));
 }
@@ -219,7 +219,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_root(
     options: *mut fencelock_client_options,
     root: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let root = unsafe { StrArg::new(root) };
     set(options, |o: ClientOptions| Ok(o.root(root.required("root")?)));
 }
@@ -233,7 +233,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_node_layout(
     options: *mut fencelock_client_options,
     node_layout: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let layout = unsafe { StrArg::new(node_layout) };
     set(options, |o: ClientOptions| Ok(o.node_layout(layout.required("node_layout")?.parse()?)));
 }
@@ -247,7 +247,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca(
     options: *mut fencelock_client_options,
     file: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let file = unsafe { StrArg::new(file) };
     set(options, |o: ClientOptions| Ok(o.tls_ca(file.required("tls_ca")?)));
 }
@@ -263,7 +263,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_cert(
     cert: *const c_char,
     key: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let (cert, key) = unsafe { (StrArg::new(cert), StrArg::new(key)) };
     set(options, |o: ClientOptions| {
         Ok(o.tls_cert(cert.required("tls_cert")?).tls_key(key.required("tls_key")?))
@@ -281,7 +281,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_sentinel_auth(
     user: *const c_char,
     password: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let (user, password) = unsafe { (StrArg::new(user), StrArg::new(password)) };
     set(options, |o: ClientOptions| {
         let o = o.sentinel_password(password.required("sentinel_password")?);
@@ -306,8 +306,8 @@ pub extern "C" fn fencelock_lock_options_free(options: *mut fencelock_lock_optio
     free(options);
 }
 
-/// Sets how long an acquire waits if you pass it FENCELOCK_DEFAULT_TIMEOUT. Any other timeout of the
-/// call overrides this option, and fencelock_try_acquire() ignores it.
+/// Sets how long an acquire waits if you pass it FENCELOCK_DEFAULT_TIMEOUT. Any other timeout of
+/// the call overrides this option, and fencelock_try_acquire() ignores it.
 ///
 /// @param timeout_ms Milliseconds, up to 10 years; 0 = one attempt; -1 = forever, the default.
 #[unsafe(no_mangle)]
@@ -390,7 +390,8 @@ pub extern "C" fn fencelock_lock_options_set_limit(
     set(options, |o: LockOptions| Ok(o.limit(limit)));
 }
 
-/// Makes the lock a reader: any number of readers share a name, and an exclusive lock excludes them.
+/// Makes the lock a reader: any number of readers share a name, and an exclusive lock excludes
+/// them.
 ///
 /// @param shared Default false.
 #[unsafe(no_mangle)]
@@ -401,16 +402,16 @@ pub extern "C" fn fencelock_lock_options_set_shared(
     set(options, |o: LockOptions| Ok(if shared { o.shared() } else { o }));
 }
 
-/// Sets a short text that fencelock_inspect() shows with the holder.
+/// Sets a short string that fencelock_inspect() shows with the holder.
 ///
-/// @param metadata UTF-8, copied: up to 256 bytes without control characters. Default: host, process
-/// id and language.
+/// @param metadata UTF-8, copied: up to 256 bytes without control characters. Default: host,
+/// process id and language.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lock_options_set_metadata(
     options: *mut fencelock_lock_options,
     metadata: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let text = unsafe { StrArg::new(metadata) };
     set(options, |o: LockOptions| Ok(o.metadata(text.required("metadata")?)));
 }
@@ -424,7 +425,7 @@ pub unsafe extern "C" fn fencelock_lock_options_set_group(
     options: *mut fencelock_lock_options,
     group: *const c_char,
 ) {
-    // SAFETY: see the header's preamble on texts.
+    // SAFETY: see the header's preamble on strings.
     let text = unsafe { StrArg::new(group) };
     set(options, |o: LockOptions| Ok(o.group(text.required("group")?)));
 }

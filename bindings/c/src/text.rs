@@ -1,4 +1,4 @@
-//! Converts texts from and to C.
+//! Converts strings from and to C.
 
 use std::ffi::{CStr, CString, c_char};
 use std::ptr;
@@ -19,7 +19,7 @@ impl<'a> StrArg<'a> {
         StrArg((!text.is_null()).then(|| unsafe { CStr::from_ptr(text) }))
     }
 
-    /// Returns the text, or `None` for null.
+    /// Returns the string, or `None` for null.
     pub(crate) fn optional(self, what: &str) -> Result<Option<&'a str>> {
         let reject = |_| invalid_argument(format!("{what} is not UTF-8"));
         self.0.map(|text| text.to_str().map_err(reject)).transpose()
@@ -31,7 +31,7 @@ impl<'a> StrArg<'a> {
     }
 }
 
-/// Returns the texts of an array that the caller passed.
+/// Returns the strings of an array that the caller passed.
 ///
 /// # Safety
 ///
@@ -55,7 +55,8 @@ pub(crate) fn invalid_argument(message: String) -> Error {
     Error::new(ErrorKind::InvalidArgument, message)
 }
 
-/// Converts a text for C. A NUL inside becomes U+FFFD; only a foreign holder's value can have one.
+/// Converts a string for C. A NUL inside becomes U+FFFD; only a foreign holder's value can have
+/// one.
 pub(crate) fn to_c_string(text: &str) -> CString {
     CString::new(text.replace('\0', "\u{fffd}")).unwrap_or_default()
 }
@@ -70,7 +71,7 @@ pub(crate) fn cached(cache: &OnceLock<CString>, text: &str) -> *const c_char {
     cache.get_or_init(|| text).as_ptr()
 }
 
-/// Returns the address of a text that another object keeps, or null for none.
+/// Returns the address of a string that another object keeps, or null for none.
 pub(crate) fn as_ptr_or_null(text: Option<&CString>) -> *const c_char {
     text.map_or(ptr::null(), |text| text.as_ptr())
 }

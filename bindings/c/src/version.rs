@@ -10,7 +10,7 @@ const VERSION: &CStr =
 
 /// Returns the version of the loaded library. FENCELOCK_VERSION is the version of the header.
 ///
-/// @return A constant text such as "1.2.3".
+/// @return A constant string such as "1.2.3".
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_version() -> *const c_char {
     VERSION.as_ptr()

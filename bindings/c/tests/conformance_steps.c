@@ -115,9 +115,9 @@ static void check_expected_bool(const struct run *run, bool actual) {
         fail_step(run, "is %s", actual ? "true" : "false");
 }
 
-static void check_bounds(const struct run *run, double found_ms) {
-    if (found_ms < number_argument(run, "at_least_ms") || found_ms > number_argument(run, "at_most_ms"))
-        fail_step(run, "is %.3f ms", found_ms);
+static void check_bounds(const struct run *run, double actual_ms) {
+    if (actual_ms < number_argument(run, "at_least_ms") || actual_ms > number_argument(run, "at_most_ms"))
+        fail_step(run, "is %.3f ms", actual_ms);
 }
 
 static char *optional_text(const struct run *run, const json_t *object, const char *key) {
@@ -213,8 +213,8 @@ static void do_lock(struct run *run, struct outcome *outcome) {
     fencelock_lock_options *options = lock_options(run);
     char *name = copy_text(json_object_get(run->step, "name"));
     fencelock_lock *lock;
-    outcome->code = fencelock_lock_new(find(run, CLIENT, "client")->object, name, options, &lock,
-                                       &outcome->error);
+    outcome->code =
+        fencelock_lock_new(find(run, CLIENT, "client")->object, name, options, &lock, &outcome->error);
     free(name);
     fencelock_lock_options_free(options);
     if (outcome->code == FENCELOCK_OK)
@@ -229,8 +229,8 @@ static void do_lock_all(struct run *run, struct outcome *outcome) {
         names[i] = json_string_value(json_array_get(list, i));
     fencelock_lock_options *options = lock_options(run);
     fencelock_lock *lock;
-    outcome->code = fencelock_lock_all_new(find(run, CLIENT, "client")->object, names, number,
-                                           options, &lock, &outcome->error);
+    outcome->code = fencelock_lock_all_new(find(run, CLIENT, "client")->object, names, number, options, &lock,
+                                           &outcome->error);
     fencelock_lock_options_free(options);
     free(names);
     if (outcome->code == FENCELOCK_OK)
@@ -366,7 +366,7 @@ static void do_token(struct run *run, struct outcome *outcome) {
         json_t *other_token = json_object_get(run->tokens, json_string_value(other));
         if (other_token == NULL || token <= json_integer_value(other_token))
             fail_step(run, "token %lld is not greater than that of %s", (long long)token,
-                    json_string_value(other));
+                      json_string_value(other));
     }
 }
 
@@ -387,8 +387,7 @@ static void do_tokens(struct run *run, struct outcome *outcome) {
 static fencelock_info *inspect(struct run *run, struct outcome *outcome) {
     char *name = copy_text(json_object_get(run->step, "name"));
     fencelock_info *info;
-    outcome->code =
-        fencelock_inspect(find(run, CLIENT, "client")->object, name, &info, &outcome->error);
+    outcome->code = fencelock_inspect(find(run, CLIENT, "client")->object, name, &info, &outcome->error);
     if (outcome->code == FENCELOCK_OK && strcmp(fencelock_info_name(info), name) != 0)
         fail_step(run, "the info has the name %s", fencelock_info_name(info));
     free(name);
@@ -454,8 +453,8 @@ static void do_list(struct run *run, struct outcome *outcome) {
 static void do_force_release(struct run *run, struct outcome *outcome) {
     char *name = copy_text(json_object_get(run->step, "name"));
     bool ended;
-    outcome->code = fencelock_force_release(find(run, CLIENT, "client")->object, name, &ended,
-                                            &outcome->error);
+    outcome->code =
+        fencelock_force_release(find(run, CLIENT, "client")->object, name, &ended, &outcome->error);
     free(name);
     if (outcome->code == FENCELOCK_OK && !has_argument(run, "error"))
         check_expected_bool(run, ended);
@@ -556,8 +555,7 @@ static void run_step(struct run *run) {
     if (has_argument(run, "error"))
         check_error(run, &outcome);
     else if (outcome.code != FENCELOCK_OK)
-        fail_step(run, "%s: %s", fencelock_code_name(outcome.code),
-                fencelock_error_message(outcome.error));
+        fail_step(run, "%s: %s", fencelock_code_name(outcome.code), fencelock_error_message(outcome.error));
     fencelock_error_free(outcome.error);
 }
 

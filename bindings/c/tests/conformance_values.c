@@ -13,7 +13,8 @@ char *copy_text(const json_t *value) {
         FAIL("C has no such text");
     size_t index;
     char *text = calloc(1, json_array_size(bytes) + 1);
-    json_array_foreach(bytes, index, byte) text[index] = (char)json_integer_value(byte);
+    json_array_foreach(bytes, index, byte)
+        text[index] = (char)json_integer_value(byte);
     return text;
 }
 
@@ -69,8 +70,8 @@ static bool metadata_of_queue(const json_t *expected, const fencelock_info *info
     size_t index;
     json_t *text;
     bool same = json_array_size(expected) == fencelock_info_queue_len(info);
-    json_array_foreach(expected, index, text) same =
-        same && same_text(text, fencelock_info_waiter_metadata(info, index));
+    json_array_foreach(expected, index, text)
+        same = same && same_text(text, fencelock_info_waiter_metadata(info, index));
     return same;
 }
 
@@ -85,9 +86,9 @@ static bool tokens_of_holders(const json_t *expected, const fencelock_info *info
     size_t index;
     json_t *lease;
     bool same = json_array_size(expected) == fencelock_info_holders_len(info);
-    json_array_foreach(expected, index, lease) same =
-        same && fencelock_info_holder_token(info, index) ==
-                    (uint64_t)json_integer_value(json_object_get(tokens, json_string_value(lease)));
+    json_array_foreach(expected, index, lease)
+        same = same && fencelock_info_holder_token(info, index) ==
+                           (uint64_t)json_integer_value(json_object_get(tokens, json_string_value(lease)));
     return same;
 }
 
@@ -96,8 +97,8 @@ static bool limits_of_holders(const json_t *expected, const fencelock_info *info
     size_t index;
     json_t *limit;
     bool same = json_array_size(expected) == fencelock_info_holders_len(info);
-    json_array_foreach(expected, index, limit) same =
-        same && fencelock_info_holder_limit(info, index) == (uint32_t)json_integer_value(limit);
+    json_array_foreach(expected, index, limit)
+        same = same && fencelock_info_holder_limit(info, index) == (uint32_t)json_integer_value(limit);
     return same;
 }
 
@@ -115,7 +116,7 @@ static const char *state_of(const fencelock_info *info) {
 }
 
 static bool field_matches(const char *key, const json_t *expected, const fencelock_info *info,
-                     const json_t *tokens) {
+                          const json_t *tokens) {
     const char *text = json_string_value(expected);
     if (strcmp(key, "state") == 0)
         return strcmp(text ? text : "", state_of(info)) == 0;
@@ -155,7 +156,7 @@ static bool field_matches(const char *key, const json_t *expected, const fencelo
 }
 
 bool info_matches(const json_t *shows, const fencelock_info *info, const json_t *tokens, char *why,
-              size_t size) {
+                  size_t size) {
     const char *key;
     json_t *expected;
     json_object_foreach((json_t *)shows, key, expected) {
@@ -165,9 +166,9 @@ bool info_matches(const json_t *shows, const fencelock_info *info, const json_t 
         snprintf(why, size,
                  "%s differs: %s, owner %s, token %llu, held %lld ms, %lld ms left, metadata %s, %zu wait",
                  key, state_of(info), owner ? owner : "(none)",
-                 (unsigned long long)fencelock_info_token(info),
-                 (long long)fencelock_info_held_ms(info), (long long)fencelock_info_ttl_left_ms(info),
-                 metadata ? metadata : "(none)", fencelock_info_queue_len(info));
+                 (unsigned long long)fencelock_info_token(info), (long long)fencelock_info_held_ms(info),
+                 (long long)fencelock_info_ttl_left_ms(info), metadata ? metadata : "(none)",
+                 fencelock_info_queue_len(info));
         return false;
     }
     return true;

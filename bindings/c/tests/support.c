@@ -53,8 +53,8 @@ void fixture_setup(struct fixture *fixture, const char *backend) {
     /* The servers outlive this process, so the process id is a part of the name. */
     static unsigned number;
     char name[96];
-    snprintf(name, sizeof name, "c-%ld-%llu-%u", (long)getpid(),
-             (unsigned long long)(now_s() * 1e6), number++);
+    snprintf(name, sizeof name, "c-%ld-%llu-%u", (long)getpid(), (unsigned long long)(now_s() * 1e6),
+             number++);
     memset(fixture, 0, sizeof *fixture);
     unsetenv("FENCELOCK_URL");
     if (strcmp(backend, "memory") == 0) {
@@ -123,8 +123,8 @@ void define_backend_tests(const char *name, test_function run) {
     }
 }
 
-void check_code(const char *file, int line, const char *call, fencelock_code actual,
-                fencelock_code expected, fencelock_error *err) {
+void check_code(const char *file, int line, const char *call, fencelock_code actual, fencelock_code expected,
+                fencelock_error *err) {
     if (actual != expected)
         fail_at(file, line, "%s gives %s, not %s: %s", call, fencelock_code_name(actual),
                 fencelock_code_name(expected), fencelock_error_message(err));
@@ -140,8 +140,9 @@ fencelock_client *must_connect(const char *url) {
     char long_timeouts[2048];
     /* In the quick tier, a stalled server must not fail a request. */
     if (tier != NULL && strcmp(tier, "quick") == 0) {
-        snprintf(long_timeouts, sizeof long_timeouts, "%s%cfl.connect_timeout_ms=60000&fl.request_timeout_ms=60000",
-                 url, strchr(url, '?') ? '&' : '?');
+        snprintf(long_timeouts, sizeof long_timeouts,
+                 "%s%cfl.connect_timeout_ms=60000&fl.request_timeout_ms=60000", url,
+                 strchr(url, '?') ? '&' : '?');
         url = long_timeouts;
     }
     CHECK_OK(fencelock_connect(url, &client, &err));

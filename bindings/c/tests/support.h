@@ -43,22 +43,22 @@ void define_backend_tests(const char *name, test_function run);
 #define TEST(group, function) define_test(#group "." #function, function, NULL)
 #define TEST_EACH_BACKEND(group, function) define_backend_tests(#group "." #function, function)
 
-/* A clock in seconds; a pause; a random number from 0 to limit - 1. */
+/* Returns the seconds of a monotonic clock. */
 double now_s(void);
 void sleep_ms(long ms);
 unsigned random_below(unsigned limit);
 
-/* Fails the test with the library's message unless the call returns the wanted code. Frees the
+/* Fails the test with the library's message unless the call returns the expected code. Frees the
  * error. */
 #define CHECK_OK(call) CHECK_CODE(call, FENCELOCK_OK)
-#define CHECK_CODE(call, expected)                                                                         \
-    do {                                                                                           \
-        fencelock_error *err = NULL;                                                               \
-        fencelock_code code_ = (call);                                                             \
-        check_code(__FILE__, __LINE__, #call, code_, (expected), err);                               \
+#define CHECK_CODE(call, expected)                                     \
+    do {                                                               \
+        fencelock_error *err = NULL;                                   \
+        fencelock_code code_ = (call);                                 \
+        check_code(__FILE__, __LINE__, #call, code_, (expected), err); \
     } while (0)
-void check_code(const char *file, int line, const char *call, fencelock_code actual,
-                fencelock_code expected, fencelock_error *err);
+void check_code(const char *file, int line, const char *call, fencelock_code actual, fencelock_code expected,
+                fencelock_error *err);
 
 fencelock_client *must_connect(const char *url);
 fencelock_lock *new_lock(fencelock_client *client, const char *name);

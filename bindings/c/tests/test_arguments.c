@@ -11,16 +11,11 @@ static const struct {
     fencelock_code code;
     const char *name;
 } KINDS[] = {
-    {FENCELOCK_TIMEOUT, "TIMEOUT"},
-    {FENCELOCK_LOST, "LOST"},
-    {FENCELOCK_CANCELLED, "CANCELLED"},
-    {FENCELOCK_CLOSED, "CLOSED"},
-    {FENCELOCK_FORKED, "FORKED"},
-    {FENCELOCK_INVALID_ARGUMENT, "INVALID_ARGUMENT"},
-    {FENCELOCK_UNSUPPORTED, "UNSUPPORTED"},
-    {FENCELOCK_UNAVAILABLE, "UNAVAILABLE"},
-    {FENCELOCK_AUTH_FAILED, "AUTH_FAILED"},
-    {FENCELOCK_CONFLICT, "CONFLICT"},
+    {FENCELOCK_TIMEOUT, "TIMEOUT"},         {FENCELOCK_LOST, "LOST"},
+    {FENCELOCK_CANCELLED, "CANCELLED"},     {FENCELOCK_CLOSED, "CLOSED"},
+    {FENCELOCK_FORKED, "FORKED"},           {FENCELOCK_INVALID_ARGUMENT, "INVALID_ARGUMENT"},
+    {FENCELOCK_UNSUPPORTED, "UNSUPPORTED"}, {FENCELOCK_UNAVAILABLE, "UNAVAILABLE"},
+    {FENCELOCK_AUTH_FAILED, "AUTH_FAILED"}, {FENCELOCK_CONFLICT, "CONFLICT"},
     {FENCELOCK_INTERNAL, "INTERNAL"},
 };
 
@@ -182,7 +177,8 @@ static void objects_of_another_type_are_errors(const void *unused) {
     fencelock_lock *lock = new_lock(client, "a");
     fencelock_lease *lease = must_acquire(lock), *none;
     CHECK_CODE(fencelock_release((fencelock_lease *)(void *)lock, &err), FENCELOCK_INVALID_ARGUMENT);
-    CHECK_CODE(fencelock_acquire((fencelock_lock *)(void *)lease, 0, &none, &err), FENCELOCK_INVALID_ARGUMENT);
+    CHECK_CODE(fencelock_acquire((fencelock_lock *)(void *)lease, 0, &none, &err),
+               FENCELOCK_INVALID_ARGUMENT);
     fencelock_lock_free((fencelock_lock *)(void *)lease);
     fencelock_client_free((fencelock_client *)(void *)lock);
     int here = 0;
@@ -227,18 +223,18 @@ static void g10_the_first_invalid_option_is_reported(const void *unused) {
     options = fencelock_client_options_new();
     fencelock_client_options_set_tls_cert(options, "/cert.pem", NULL);
     CHECK_CODE(fencelock_connect_with("rediss://localhost/", options, &client, &err),
-         FENCELOCK_INVALID_ARGUMENT);
+               FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
     fencelock_client_options_set_tls_ca(options, "/ca.pem");
     fencelock_client_options_set_replicas(options, 101);
     CHECK_CODE(fencelock_connect_with("redis://localhost/", options, &client, &err),
-         FENCELOCK_INVALID_ARGUMENT);
+               FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
     options = fencelock_client_options_new();
     fencelock_client_options_set_longest_ttl_ms(options, 2999);
     CHECK_CODE(fencelock_connect_with("redis-quorum://a,b,c/", options, &client, &err),
-         FENCELOCK_INVALID_ARGUMENT);
+               FENCELOCK_INVALID_ARGUMENT);
     fencelock_client_options_free(options);
 }
 

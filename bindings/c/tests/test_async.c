@@ -22,8 +22,8 @@ static void store_result(fencelock_code code, fencelock_lease *lease, fencelock_
     struct result *result = data;
     if ((code == FENCELOCK_OK) != (lease != NULL) || (code == FENCELOCK_OK) != (err == NULL) ||
         fencelock_error_code(err) != code)
-        FAIL("a callback got %s with %s lease and %s error", fencelock_code_name(code),
-             lease ? "a" : "no", err ? "an" : "no");
+        FAIL("a callback got %s with %s lease and %s error", fencelock_code_name(code), lease ? "a" : "no",
+             err ? "an" : "no");
     fencelock_error_free(err);
     pthread_mutex_lock(&result->mutex);
     result->calls++;
@@ -172,7 +172,8 @@ struct nested_call {
     struct result outer;
 };
 
-static void reentrant_callback(fencelock_code code, fencelock_lease *lease, fencelock_error *err, void *data) {
+static void reentrant_callback(fencelock_code code, fencelock_lease *lease, fencelock_error *err,
+                               void *data) {
     struct nested_call *nested_call = data;
     CHECK_EQ(code, FENCELOCK_OK);
     CHECK(err == NULL);

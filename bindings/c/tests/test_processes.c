@@ -28,7 +28,7 @@ static void never_called(fencelock_code code, fencelock_lease *lease, fencelock_
 }
 
 static void use_inherited_objects(fencelock_client *client, fencelock_lock *lock, fencelock_lease *lease,
-                                     fencelock_op *op) {
+                                  fencelock_op *op) {
     const fencelock_code forked = FENCELOCK_FORKED;
     fencelock_lock *other;
     fencelock_lease *none;
@@ -284,9 +284,12 @@ static void g7_no_callback_starts_after_the_exit_handler(const void *unused) {
     check_child_succeeds(child);
 }
 
-static const exit_scenario EXIT_SCENARIOS[] = {with_a_held_lease,     with_a_renewal,
-                                  with_waits,            with_everything_freed,
-                                  with_a_handler_that_runs_late, with_a_handler_that_runs_early};
+static const exit_scenario EXIT_SCENARIOS[] = {with_a_held_lease,
+                                               with_a_renewal,
+                                               with_waits,
+                                               with_everything_freed,
+                                               with_a_handler_that_runs_late,
+                                               with_a_handler_that_runs_early};
 
 /* Ends processes in many ways. Each must end quickly, silently and with code 0, and free the lock
  * at once. */

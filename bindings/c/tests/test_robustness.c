@@ -211,7 +211,8 @@ static void never_logged(int32_t level, const char *message, void *data) {
 static void warnings_reach_the_log(const void *backend) {
     struct fixture fixture;
     fixture_setup(&fixture, backend);
-    struct log_capture log_capture = {.mutex = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER};
+    struct log_capture log_capture = {.mutex = PTHREAD_MUTEX_INITIALIZER,
+                                      .changed = PTHREAD_COND_INITIALIZER};
     log_capture.client = must_connect(fixture.url);
     fencelock_set_log(never_logged, NULL);
     fencelock_set_log(capture_line, &log_capture);

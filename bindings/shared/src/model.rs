@@ -1,8 +1,8 @@
 //! Lock info, statistics, guarantees and deadlocks, in the form in which every binding gets them.
 //!
-//! Python, Node and Java read this model as JSON and fill their own types by field name. C's getters
-//! read it directly, and uniffi exports it as records. The command prints it with `--json`, so a
-//! field's name never changes. Times are milliseconds, in fields that end in `_ms`.
+//! Python, Node and Java read this model as JSON and fill their own types by field name. C's
+//! getters read it directly, and uniffi exports it as records. The command prints it with `--json`,
+//! so a field's name never changes. Times are milliseconds, in fields that end in `_ms`.
 //!
 //! To add a field, add it here and in `tests/model.json`. Each language's tests then fail until its
 //! type declares the field.

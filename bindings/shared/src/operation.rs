@@ -316,8 +316,8 @@ pub fn start<T: Send + 'static>(
     start_in(None, work, on_done)
 }
 
-/// Starts work like [`start`]. If there is an event loop, it reads the replies, and `on_done` can run
-/// on its thread too.
+/// Starts work like [`start`]. If there is an event loop, it reads the replies, and `on_done` can
+/// run on its thread too.
 ///
 /// # Errors
 ///

@@ -187,7 +187,8 @@ pub fn check_open() -> Result<()> {
 }
 
 /// Closes all clients of this process, writes out the log and rejects new work. That releases all
-/// leases and ends all waits. Call this at the exit of the process. It returns within [`CLOSE_TIMEOUT`].
+/// leases and ends all waits. Call this at the exit of the process. It returns within
+/// [`CLOSE_TIMEOUT`].
 pub fn close_all() {
     let deadline = Instant::now() + CLOSE_TIMEOUT;
     CLOSING_PID.store(process_id(), Ordering::Release);

@@ -29,7 +29,8 @@ pub(crate) struct SavedMask(libc::sigset_t);
 impl SavedMask {
     pub(crate) fn block_signals() -> Self {
         let (mut all, mut previous) = (MaybeUninit::uninit(), MaybeUninit::uninit());
-        // SAFETY: both sets are filled before they are read, and only this thread's mask is changed.
+        // SAFETY: both sets are filled before they are read, and only this thread's mask is
+        // changed.
         unsafe {
             libc::sigfillset(all.as_mut_ptr());
             for signal in UNBLOCKED_SIGNALS {

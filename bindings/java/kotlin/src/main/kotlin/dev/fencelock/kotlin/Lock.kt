@@ -31,22 +31,22 @@ public class Lock internal constructor(
      *   30 s while you waited in the queue
      */
     public suspend fun acquire(timeout: Duration? = null): Lease =
-        checkNotNull(claim(translateErrors { lock.acquire(timeout?.seconds()) }))
+        checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.seconds()) }))
 
     /**
      * Acquires the lock if it is free and has no queue. Makes one request, and returns null if the
      * lock is taken.
      */
-    public suspend fun tryAcquire(): Lease? = claim(lock.tryAcquire())
+    public suspend fun tryAcquire(): Lease? = awaitLease(lock.tryAcquire())
 
-    // `use` always frees the attempt, which releases a lease that was granted but not claimed.
-    private suspend fun claim(attempt: PendingAcquire): Lease? = attempt.use {
+    // `use` always frees `pending`, which releases a lease that was granted but not taken.
+    private suspend fun awaitLease(pending: PendingAcquire): Lease? = pending.use {
         try {
             translateErrors { if (it.granted()) Lease(client, name, checkNotNull(it.takeLease())) else null }
         } catch (error: LockTimeoutException) {
-            val blocked = it.timeoutInfo()
-            val holder = blocked?.holder?.let(LockInfo.Holder::of)
-            throw LockTimeoutException(error.message.orEmpty(), holder, blocked?.ahead?.toInt())
+            val info = it.timeoutInfo()
+            val holder = info?.holder?.let(LockInfo.Holder::of)
+            throw LockTimeoutException(error.message.orEmpty(), holder, info?.ahead?.toInt())
         }
     }
 
