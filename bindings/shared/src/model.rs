@@ -196,7 +196,7 @@ impl ToModel for fencelock::Deadlock {
     type Model = Vec<WaitEdge>;
 
     fn to_model(&self) -> Vec<WaitEdge> {
-        let edges = self.circle.iter().map(|edge| WaitEdge {
+        let edges = self.cycle.iter().map(|edge| WaitEdge {
             name: edge.name.clone(),
             waiter: edge.waiter.to_model(),
             holder: edge.holder.to_model(),

@@ -11,7 +11,7 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 pub struct Deadlock {
     /// The waits that form the cycle. Each holder is the next waiter, and the last holder is the
     /// first waiter.
-    pub circle: Vec<WaitEdge>,
+    pub cycle: Vec<WaitEdge>,
 }
 
 /// One wait of a [`Deadlock`].
@@ -28,10 +28,10 @@ pub struct WaitEdge {
 
 impl fmt::Display for Deadlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, WaitEdge { waiter, name, holder }) in self.circle.iter().enumerate() {
+        for (index, WaitEdge { waiter, name, holder }) in self.cycle.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             write!(f, "{separator}{waiter} waits for {name:?}, which ")?;
-            match self.circle.len() {
+            match self.cycle.len() {
                 1 => f.write_str("it holds itself")?,
                 _ => write!(f, "{holder} holds")?,
             }
@@ -54,12 +54,12 @@ impl Deadlock {
                     && info.queue.iter().any(|other| other.owner == waiter.owner)
             })
         };
-        candidates.into_iter().filter(|deadlock| deadlock.circle.iter().all(still_exists)).collect()
+        candidates.into_iter().filter(|deadlock| deadlock.cycle.iter().all(still_exists)).collect()
     }
 
     /// Returns true if this task is part of the deadlock.
     pub(crate) fn involves(&self, task: &str) -> bool {
-        self.circle.iter().any(|edge| edge.waiter.task_id.as_deref() == Some(task))
+        self.cycle.iter().any(|edge| edge.waiter.task_id.as_deref() == Some(task))
     }
 
     /// Finds the deadlocks in a list of all locks. Each task is in at most one of them.
@@ -119,8 +119,8 @@ impl Deadlock {
                 task = holder.task_id.as_deref().unwrap_or_default();
             }
             if let Some(start) = path.iter().position(|(visited, _)| *visited == task) {
-                let circle = path.split_off(start).into_iter().map(|(_, edge)| edge);
-                found.push(Deadlock { circle: circle.collect() });
+                let cycle = path.split_off(start).into_iter().map(|(_, edge)| edge);
+                found.push(Deadlock { cycle: cycle.collect() });
             }
         }
         found
@@ -151,7 +151,7 @@ mod tests {
 
     fn cycles(infos: &[LockInfo]) -> Vec<String> {
         let names = |deadlock: &Deadlock| {
-            let names: Vec<_> = deadlock.circle.iter().map(|s| s.name.as_str()).collect();
+            let names: Vec<_> = deadlock.cycle.iter().map(|s| s.name.as_str()).collect();
             names.join(" ")
         };
         Deadlock::find(infos).iter().map(names).collect()
@@ -162,12 +162,12 @@ mod tests {
         for (what, infos, expected) in [
             ("a wait", vec![info("x", &["a"], &["b"])], vec![]),
             (
-                "a circle of two, and a task that only waits for it",
+                "a cycle of two, and a task that only waits for it",
                 vec![info("x", &["a"], &["b", "c"]), info("y", &["b"], &["a"])],
                 vec!["y x"],
             ),
             (
-                "a circle of three",
+                "a cycle of three",
                 vec![
                     info("x", &["a"], &["c"]),
                     info("y", &["b"], &["a"]),
@@ -187,7 +187,7 @@ mod tests {
                 vec!["y x"],
             ),
             (
-                "two circles",
+                "two cycles",
                 vec![
                     info("x", &["a"], &["b"]),
                     info("y", &["b"], &["a"]),
