@@ -32,7 +32,7 @@ export function serverUrl(backend) {
   const url = process.env[variable]
   // The test fails instead of being skipped, because a run without servers must not look
   // successful.
-  assert.ok(url, `${variable} is not set: run the tests with `testkit run``)
+  assert.ok(url, `${variable} is not set: run the tests with "testkit run"`)
   return url
 }
 
