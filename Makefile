@@ -128,7 +128,7 @@ $(addprefix test-,core deployments python node java c cli uniffi languages sales
 rust-tests: testkit
 	cargo test $(LOCKED) $(RUST_TESTED) --no-run
 	cargo test $(LOCKED) -p fencelock-cli --no-run
-	$(call tier,,cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-run)
+	$(call tier,,cargo test $(LOCKED) $(RUST_TESTED) --test deployments --no-run)
 
 # The tests mostly wait, so more of them run at once than there are cores.
 NO_ZOOKEEPER := $(if $(filter java,$(WITHOUT)),--skip zookeeper)
@@ -139,7 +139,7 @@ test-core: $(if $(BUILT),,rust-tests) ## the Rust tests and doc tests, with real
 	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory$(comma)file --test conformance -- $(CARGO_K))
 
 test-deployments: $(if $(BUILT),,rust-tests) ## core's tests of failovers and clusters, which start their own servers
-	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --test '*_deployments' --no-fail-fast -- $(CARGO_K)
+	$(CORE_SERVERS) cargo test $(LOCKED) $(RUST_TESTED) --test deployments --no-fail-fast -- $(CARGO_K)
 
 test-python: $(call dev,python) $(call tier,,interop) ## the Python tests, with real servers
 	@mkdir -p $(LOGS)
@@ -290,12 +290,8 @@ lint: lint-rust lint-macos lint-python lint-node docs ## style, types, licences,
 lint-rust: tools-rust tools-lint .venv/.ready
 	cargo fmt --all --check
 	cargo clippy $(LOCKED) --workspace --exclude fencelock-uniffi-bindgen --all-targets -- -D warnings
-	for backend in memory file redis mongodb zookeeper; do \
-		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend --all-targets \
-			-- -D warnings; done
-	for backend in redis mongodb zookeeper; do \
-		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend \
-			--test $${backend}_deployments -- -D warnings; done
+	for backend in memory file redis mongodb zookeeper; do for targets in --all-targets --test=deployments; do \
+		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend $$targets -- -D warnings; done; done
 	$(VENV)/cargo-deny check bans licenses sources
 	cargo test --quiet $(LOCKED) -p fencelock-c-header
 

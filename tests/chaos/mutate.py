@@ -47,27 +47,27 @@ SELECTIONS = {
         ["--lib", "mongodb::"],
         ["--test", "contract", "::mongodb::"],
         # These tests start their own servers, because they stop members and change replies.
-        ["--test", "mongodb_deployments", "g1_what_only_the_primary_has_is_no_grant"],
-        ["--test", "mongodb_deployments", "g8_a_first_step_that_met_another_is_sent_again"],
+        ["--test", "deployments", "g1_a_write_without_a_majority_is_not_a_grant"],
+        ["--test", "deployments", "g8_a_first_write_is_retried_after_a_duplicate_key_error"],
     ],
     "zookeeper": [
         ["--lib", "zookeeper::"],
         ["--test", "contract", "::zookeeper::"],
-        ["--test", "zookeeper_deployments", "rights::missing_rights"],
+        ["--test", "deployments", "permissions::missing_permissions"],
     ],
     "quorum": [
         ["--lib", "quorum::"],
-        ["--test", "redis_deployments", "quorum::"],
+        ["--test", "deployments", "quorum::"],
         ["--test", "contract", "::quorum_slow::"],
     ],
-    "sentinel": [["--test", "redis_deployments", "sentinel::"]],
+    "sentinel": [["--test", "deployments", "sentinel::"]],
     "client": [["--lib", "--", "waiter::", "leases::"], ["--lib"], ["--test", "contract"]],
 }
 # Tests for mutants without a backend in their name. They change Redis scripts and connections.
 REDIS_SELECTIONS = [
     ["--lib", "redis::"],
     ["--test", "contract", "redis"],
-    ["--test", "redis_deployments", "g4_a_client_leaves_a_primary_that_became_a_replica"],
+    ["--test", "deployments", "g4_a_client_leaves_a_primary_that_became_a_replica"],
 ]
 
 

@@ -1,13 +1,13 @@
-//! The backends that the cases run on, and an empty space of one for each run.
+//! The backends that the cases run on, and an empty namespace for each run.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tempfile::TempDir;
 
-/// An empty space of a backend, shared by all clients of one run.
+/// An empty namespace in a backend, shared by all clients of one run.
 #[derive(Default)]
-pub(crate) struct Space {
+pub(crate) struct Namespace {
     pub(crate) url: String,
     /// The URL for raw commands and the prefix of the keys, if the server has keys.
     pub(crate) server: Option<(String, String)>,
@@ -29,42 +29,42 @@ pub(crate) fn is_built_in(url: &str) -> bool {
     backends.iter().all(|(name, is_built_in)| *is_built_in || !url.starts_with(name))
 }
 
-pub(crate) fn space(backend: &str) -> Result<Space, String> {
+pub(crate) fn namespace(backend: &str) -> Result<Namespace, String> {
     let name = unique_name();
-    let mut space = Space::default();
+    let mut namespace = Namespace::default();
     match backend {
-        "memory" => space.url = format!("memory:{name}"),
+        "memory" => namespace.url = format!("memory:{name}"),
         "file" => {
             let directory = tempfile::tempdir().map_err(|e| e.to_string())?;
-            space.url = format!("file://{}", directory.path().join("locks").display());
-            space.directory = Some(directory);
+            namespace.url = format!("file://{}", directory.path().join("locks").display());
+            namespace.directory = Some(directory);
         }
         "redis" => {
             let server = server_url("FENCELOCK_TEST_REDIS_URL")?;
             let prefix = format!("{name}:");
-            space.url = with_query(&server, &format!("fl.prefix={prefix}"));
-            space.server = Some((server, prefix));
+            namespace.url = with_query(&server, &format!("fl.prefix={prefix}"));
+            namespace.server = Some((server, prefix));
         }
         quorum if quorum.starts_with("redis-quorum:") => {
-            space.url = with_query(quorum, &format!("fl.prefix={name}:"));
+            namespace.url = with_query(quorum, &format!("fl.prefix={name}:"));
         }
         "mongodb" => {
             let server = server_url("FENCELOCK_TEST_MONGODB_URL")?;
-            space.url = with_query(&server, &format!("fl.collection=fencelock.{name}"));
+            namespace.url = with_query(&server, &format!("fl.collection=fencelock.{name}"));
         }
         "zookeeper" => {
             let server = server_url("FENCELOCK_TEST_ZOOKEEPER_URL")?;
-            space.url = with_query(&server, &format!("fl.root=/{name}"));
+            namespace.url = with_query(&server, &format!("fl.root=/{name}"));
         }
-        _ => return Err(format!("the runner knows no backend {backend}")),
+        _ => return Err(format!("unknown backend {backend}")),
     }
-    Ok(space)
+    Ok(namespace)
 }
 
 /// Fails without the variable. Skipped tests would make a run without servers look successful.
 fn server_url(variable: &str) -> Result<String, String> {
     std::env::var(variable)
-        .map_err(|_| format!("{variable} is not set: run the tests with tests/services/run"))
+        .map_err(|_| format!("{variable} is not set: run the tests with `testkit run`"))
 }
 
 /// Returns a name that no other run uses. The server outlives this process, so the name contains
@@ -78,6 +78,6 @@ fn unique_name() -> String {
 
 /// Returns the URL with one more query option.
 pub(crate) fn with_query(url: &str, query: &str) -> String {
-    let joint = if url.contains('?') { '&' } else { '?' };
-    format!("{url}{joint}{query}")
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}{query}")
 }

@@ -4,24 +4,14 @@
 // A test that can't continue has failed. The lint's own exception covers only #[test] functions.
 #![allow(clippy::unwrap_used)]
 
-#[cfg(feature = "redis")]
-#[path = "../support/freeze.rs"]
-mod freeze;
-#[cfg(feature = "redis")]
-#[allow(dead_code, reason = "shared with other tests")]
-#[path = "../support/ports.rs"]
-mod ports;
-#[cfg(feature = "redis")]
-#[allow(dead_code, reason = "shared with other tests")]
-#[path = "../support/redis_server.rs"]
-mod redis_server;
-
 mod backends;
 mod cases;
-mod shows;
+mod lock_info;
+mod runner;
 mod values;
-mod world;
 
+#[cfg(feature = "redis")]
+use fencelock_testkit::redis::RedisServer;
 use libtest_mimic::{Arguments, Trial};
 
 use crate::backends::is_built_in;
@@ -48,32 +38,33 @@ fn main() {
 ///
 /// A quorum has no readers and no semaphores.
 #[cfg(feature = "redis")]
-fn with_quorum(mut cases: Vec<Case>) -> (Vec<Case>, Vec<redis_server::RedisServer>) {
-    let servers: Vec<_> = (0..3).map(|_| redis_server::RedisServer::start()).collect();
-    let hosts: Vec<_> = servers.iter().map(|s| format!("127.0.0.1:{}", s.port())).collect();
+fn with_quorum(mut cases: Vec<Case>) -> (Vec<Case>, Vec<RedisServer>) {
+    let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
+    let hosts: Vec<_> = servers.iter().map(RedisServer::host).collect();
     let url = format!("redis-quorum://{}/?fl.longest_ttl_ms=86400000", hosts.join(","));
-    let on = |case: &Case, backend| case.name.replace("[redis]", backend);
+    let name_on = |case: &Case, backend| case.name.replace("[redis]", backend);
     let names: std::collections::HashSet<_> = cases.iter().map(|case| case.name.clone()).collect();
     let has_limit =
         |step: &cases::Object| ["limit", "shared"].iter().any(|k| step.contains_key(*k));
     let is_common = |case: &&Case| {
-        let elsewhere = names.contains(&on(case, "[zookeeper]"));
-        case.backend == "redis" && elsewhere && !case.steps.iter().any(has_limit)
+        let runs_on_zookeeper = names.contains(&name_on(case, "[zookeeper]"));
+        case.backend == "redis" && runs_on_zookeeper && !case.steps.iter().any(has_limit)
     };
     let common: Vec<_> = cases.iter().filter(is_common).cloned().collect();
     cases.extend(common.into_iter().map(|case| Case {
-        name: on(&case, "[quorum_slow]"),
+        name: name_on(&case, "[quorum_slow]"),
         backend: url.clone(),
         skip: case.skip,
-        steps: case.steps.into_iter().map(patient).collect(),
+        steps: case.steps.into_iter().map(retry_inspect).collect(),
     }));
     (cases, servers)
 }
 
-/// Waits until `inspect` shows what it should: for a moment after a handover, some servers of a
-/// quorum still show the last holder.
+/// Makes an `inspect` step retry until it sees the expected state.
+///
+/// For a moment after a handover, some servers of a quorum still show the previous holder.
 #[cfg(feature = "redis")]
-fn patient(mut step: cases::Object) -> cases::Object {
+fn retry_inspect(mut step: cases::Object) -> cases::Object {
     if step["do"] == "inspect" && step.contains_key("shows") {
         step.insert("do".into(), "wait_until".into());
     }
@@ -94,11 +85,11 @@ fn run(case: &Case) -> Result<(), String> {
     if std::env::var_os("FENCELOCK_URL").is_some() {
         return Err("FENCELOCK_URL is set; unset it for these tests".to_owned());
     }
-    let space = backends::space(&case.backend)?;
+    let namespace = backends::namespace(&case.backend)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .map_err(|e| e.to_string())?;
-    runtime.block_on(world::run(space, &case.steps))
+    runtime.block_on(runner::run(namespace, &case.steps))
 }

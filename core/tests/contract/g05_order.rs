@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon};
+use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter};
 
 on_each_backend!(
     g5_waiters_are_served_in_order_across_clients_slow,
@@ -10,47 +10,47 @@ on_each_backend!(
     g5_timeout_zero_takes_a_free_lock,
 );
 
-async fn g5_waiters_are_served_in_order_across_clients_slow(site: Site) {
-    let clients = [site.client().await, site.client().await, site.client().await];
+async fn g5_waiters_are_served_in_order_across_clients_slow(fixture: Fixture) {
+    let clients = [fixture.client().await, fixture.client().await, fixture.client().await];
     let holder = lock(&clients[0], "a", ms(30_000)).acquire().await.unwrap();
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
-    for place in 0..12 {
-        let client = &clients[place % 3];
-        let waiting = queue_up(client, &lock(client, "a", ms(30_000))).await;
+    for position in 0..12 {
+        let client = &clients[position % 3];
+        let waiting = spawn_waiter(client, &lock(client, "a", ms(30_000))).await;
         let served = served.clone();
         tasks.push(tokio::spawn(async move {
             let lease = waiting.await.unwrap();
-            served.lock().unwrap().push((lease.token(), place));
+            served.lock().unwrap().push((lease.token(), position));
             lease.release().await.unwrap();
         }));
     }
     holder.release().await.unwrap();
     for task in tasks {
-        soon("a turn", task).await.unwrap();
+        expect_soon("a turn", task).await.unwrap();
     }
     let mut served = served.lock().unwrap().clone();
     served.sort();
-    let order: Vec<_> = served.into_iter().map(|(_, place)| place).collect();
+    let order: Vec<_> = served.into_iter().map(|(_, position)| position).collect();
     assert_eq!(order, (0..12).collect::<Vec<_>>());
 }
 
-async fn g5_try_and_timeout_zero_never_overtake_a_live_waiter(site: Site) {
-    let client = site.client().await;
+async fn g5_try_and_timeout_zero_never_overtake_a_live_waiter(fixture: Fixture) {
+    let client = fixture.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let waiting = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
+    let waiting = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
     holder.release().await.unwrap();
     // From here on the lock belongs to the waiter, even if the waiter doesn't know it yet.
     let barging = client.lock("a").unwrap();
     assert!(barging.try_acquire().await.unwrap().is_none());
     let zero = barging.acquire_timeout(ms(0)).await.unwrap_err();
     assert_eq!(zero.kind().code(), "TIMEOUT");
-    assert!(client.inspect("a").await.unwrap().queue.is_empty(), "neither of them queues");
-    soon("the handover", waiting).await.unwrap().release().await.unwrap();
+    assert!(client.inspect("a").await.unwrap().queue.is_empty(), "neither attempt is queued");
+    expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
 }
 
-async fn g5_timeout_zero_takes_a_free_lock(site: Site) {
-    let lock = site.lock("a", ms(30_000)).await;
+async fn g5_timeout_zero_takes_a_free_lock(fixture: Fixture) {
+    let lock = fixture.lock("a", ms(30_000)).await;
     let lease = lock.acquire_timeout(ms(0)).await.unwrap();
     lease.release().await.unwrap();
     assert!(lock.try_acquire().await.unwrap().is_some());

@@ -2,21 +2,22 @@
 
 use fencelock::{LockOptions, LockState};
 
-use crate::site::{Site, lock, ms, on_each_backend, soon, until};
+use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, wait_until};
 
 on_each_backend!(
     g6_a_late_owner_does_not_disturb_the_next_one_slow,
-    g6_a_forced_release_is_loud_slow,
+    g6_the_holder_notices_a_forced_release_slow,
     g6_inspect_shows_holder_and_queue,
-    g6_list_shows_what_is_held,
+    g6_list_shows_the_held_locks,
 );
 
-async fn g6_a_late_owner_does_not_disturb_the_next_one_slow(site: Site) {
-    let client = site.client().await;
+async fn g6_a_late_owner_does_not_disturb_the_next_one_slow(fixture: Fixture) {
+    let client = fixture.client().await;
     let fixed = LockOptions::new().ttl(ms(150)).renew(false);
     let late = client.lock_with("a", fixed).unwrap().acquire().await.unwrap();
-    soon("its expiry", late.lost()).await;
-    let next = soon("the next lease", lock(&client, "a", ms(30_000)).acquire()).await.unwrap();
+    expect_soon("its expiry", late.lost()).await;
+    let next =
+        expect_soon("the next lease", lock(&client, "a", ms(30_000)).acquire()).await.unwrap();
     assert_eq!(late.renew().await.unwrap_err().kind().code(), "LOST");
     assert_eq!(late.release().await.unwrap_err().kind().code(), "LOST");
     drop(late);
@@ -25,20 +26,20 @@ async fn g6_a_late_owner_does_not_disturb_the_next_one_slow(site: Site) {
     next.release().await.unwrap();
 }
 
-async fn g6_a_forced_release_is_loud_slow(site: Site) {
-    let (holder, admin) = (site.client().await, site.client().await);
+async fn g6_the_holder_notices_a_forced_release_slow(fixture: Fixture) {
+    let (holder, admin) = (fixture.client().await, fixture.client().await);
     let lease = lock(&holder, "a", ms(900)).acquire().await.unwrap();
     // The holder finds out at once or at its next renewal.
     assert!(admin.force_release("a").await.unwrap());
     let next = lock(&admin, "a", ms(30_000)).try_acquire().await.unwrap().unwrap();
-    soon("lost", lease.lost()).await;
+    expect_soon("lost", lease.lost()).await;
     assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
     assert_eq!(admin.inspect("a").await.unwrap().owner, Some(next.owner()));
     assert!(next.is_held());
 }
 
-async fn g6_inspect_shows_holder_and_queue(site: Site) {
-    let client = site.client().await;
+async fn g6_inspect_shows_holder_and_queue(fixture: Fixture) {
+    let client = fixture.client().await;
     let free = client.inspect("a").await.unwrap();
     assert_eq!((free.state, free.owner, free.token), (LockState::Free, None, None));
     let holder = client
@@ -48,14 +49,14 @@ async fn g6_inspect_shows_holder_and_queue(site: Site) {
         .await
         .unwrap();
     let waiting = lock(&client, "a", ms(30_000));
-    let task = crate::site::queue_up(&client, &waiting).await;
+    let task = crate::common::spawn_waiter(&client, &waiting).await;
     // 10 ms longer than the time asserted below, because the server's clock measures it.
     tokio::time::sleep(ms(30)).await;
     let info = client.inspect("a").await.unwrap();
     assert_eq!((info.name.as_str(), info.state), ("a", LockState::Held));
     assert_eq!((info.owner, info.token), (Some(holder.owner()), Some(holder.token())));
     assert_eq!(info.metadata.as_deref(), Some("the: holder"));
-    if site.keeps_sessions() {
+    if fixture.has_session_leases() {
         assert_eq!((info.held, info.ttl_left), (None, None));
     } else {
         assert!(info.held.unwrap() >= ms(20) && info.held.unwrap() < ms(20_000));
@@ -66,12 +67,12 @@ async fn g6_inspect_shows_holder_and_queue(site: Site) {
     assert!(info.queue[0].waiting >= ms(20) && info.queue[0].waiting < ms(20_000));
     assert!(info.queue[0].metadata.as_deref().unwrap().contains("lang=rust"));
     holder.release().await.unwrap();
-    let next = soon("the handover", task).await.unwrap();
+    let next = expect_soon("the handover", task).await.unwrap();
     assert_eq!(info.queue[0].owner, next.owner());
 }
 
-async fn g6_list_shows_what_is_held(site: Site) {
-    let client = site.client().await;
+async fn g6_list_shows_the_held_locks(fixture: Fixture) {
+    let client = fixture.client().await;
     assert!(client.list().await.unwrap().is_empty());
     let names = ["a", "b*", "[c]"];
     let mut leases = Vec::new();
@@ -88,5 +89,5 @@ async fn g6_list_shows_what_is_held(site: Site) {
     for lease in leases {
         lease.release().await.unwrap();
     }
-    until("an empty list", || async { client.list().await.unwrap().is_empty() }).await;
+    wait_until("an empty list", || async { client.list().await.unwrap().is_empty() }).await;
 }

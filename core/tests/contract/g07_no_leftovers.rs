@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use fencelock::LockState;
 
-use crate::site::{Site, lock, ms, on_each_backend, queue_up, soon, until};
+use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until};
 
 on_each_backend!(
     g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow,
     g7_a_cancelled_waiter_is_withdrawn_at_once,
     g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns,
-    g7_a_timed_out_waiter_is_withdrawn_when_the_error_comes_slow,
+    g7_a_timed_out_waiter_is_withdrawn_slow,
     g7_a_dropped_lease_is_released,
-    g7_a_cancelled_release_goes_on_and_a_second_one_succeeds,
+    g7_a_cancelled_release_continues_and_a_second_one_succeeds,
     g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow,
-    g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it_slow,
+    g7_a_cancelled_close_continues_and_a_second_one_waits_for_it_slow,
     g7_a_blocking_lease_that_is_dropped_last_is_released_slow,
 );
 
@@ -34,8 +34,8 @@ async fn free_and_unqueued(client: &fencelock::Client, name: &str) -> bool {
     info.state == LockState::Free && info.queue.is_empty()
 }
 
-async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(site: Site) {
-    let client = site.client().await;
+async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(fixture: Fixture) {
+    let client = fixture.client().await;
     let contended = lock(&client, "contended", ms(30_000));
     let free = lock(&client, "free", ms(30_000));
     let mut holder = contended.acquire().await.unwrap();
@@ -48,32 +48,35 @@ async fn g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow(site: Si
         if round % 30 == 0 {
             // At this moment, some of the cancelled waiters are getting the lock.
             holder.release().await.unwrap();
-            holder = soon("the lock among cancelled waiters", contended.acquire()).await.unwrap();
+            holder =
+                expect_soon("the lock among cancelled waiters", contended.acquire()).await.unwrap();
         }
     }
     assert!(obtained < 300, "nothing was cancelled");
     holder.release().await.unwrap();
-    until("nothing left of the contended name", || free_and_unqueued(&client, "contended")).await;
-    until("nothing left of the free name", || free_and_unqueued(&client, "free")).await;
+    wait_until("nothing left of the contended name", || free_and_unqueued(&client, "contended"))
+        .await;
+    wait_until("nothing left of the free name", || free_and_unqueued(&client, "free")).await;
     // Another client gets the lock at once.
     for name in ["contended", "free"] {
-        assert!(site.lock(name, ms(30_000)).await.try_acquire().await.unwrap().is_some());
+        assert!(fixture.lock(name, ms(30_000)).await.try_acquire().await.unwrap().is_some());
     }
 }
 
-async fn g7_a_cancelled_waiter_is_withdrawn_at_once(site: Site) {
-    let client = site.client().await;
+async fn g7_a_cancelled_waiter_is_withdrawn_at_once(fixture: Fixture) {
+    let client = fixture.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let cancelled = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
-    let behind = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
+    let cancelled = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
+    let behind = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
     cancelled.abort();
-    until("the withdrawal", || async { client.inspect("a").await.unwrap().queue.len() == 1 }).await;
+    wait_until("the withdrawal", || async { client.inspect("a").await.unwrap().queue.len() == 1 })
+        .await;
     holder.release().await.unwrap();
-    soon("the handover", behind).await.unwrap().release().await.unwrap();
+    expect_soon("the handover", behind).await.unwrap().release().await.unwrap();
 }
 
-async fn g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns(site: Site) {
-    let client = site.client().await;
+async fn g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns(fixture: Fixture) {
+    let client = fixture.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let waiting = lock(&client, "a", ms(30_000));
     let (interrupt, interrupted) = tokio::sync::oneshot::channel::<()>();
@@ -85,16 +88,18 @@ async fn g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns(site: Site
             )
             .await
     });
-    until("the waiter", || async { client.inspect("a").await.unwrap().queue.len() == 1 }).await;
+    wait_until("the waiter", || async { client.inspect("a").await.unwrap().queue.len() == 1 })
+        .await;
     interrupt.send(()).unwrap();
-    let error = soon("the end of the call", task).await.unwrap().unwrap_err();
+    let error = expect_soon("the end of the call", task).await.unwrap().unwrap_err();
     assert_eq!(error.kind().code(), "CANCELLED");
-    until("an empty queue", || async { client.inspect("a").await.unwrap().queue.is_empty() }).await;
+    wait_until("an empty queue", || async { client.inspect("a").await.unwrap().queue.is_empty() })
+        .await;
     holder.release().await.unwrap();
 }
 
-async fn g7_a_timed_out_waiter_is_withdrawn_when_the_error_comes_slow(site: Site) {
-    let client = site.client().await;
+async fn g7_a_timed_out_waiter_is_withdrawn_slow(fixture: Fixture) {
+    let client = fixture.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let start = Instant::now();
     let error = lock(&client, "a", ms(30_000)).acquire_timeout(ms(100)).await.unwrap_err();
@@ -102,18 +107,19 @@ async fn g7_a_timed_out_waiter_is_withdrawn_when_the_error_comes_slow(site: Site
     assert_eq!(error.kind().code(), "TIMEOUT");
     assert!(error.to_string().contains("\"a\""), "{error}");
     assert!(waited >= ms(100) && waited < ms(5_000), "{waited:?}");
-    until("an empty queue", || async { client.inspect("a").await.unwrap().queue.is_empty() }).await;
+    wait_until("an empty queue", || async { client.inspect("a").await.unwrap().queue.is_empty() })
+        .await;
     holder.release().await.unwrap();
 }
 
-async fn g7_a_dropped_lease_is_released(site: Site) {
-    let client = site.client().await;
+async fn g7_a_dropped_lease_is_released(fixture: Fixture) {
+    let client = fixture.client().await;
     drop(lock(&client, "a", ms(30_000)).acquire().await.unwrap());
-    until("the release", || free_and_unqueued(&client, "a")).await;
+    wait_until("the release", || free_and_unqueued(&client, "a")).await;
 }
 
-async fn g7_a_cancelled_release_goes_on_and_a_second_one_succeeds(site: Site) {
-    let client = site.client().await;
+async fn g7_a_cancelled_release_continues_and_a_second_one_succeeds(fixture: Fixture) {
+    let client = fixture.client().await;
     let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     {
         // The release is polled once, so its request is sent. Then it is dropped.
@@ -122,22 +128,23 @@ async fn g7_a_cancelled_release_goes_on_and_a_second_one_succeeds(site: Site) {
         let _ = futures_util::poll!(release.as_mut());
     }
     assert!(!lease.is_held());
-    until("the release", || free_and_unqueued(&client, "a")).await;
+    wait_until("the release", || free_and_unqueued(&client, "a")).await;
     lease.release().await.unwrap();
 }
 
-async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(site: Site) {
-    let (client, other) = (site.client().await, site.client().await);
+async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
     let held = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let elsewhere = lock(&other, "b", ms(30_000)).acquire().await.unwrap();
     let waiting = lock(&client, "b", ms(30_000));
     let waiting = tokio::spawn(async move { waiting.acquire().await });
-    until("the waiter", || async { !other.inspect("b").await.unwrap().queue.is_empty() }).await;
+    wait_until("the waiter", || async { !other.inspect("b").await.unwrap().queue.is_empty() })
+        .await;
     let start = Instant::now();
     client.close().await;
     assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());
     assert!(!held.is_held() && !held.is_lost());
-    let error = soon("the end of the wait", waiting).await.unwrap().unwrap_err();
+    let error = expect_soon("the end of the wait", waiting).await.unwrap().unwrap_err();
     assert_eq!(error.kind().code(), "CLOSED");
     for closed in [
         client.lock("c").unwrap().acquire().await,
@@ -146,7 +153,7 @@ async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(site: S
         assert_eq!(closed.unwrap_err().kind().code(), "CLOSED");
     }
     assert_eq!(client.inspect("a").await.unwrap_err().kind().code(), "CLOSED");
-    until("nothing left", || async {
+    wait_until("nothing left", || async {
         free_and_unqueued(&other, "a").await && other.inspect("b").await.unwrap().queue.is_empty()
     })
     .await;
@@ -154,8 +161,8 @@ async fn g7_closing_a_client_releases_its_leases_and_ends_its_waits_slow(site: S
     client.close().await;
 }
 
-async fn g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it_slow(site: Site) {
-    let (client, other) = (site.client().await, site.client().await);
+async fn g7_a_cancelled_close_continues_and_a_second_one_waits_for_it_slow(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
     let held = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     {
         let closing = client.close();
@@ -167,8 +174,8 @@ async fn g7_a_cancelled_close_goes_on_and_a_second_one_waits_for_it_slow(site: S
     assert!(!held.is_held());
 }
 
-async fn g7_a_blocking_lease_that_is_dropped_last_is_released_slow(site: Site) {
-    let url = site.url.clone();
+async fn g7_a_blocking_lease_that_is_dropped_last_is_released_slow(fixture: Fixture) {
+    let url = fixture.url.clone();
     let blocking = std::thread::spawn(move || {
         for round in 0..5 {
             let client = fencelock::blocking::Client::connect(&url).unwrap();
@@ -178,7 +185,7 @@ async fn g7_a_blocking_lease_that_is_dropped_last_is_released_slow(site: Site) {
         }
     });
     tokio::task::spawn_blocking(|| blocking.join().unwrap()).await.unwrap();
-    let client = site.client().await;
+    let client = fixture.client().await;
     for round in 0..5 {
         assert!(free_and_unqueued(&client, &format!("a{round}")).await, "round {round}");
     }

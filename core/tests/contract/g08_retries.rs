@@ -6,16 +6,16 @@ use std::time::Instant;
 use fencelock::LeaseEnd;
 use tokio::sync::Mutex;
 
-use crate::site::{Site, lock, ms, on_each_backend, soon};
+use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend};
 
 on_each_backend!(
     g8_a_release_may_be_repeated,
-    g8_releases_that_meet_are_all_told_the_truth_slow,
-    g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow,
+    g8_concurrent_releases_all_report_success_slow,
+    g8_a_release_that_races_with_a_renewal_reports_no_false_loss_slow,
 );
 
-async fn g8_a_release_may_be_repeated(site: Site) {
-    let client = site.client().await;
+async fn g8_a_release_may_be_repeated(fixture: Fixture) {
+    let client = fixture.client().await;
     let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     lease.release().await.unwrap();
     let next = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap().unwrap();
@@ -27,8 +27,8 @@ async fn g8_a_release_may_be_repeated(site: Site) {
 
 /// Makes three releases at the same time. One of them was cancelled and continues in the
 /// background.
-async fn g8_releases_that_meet_are_all_told_the_truth_slow(site: Site) {
-    let client = site.client().await;
+async fn g8_concurrent_releases_all_report_success_slow(fixture: Fixture) {
+    let client = fixture.client().await;
     for _ in 0..100 {
         let lease = Arc::new(lock(&client, "a", ms(30_000)).acquire().await.unwrap());
         {
@@ -48,14 +48,14 @@ async fn g8_releases_that_meet_are_all_told_the_truth_slow(site: Site) {
 /// Sends the renewal and the release at about the same moment, again and again.
 ///
 /// With a fast server, that happens 10,000 times in these seconds. A slow machine gets more time.
-async fn g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow(site: Site) {
-    // All backends share the engine's one thread. Together they overload it, and leases really end.
-    static ONE_BACKEND: Mutex<()> = Mutex::const_new(());
-    let _turn = ONE_BACKEND.lock().await;
-    let client = site.client().await;
+async fn g8_a_release_that_races_with_a_renewal_reports_no_false_loss_slow(fixture: Fixture) {
+    // All backends share one background thread. Together they overload it, and leases really end.
+    static ONE_BACKEND_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+    let _guard = ONE_BACKEND_AT_A_TIME.lock().await;
+    let client = fixture.client().await;
     let end = Instant::now() + ms(10_000);
     let mut tasks = Vec::new();
-    for worker in 0..site.holders_at_once {
+    for worker in 0..fixture.max_parallel_holders {
         let lock = lock(&client, &format!("name {worker}"), ms(300));
         tasks.push(tokio::spawn(async move {
             let (mut holds, mut stalls) = (0, 0);
@@ -65,7 +65,7 @@ async fn g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow(
                 // Renewals are due after 90 to 100 ms.
                 tokio::time::sleep(ms(85 + (worker + holds) % 20)).await;
                 if let Err(error) = lease.release().await {
-                    // The machine stood still for so long that the lease was really lost.
+                    // The machine stalled for so long that the lease was really lost.
                     assert!(Instant::now() >= certain_until, "{error}");
                     stalls += 1;
                 }
@@ -74,6 +74,6 @@ async fn g8_holds_about_as_long_as_the_renewal_period_report_no_false_loss_slow(
         }));
     }
     for task in tasks {
-        soon("four of five leases that last", task).await.unwrap();
+        expect_soon("four of five leases that last", task).await.unwrap();
     }
 }

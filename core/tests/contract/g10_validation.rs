@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use fencelock::{Client, ClientOptions, LockOptions};
 
-use crate::site::{Site, ms, on_each_backend};
+use crate::common::{Fixture, ms, on_each_backend};
 
-on_each_backend!(g10_bad_names_options_and_timeouts_are_refused);
+on_each_backend!(g10_bad_names_options_and_timeouts_are_rejected);
 
-async fn g10_bad_names_options_and_timeouts_are_refused(site: Site) {
-    let client = site.client().await;
+async fn g10_bad_names_options_and_timeouts_are_rejected(fixture: Fixture) {
+    let client = fixture.client().await;
     for name in ["", "a\0", "~fl", "~fl1:q:{x}:a", &"x".repeat(1025)] {
         assert_eq!(client.lock(name).unwrap_err().kind().code(), "INVALID_ARGUMENT");
         assert_eq!(client.inspect(name).await.unwrap_err().kind().code(), "INVALID_ARGUMENT");
@@ -24,7 +24,7 @@ async fn g10_bad_names_options_and_timeouts_are_refused(site: Site) {
 
 #[cfg(all(feature = "memory", feature = "redis"))]
 #[tokio::test]
-async fn g10_bad_urls_are_refused_before_any_connection_and_show_no_password() {
+async fn g10_bad_urls_are_rejected_before_any_connection_and_show_no_password() {
     for (url, code) in [
         ("", "INVALID_ARGUMENT"),
         ("localhost:6379", "UNSUPPORTED"),

@@ -4,21 +4,14 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, ClientOptions, LockOptions, LockState};
+use fencelock_testkit::redis::RedisServer;
 use redis::Value;
 
-use crate::other_process::OtherProcess;
-use crate::redis_server::RedisServer;
-use crate::site::{lock, ms, patient, queue_up, soon, until};
+use crate::common::{OtherProcess, expect_soon, lock, long_timeouts, ms, spawn_waiter, wait_until};
 
-/// Returns the reply that a user gets in redis-cli.
+/// Sends a command line, as redis-cli would, and returns the reply.
 pub(crate) fn cli<T: redis::FromRedisValue>(server: &RedisServer, command: &str) -> T {
-    let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
-    let mut words = command.split(' ');
-    let mut cmd = redis::cmd(words.next().unwrap());
-    for word in words {
-        cmd.arg(word);
-    }
-    cmd.query(&mut connection).unwrap_or_else(|e| panic!("{command}: {e}"))
+    server.query(&command.split(' ').collect::<Vec<_>>())
 }
 
 fn keys(server: &RedisServer) -> Vec<String> {
@@ -52,14 +45,14 @@ async fn g2_a_frozen_server_cannot_keep_a_lease_held_slow() {
         tokio::time::sleep(ms(300)).await;
         let frozen = Instant::now();
         server.freeze();
-        soon("lost", lease.lost()).await;
+        expect_soon("lost", lease.lost()).await;
         let lost = frozen.elapsed();
         // The last successful renewal was sent before the server froze.
         assert!(lost < ttl, "lost after {lost:?}");
         assert!(!lease.is_held());
         assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
         server.thaw();
-        soon("the lock after the thaw", lock(&client, "a", ttl).acquire())
+        expect_soon("the lock after the thaw", lock(&client, "a", ttl).acquire())
             .await
             .unwrap()
             .release()
@@ -71,7 +64,7 @@ async fn g2_a_frozen_server_cannot_keep_a_lease_held_slow() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renew_waits_for_the_whole_request_timeout() {
     let server = RedisServer::start();
-    let client = Client::connect_with(&server.url(), patient()).await.unwrap();
+    let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
     let lease = lock(&client, "a", ms(600_000)).acquire().await.unwrap();
     cli::<()>(&server, "CLIENT PAUSE 3000");
     lease.renew().await.unwrap();
@@ -82,7 +75,7 @@ async fn renew_waits_for_the_whole_request_timeout() {
 fn g2_a_process_without_a_free_descriptor_acquires_and_renews_slow() {
     let server = RedisServer::start();
     let mut holder = OtherProcess::start(&server.url());
-    // The answer shows that the process is connected.
+    // The reply shows that the process is connected.
     assert_eq!(holder.token("a"), None);
     holder.exhaust_descriptors();
     holder.acquire("a", ms(1_000));
@@ -108,7 +101,7 @@ async fn g2_broken_connections_do_not_end_the_renewals_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g7_a_release_that_got_no_answer_goes_on_and_nothing_is_renewed_slow() {
+async fn g7_an_unanswered_release_continues_and_nothing_is_renewed_slow() {
     let server = RedisServer::start();
     let options = ClientOptions::new().request_timeout(ms(300));
     let client = Client::connect_with(&server.url(), options).await.unwrap();
@@ -120,7 +113,8 @@ async fn g7_a_release_that_got_no_answer_goes_on_and_nothing_is_renewed_slow() {
     assert!(start.elapsed() < ms(2_000), "{:?}", start.elapsed());
     assert!(!lease.is_held());
     server.thaw();
-    let next = soon("the lock after the thaw", lock(&client, "a", ms(3_000)).acquire()).await;
+    let next =
+        expect_soon("the lock after the thaw", lock(&client, "a", ms(3_000)).acquire()).await;
     assert!(start.elapsed() < ms(3_500), "{:?}", start.elapsed());
     // The repeated release reports the truth: the first one succeeded.
     lease.release().await.unwrap();
@@ -128,16 +122,16 @@ async fn g7_a_release_that_got_no_answer_goes_on_and_nothing_is_renewed_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_dropped_push_connection_delays_by_one_look_at_most_slow() {
+async fn g4_a_dropped_subscription_delays_a_handover_by_at_most_one_poll_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     for _ in 0..3 {
         let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-        let waiting = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
+        let waiting = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
         let _: Value = cli(&server, "CLIENT KILL TYPE pubsub");
         let start = Instant::now();
         holder.release().await.unwrap();
-        soon("the handover", waiting).await.unwrap().release().await.unwrap();
+        expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
         assert!(start.elapsed() < ms(4_000), "{:?}", start.elapsed());
     }
 }
@@ -158,12 +152,13 @@ async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_waiter_and_no_token
             })
         })
         .collect();
-    until("three waiters", || async { client.inspect("a").await.unwrap().queue.len() == 3 }).await;
+    wait_until("three waiters", || async { client.inspect("a").await.unwrap().queue.len() == 3 })
+        .await;
     server.restart();
-    soon("lost", holder.lost()).await;
+    expect_soon("lost", holder.lost()).await;
     let mut tokens = vec![holder.token()];
     for task in waiting {
-        tokens.push(soon("a turn after the restart", task).await.unwrap());
+        tokens.push(expect_soon("a turn after the restart", task).await.unwrap());
     }
     tokens.sort();
     tokens.dedup();
@@ -173,7 +168,7 @@ async fn g3_g4_a_restart_without_data_loses_the_lease_but_no_waiter_and_no_token
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g3_tokens_rise_although_the_server_was_emptied() {
     let server = RedisServer::start();
-    let client = Client::connect_with(&server.url(), patient()).await.unwrap();
+    let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
     let mut last = None;
     for _ in 0..5 {
         let lease = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
@@ -189,10 +184,10 @@ async fn g4_waiters_start_again_when_the_server_was_emptied_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(600)).acquire().await.unwrap();
-    let waiting = queue_up(&client, &lock(&client, "a", ms(600))).await;
+    let waiting = spawn_waiter(&client, &lock(&client, "a", ms(600))).await;
     let _: Value = cli(&server, "FLUSHALL");
-    soon("lost", holder.lost()).await;
-    soon("the lock", waiting).await.unwrap().release().await.unwrap();
+    expect_soon("lost", holder.lost()).await;
+    expect_soon("the lock", waiting).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -204,7 +199,7 @@ async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
     server.freeze();
     // The time limit, the expected error and its latest time. A busy machine gets more time below.
     let (timed_out, unavailable) = ("TIMEOUT", "UNAVAILABLE");
-    for (timeout, code, by) in [
+    for (timeout, code, latest) in [
         (Some(ms(50)), timed_out, ms(100)),
         (Some(ms(500)), unavailable, ms(550)),
         (Some(ms(0)), unavailable, ms(350)),
@@ -213,19 +208,19 @@ async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
         let start = Instant::now();
         let error = lock.acquire_unless(timeout.into(), std::future::pending()).await.unwrap_err();
         assert_eq!(error.kind().code(), code, "{timeout:?}: {error}");
-        assert!(start.elapsed() < by + ms(400), "{timeout:?}: {:?}", start.elapsed());
+        assert!(start.elapsed() < latest + ms(400), "{timeout:?}: {:?}", start.elapsed());
     }
     server.thaw();
-    // The requests that were under way find their owner ids ended.
-    soon("the free lock", lock.acquire()).await.unwrap().release().await.unwrap();
-    // The key of an empty queue may stay, because it remembers owner ids that have ended.
-    let is_over = |key: &String| {
+    // The requests that were in flight find tombstones for their owner ids.
+    expect_soon("the free lock", lock.acquire()).await.unwrap().release().await.unwrap();
+    // The key of an empty queue may stay, because it stores tombstones.
+    let is_harmless = |key: &String| {
         key.contains("~fl1:t:")
             || key.contains("~fl1:q:")
                 && cli::<u64>(&server, &format!("ZCOUNT {key} 0 10000000000000000")) == 0
     };
-    let left = || async { keys(&server).iter().all(is_over) };
-    until("no lease and no waiter", left).await;
+    let left = || async { keys(&server).iter().all(is_harmless) };
+    wait_until("no lease and no waiter", left).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -233,46 +228,46 @@ async fn g4_a_queued_waiter_outlives_an_outage_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let waiting = queue_up(&client, &lock(&client, "a", ms(600))).await;
+    let waiting = spawn_waiter(&client, &lock(&client, "a", ms(600))).await;
     server.freeze();
     tokio::time::sleep(ms(1_500)).await;
     assert!(!waiting.is_finished());
     server.thaw();
     holder.release().await.unwrap();
-    soon("the lock after the outage", waiting).await.unwrap().release().await.unwrap();
+    expect_soon("the lock after the outage", waiting).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g6_a_stalled_holder_does_not_renew_what_others_had_meanwhile_slow() {
+async fn g6_a_frozen_holder_cannot_renew_after_another_client_held_the_lock_slow() {
     let server = RedisServer::start();
     let other = client(&server).await;
     let mut stalled = OtherProcess::start(&server.url());
     stalled.acquire("a", ms(400));
     stalled.freeze();
-    let between = soon("the lock", lock(&other, "a", ms(400)).acquire()).await.unwrap();
+    let between = expect_soon("the lock", lock(&other, "a", ms(400)).acquire()).await.unwrap();
     between.release().await.unwrap();
-    stalled.go_on();
+    stalled.thaw();
     assert_eq!(stalled.renew("a"), "LOST");
     assert_eq!(stalled.release("a"), "LOST");
     assert_eq!(other.inspect("a").await.unwrap().state, LockState::Free);
 }
 
-/// Another program publishes an old grant again. Its token is below the floor of the last answer.
+/// Another program publishes an old grant again. Its token is below the last reply's min_token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_stale_push_gives_nothing() {
+async fn g1_a_stale_notification_grants_nothing() {
     let server = RedisServer::start();
-    let client = Client::connect_with(&server.url(), patient()).await.unwrap();
+    let client = Client::connect_with(&server.url(), long_timeouts()).await.unwrap();
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let waiting = queue_up(&client, &lock(&client, "a", ms(30_000))).await;
+    let waiting = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
     let queue = keys(&server).into_iter().find(|k| k.contains("~fl1:q:")).unwrap();
     let value: Vec<String> = cli(&server, &format!("ZRANGE {queue} 0 0"));
     let channel = format!("fencelock:~fl1:w:{}", value[0].split(':').nth(2).unwrap());
-    until("the subscription", || async {
+    wait_until("the subscription", || async {
         let count: (String, u64) = cli(&server, &format!("PUBSUB NUMSUB {channel}"));
         count.1 == 1
     })
     .await;
-    let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
+    let mut connection = server.blocking_connection();
     for message in [
         format!("{} {}", value[0], holder.token()),
         format!("{} 1", value[0]),
@@ -286,13 +281,13 @@ async fn g1_a_stale_push_gives_nothing() {
         assert_eq!(receivers, 1);
     }
     tokio::time::sleep(ms(300)).await;
-    assert!(holder.is_held() && !waiting.is_finished(), "two hold at once");
+    assert!(holder.is_held() && !waiting.is_finished(), "two holders at once");
     holder.release().await.unwrap();
-    soon("the real grant", waiting).await.unwrap().release().await.unwrap();
+    expect_soon("the real grant", waiting).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_foreign_lock_excludes_ours_and_is_left_untouched_slow() {
+async fn g1_a_foreign_lock_blocks_acquires_and_is_left_untouched_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let lock = lock(&client, "a", ms(30_000));
@@ -303,15 +298,15 @@ async fn g1_a_foreign_lock_excludes_ours_and_is_left_untouched_slow() {
         let info = client.inspect("a").await.unwrap();
         assert_eq!((info.state, info.owner.as_deref()), (LockState::Foreign, Some("theirs")));
         assert_eq!(info.ttl_left.is_none(), expiry.is_empty());
-        let waiting = queue_up(&client, &lock).await;
+        let waiting = spawn_waiter(&client, &lock).await;
         let value: String = cli(&server, "GET fencelock:a");
         assert_eq!(value, "theirs");
         let start = Instant::now();
         let _: Value = cli(&server, "DEL fencelock:a");
-        let lease = soon("the lock after a foreign one", waiting).await.unwrap();
+        let lease = expect_soon("the lock after a foreign one", waiting).await.unwrap();
         assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());
         let taken: Value = cli(&server, "SET fencelock:a theirs NX PX 1000");
-        assert_eq!(taken, Value::Nil, "a foreign client got in beside us");
+        assert_eq!(taken, Value::Nil, "a foreign client acquired a held lock");
         lease.release().await.unwrap();
     }
     // A foreign client took the key of this lease. The lease must leave the foreign lock alone.
@@ -326,7 +321,7 @@ async fn g1_a_foreign_lock_excludes_ours_and_is_left_untouched_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conflicts_and_missing_scripts_are_met_at_acquire_slow() {
+async fn conflicts_are_reported_and_missing_scripts_are_reloaded_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let _: Value = cli(&server, "HSET fencelock:a field value");
@@ -352,7 +347,7 @@ async fn conflicts_and_missing_scripts_are_met_at_acquire_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_uncontended_cycle_is_two_commands_and_a_contended_one_two_as_well_slow() {
+async fn a_cycle_takes_two_commands_with_or_without_contention_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let free = lock(&client, "a", ms(30_000));
@@ -374,9 +369,9 @@ async fn an_uncontended_cycle_is_two_commands_and_a_contended_one_two_as_well_sl
         })
         .collect();
     for task in tasks {
-        soon("a worker's end", task).await.unwrap();
+        expect_soon("a worker's end", task).await.unwrap();
     }
-    // The first wait of a client subscribes. After that, all its waiters look once.
+    // The first wait of a client subscribes. After that, all its waiters poll once.
     let calls = script_calls(&server) - before;
     assert!(calls <= 2 * 320 + 40, "{calls} calls for 320 contended cycles");
 }
@@ -393,11 +388,11 @@ async fn idle_waiters_send_at_most_half_a_command_a_second_slow() {
             tokio::spawn(async move { drop(lock.acquire().await) })
         })
         .collect();
-    until("all of them in the queue", || async {
+    wait_until("all of them in the queue", || async {
         client.inspect("a").await.unwrap().queue.len() as u64 == WAITERS
     })
     .await;
-    // By then, the looks after the subscription are over.
+    // By then, the polls after the subscription are over.
     tokio::time::sleep(ms(500)).await;
     let before = script_calls(&server);
     let start = Instant::now();
@@ -421,7 +416,7 @@ async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquire
         let _ = tokio::time::timeout(wait, contended.acquire()).await;
     }
     holder.release().await.unwrap();
-    until("nothing but token records", || async {
+    wait_until("nothing but token records", || async {
         keys(&server).iter().all(|key| key.contains("~fl1:t:"))
     })
     .await;
@@ -431,7 +426,7 @@ async fn g7_nothing_is_left_in_redis_and_nothing_is_sent_after_cancelled_acquire
     }
     let before = script_calls(&server);
     tokio::time::sleep(ms(2_000)).await;
-    assert_eq!(script_calls(&server), before, "somebody still renews or looks");
+    assert_eq!(script_calls(&server), before, "a renewal or a poll is still sent");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -448,32 +443,32 @@ async fn connecting_fails_fast_and_says_why_slow() {
             let _ = socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
         }
     });
-    let locked = RedisServer::start_with(&["--requirepass", "sesame"]);
-    let locked_url = |user: &str| format!("redis://{user}127.0.0.1:{}/", locked.port());
-    for (url, code, says) in [
+    let protected = RedisServer::start_with(&["--requirepass", "sesame"]);
+    let protected_url = |user: &str| format!("redis://{user}127.0.0.1:{}/", protected.port());
+    for (url, code, expected_text) in [
         ("redis://127.0.0.1:1/".to_owned(), "UNAVAILABLE", "127.0.0.1:1"),
         (format!("redis://{silent}/?fl.connect_timeout_ms=300"), "UNAVAILABLE", "300 ms"),
         (format!("redis://{http_address}/"), "UNAVAILABLE", "Redis"),
-        (locked_url(""), "AUTH_FAILED", ""),
-        (locked_url(":hunter2@"), "AUTH_FAILED", ""),
-        (locked_url("nobody:hunter2@"), "AUTH_FAILED", ""),
+        (protected_url(""), "AUTH_FAILED", ""),
+        (protected_url(":hunter2@"), "AUTH_FAILED", ""),
+        (protected_url("nobody:hunter2@"), "AUTH_FAILED", ""),
     ] {
         let start = Instant::now();
         let error = Client::connect(&url).await.unwrap_err();
         assert_eq!(error.kind().code(), code, "{url}: {error}");
-        assert!(error.to_string().contains(says), "{url}: {error}");
+        assert!(error.to_string().contains(expected_text), "{url}: {error}");
         assert!(start.elapsed() < ms(4_000), "{url}: {:?}", start.elapsed());
         assert!(!format!("{error} {error:?}").contains("hunter2"), "{error:?}");
     }
-    let client = Client::connect(&locked_url(":sesame@")).await.unwrap();
+    let client = Client::connect(&protected_url(":sesame@")).await.unwrap();
     client.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_unix_socket_and_a_prefix_of_ones_own() {
+async fn locks_work_over_a_unix_socket_with_an_empty_prefix() {
     let server = RedisServer::start();
     let url = format!("{}?fl.prefix=", server.unix_url());
-    let client = Client::connect_with(&url, patient()).await.unwrap();
+    let client = Client::connect_with(&url, long_timeouts()).await.unwrap();
     let lease = client.lock("plain").unwrap().acquire().await.unwrap();
     let value: String = cli(&server, "GET plain");
     assert!(value.starts_with("fl1:"), "{value}");
@@ -482,15 +477,15 @@ async fn a_unix_socket_and_a_prefix_of_ones_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_fixed_lease_that_was_handed_off_gets_its_full_ttl_slow() {
+async fn g2_a_fixed_lease_gets_its_full_ttl_after_a_handover_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let fixed = client.lock_with("a", LockOptions::new().ttl(ms(8_000)).renew(false)).unwrap();
-    let waiting = queue_up(&client, &fixed).await;
+    let waiting = spawn_waiter(&client, &fixed).await;
     holder.release().await.unwrap();
-    let lease = soon("the handover", waiting).await.unwrap();
+    let lease = expect_soon("the handover", waiting).await.unwrap();
     // A handover grants five seconds, and the watchdog extends them to eight.
-    until("the full ttl", || async { lease.remaining() > ms(7_000) }).await;
+    wait_until("the full ttl", || async { lease.remaining() > ms(7_000) }).await;
     lease.release().await.unwrap();
 }

@@ -2,7 +2,7 @@ import java.io.File;
 import org.apache.zookeeper.server.ZKDatabase;
 import org.apache.zookeeper.server.persistence.FileTxnSnapLog;
 
-/** Sets the number of children that a node has had, in the data of a stopped server. Arguments: FOLDER NODE COUNT. */
+/** Sets a node's child counter in the data of a stopped server. Arguments: FOLDER NODE COUNT. */
 class SetCounter {
     public static void main(String[] args) throws Exception {
         File folder = new File(args[0]);

@@ -1,10 +1,10 @@
 //! Tests of the connection for requests. It opens once, and is replaced if it breaks or goes
 //! silent.
 
+use fencelock_testkit::proxy::Proxy;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use super::proxy::Proxy;
 use super::*;
 
 /// Makes one attempt with a timeout, as `try_acquire` does.
@@ -39,10 +39,10 @@ async fn g4_requests_continue_after_a_restart_of_the_server() {
 #[tokio::test]
 async fn g4_a_black_hole_costs_one_request_and_not_minutes_slow() {
     let server = RedisServer::start();
-    let proxy = Proxy::to(server.port()).await;
-    let (redis, _) = connect(&proxy.url()).await;
+    let proxy = Proxy::to(server.port());
+    let (redis, _) = connect(&proxy.redis_url()).await;
     assert!(attempt(&redis, ms(2_000)).await.is_some());
-    proxy.black_hole();
+    proxy.pause_connections();
     assert!(attempt(&redis, ms(400)).await.is_none());
     let start = Instant::now();
     assert!(attempt(&redis, ms(10_000)).await.is_some_and(|reply| reply.is_ok()));
@@ -53,9 +53,9 @@ async fn g4_a_black_hole_costs_one_request_and_not_minutes_slow() {
 #[tokio::test]
 async fn g4_short_requests_find_a_black_hole_together_slow() {
     let server = RedisServer::start();
-    let proxy = Proxy::to(server.port()).await;
-    let (redis, _) = connect(&proxy.url()).await;
-    proxy.black_hole();
+    let proxy = Proxy::to(server.port());
+    let (redis, _) = connect(&proxy.redis_url()).await;
+    proxy.pause_connections();
     let start = Instant::now();
     let mut tries = 0;
     while attempt(&redis, ms(34)).await.is_none() {
@@ -68,8 +68,8 @@ async fn g4_short_requests_find_a_black_hole_together_slow() {
 #[tokio::test]
 async fn g4_dropped_requests_do_not_replace_a_working_connection_slow() {
     let server = RedisServer::start();
-    let proxy = Proxy::to(server.port()).await;
-    let (redis, _) = connect(&proxy.url()).await;
+    let proxy = Proxy::to(server.port());
+    let (redis, _) = connect(&proxy.redis_url()).await;
     for _ in 0..20 {
         // The request is sent, and dropped before its reply can arrive.
         let waiter = waiter("n", TTL);

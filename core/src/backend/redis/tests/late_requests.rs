@@ -1,8 +1,8 @@
 //! Tests of a request that arrives after its waiter has withdrawn, through the public API.
 
+use fencelock_testkit::proxy::Proxy;
 use redis::FromRedisValue;
 
-use super::proxy::Proxy;
 use super::*;
 use crate::{Client, LockOptions};
 
@@ -21,16 +21,16 @@ fn command<T: FromRedisValue>(connection: &mut Connection, command: &[&str]) -> 
 /// the wait and its cleanup are over, and must find the tombstone.
 async fn check_late_enqueue(wait: Duration, expected: Option<crate::ErrorKind>) {
     let server = RedisServer::start();
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let mut raw = raw(server.port());
-    let url = format!("{}?fl.request_timeout_ms=300", proxy.url());
+    let url = format!("{}?fl.request_timeout_ms=300", proxy.redis_url());
     let client = Client::connect(&url).await.unwrap();
     let lock = client.lock_with("a", LockOptions::new().ttl(TTL)).unwrap();
     // The server must know the scripts. Otherwise, it would reject the late request for that
     // reason.
     lock.acquire().await.unwrap().release().await.unwrap();
 
-    proxy.black_hole();
+    proxy.pause_connections();
     match lock.acquire_timeout(wait).await {
         Ok(lease) => {
             assert_eq!(expected, None);
@@ -46,7 +46,7 @@ async fn check_late_enqueue(wait: Duration, expected: Option<crate::ErrorKind>) 
     assert_eq!(command::<Option<String>>(&mut raw, &["GET", "fencelock:a"]), None);
 
     let before = script_calls(&mut raw);
-    proxy.deliver_late();
+    proxy.resume_connections();
     wait_until("the late request", || {
         let calls = script_calls(&mut raw);
         async move { calls > before }

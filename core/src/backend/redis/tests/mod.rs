@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use fencelock_testkit::redis::RedisServer;
 use redis::{Connection, FromRedisValue, ToRedisArgs};
 
 use super::{Redis, owner_value, scripts};
@@ -21,15 +22,6 @@ use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
-#[path = "../../../../tests/support/freeze.rs"]
-mod freeze;
-#[allow(dead_code, reason = "shared with other tests")]
-#[path = "../../../../tests/support/ports.rs"]
-mod ports;
-#[allow(dead_code, reason = "shared with other tests")]
-#[path = "../../../../tests/support/redis_server.rs"]
-mod redis_server;
-
 mod acquire;
 mod admin;
 mod cluster;
@@ -40,13 +32,10 @@ mod handshake;
 mod keys;
 mod late_requests;
 mod limits;
-mod proxy;
 mod quorum;
 mod release;
 mod renew;
 mod subscription;
-
-use redis_server::RedisServer;
 
 const PREFIX: &str = "fencelock:";
 const TTL: Duration = Duration::from_secs(30);

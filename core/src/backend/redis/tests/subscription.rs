@@ -1,8 +1,8 @@
 //! Tests of the wake-up channel of a client.
 
+use fencelock_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
-use super::proxy::Proxy;
 use super::*;
 use crate::leases::registry::Inbox;
 use crate::protocol::waiter::Notification;
@@ -70,15 +70,15 @@ async fn g4_a_broken_subscription_is_restored_and_then_all_waiters_poll() {
 #[tokio::test]
 async fn g4_the_first_lost_message_reveals_a_dead_subscription_slow() {
     let server = RedisServer::start();
-    let proxy = Proxy::to(server.port()).await;
-    let (redis, registry) = connect(&proxy.url()).await;
+    let proxy = Proxy::to(server.port());
+    let (redis, registry) = connect(&proxy.redis_url()).await;
     let fixture = Fixture::on(server).await;
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
     queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
-    proxy.black_hole();
+    proxy.pause_connections();
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     // The first poll finds that its own connection is dead. The next poll finds the grant.
     assert!(timeout(ms(300), redis.acquire(&waiting, AcquireMode::Poll)).await.is_err());

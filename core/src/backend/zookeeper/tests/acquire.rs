@@ -1,6 +1,7 @@
 //! Tests for new waiters: their nodes, numbers and parent nodes.
 
-use super::proxy::{Fate, Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
+
 use super::*;
 use crate::protocol::messages::ReleaseReply;
 
@@ -9,20 +10,20 @@ async fn g5_the_list_request_follows_the_create_request() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
     fixture.release(&first).await;
-    fixture.proxy.log();
-    fixture.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
+    fixture.proxy.take_frames();
+    fixture.proxy.once(Frame::Reply(Op::Create), Action::Hold);
     let waiter = waiter(TTL);
     let asked = tokio::spawn(fixture.acquire(&waiter, AcquireMode::Enqueue));
-    fixture.proxy.holds().await;
+    fixture.proxy.wait_until_holding().await;
     // The client sends both requests at once, without waiting for a reply in between.
-    let mut requests = fixture.proxy.requests();
+    let mut requests = fixture.proxy.take_requests();
     wait_until("the list", || {
-        requests.extend(fixture.proxy.requests());
+        requests.extend(fixture.proxy.take_requests());
         std::future::ready(requests.contains(&Op::List))
     })
     .await;
     assert_eq!(requests, [Op::Create, Op::List]);
-    fixture.proxy.open();
+    fixture.proxy.resume();
     granted(expect_soon("a grant", asked).await.unwrap().unwrap());
 }
 
@@ -96,19 +97,19 @@ async fn g7_twenty_creates_that_are_cancelled_in_flight_leave_no_node() {
     for layout in ["curator", "plain"] {
         let fixture = Fixture::with_layout(layout).await;
         let (holder, _) = fixture.hold(TTL).await;
-        fixture.proxy.rule(|frame| match frame {
-            Frame::Request(Op::Create) => Fate::Hold,
-            _ => Fate::Pass,
+        fixture.proxy.set_rule(|frame| match frame {
+            Frame::Request(Op::Create) => Action::Hold,
+            _ => Action::Pass,
         });
         let waiters: Vec<_> = (0..20).map(|_| waiter(TTL)).collect();
         for waiter in &waiters {
             drop(fixture.acquire(waiter, AcquireMode::Enqueue));
         }
-        fixture.proxy.holds().await;
+        fixture.proxy.wait_until_holding().await;
         let releases: Vec<_> =
             waiters.iter().map(|waiter| fixture.zookeeper.release(waiter, None, true)).collect();
-        fixture.proxy.pass();
-        fixture.proxy.open();
+        fixture.proxy.clear_rule();
+        fixture.proxy.resume();
         for release in releases {
             expect_soon("the withdrawal", release).await.unwrap();
         }
@@ -165,22 +166,22 @@ async fn g7_a_lock_directory_that_keeps_vanishing_is_created_again() {
     remove().await;
     let holds = std::sync::Arc::new(std::sync::Mutex::new(0));
     let counted = holds.clone();
-    fixture.proxy.rule(move |frame| match frame {
+    fixture.proxy.set_rule(move |frame| match frame {
         Frame::Request(Op::Create) => {
             *counted.lock().unwrap() += 1;
-            if *counted.lock().unwrap() <= 3 { Fate::Hold } else { Fate::Pass }
+            if *counted.lock().unwrap() <= 3 { Action::Hold } else { Action::Pass }
         }
-        _ => Fate::Pass,
+        _ => Action::Pass,
     });
     let waiter = waiter(TTL);
     let asked = tokio::spawn(fixture.acquire(&waiter, AcquireMode::Enqueue));
     while vanished < 3 {
-        fixture.proxy.holds().await;
+        fixture.proxy.wait_until_holding().await;
         if vanished > 0 {
             remove().await;
         }
         vanished += 1;
-        fixture.proxy.open();
+        fixture.proxy.resume();
     }
     let next = granted(expect_soon("a grant", asked).await.unwrap().unwrap());
     assert!(next > token, "the number restarts, the token does not");

@@ -1,6 +1,7 @@
 //! Tests for inspecting and managing locks, for closing, and for errors when connecting.
 
-use super::proxy::{Fate, Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
+
 use super::*;
 use crate::diagnostics::info::LockState;
 
@@ -91,13 +92,13 @@ async fn g10_connecting_says_what_is_wrong_slow() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_a_client_with_long_timeouts_waits_for_a_stalled_server() {
-    let proxy = Proxy::start(server()).await;
-    proxy.once(Frame::Answer(Op::Connect), Fate::Hold);
+    let proxy = start_proxy();
+    proxy.once(Frame::Reply(Op::Connect), Action::Hold);
     let url = proxy.url("?fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000");
     let (connected, ()) = tokio::join!(try_connect(&url), async {
-        proxy.holds().await;
+        proxy.wait_until_holding().await;
         tokio::time::sleep(ms(3_000)).await;
-        proxy.open();
+        proxy.resume();
     });
     connected.unwrap();
 }

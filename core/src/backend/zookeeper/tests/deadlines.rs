@@ -1,15 +1,16 @@
 //! Tests for the deadline of a session. Only acknowledged writes move it.
 
-use super::proxy::{Fate, Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
+
 use super::*;
 use crate::protocol::messages::{RenewReply, Renewal};
 use crate::runtime::clock;
 
 /// Loses all writes of a session. The server replies to everything else.
-fn lose_writes(frame: Frame) -> Fate {
+fn lose_writes(frame: Frame) -> Action {
     match frame {
-        Frame::Request(op) if op.is_write() => Fate::Lose,
-        _ => Fate::Pass,
+        Frame::Request(op) if op.is_write() => Action::Discard,
+        _ => Action::Pass,
     }
 }
 
@@ -24,7 +25,7 @@ async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(ms(2_000)).await;
     let heartbeat = fixture.heartbeat(&waiter);
-    fixture.proxy.rule(lose_writes);
+    fixture.proxy.set_rule(lose_writes);
     // By then, the server has replied to the requests in flight.
     tokio::time::sleep(ms(100)).await;
     let deadline = heartbeat.deadline();
@@ -46,18 +47,18 @@ async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(ms(2_400)).await;
     let heartbeat = fixture.heartbeat(&waiter);
-    fixture.proxy.log();
+    fixture.proxy.take_frames();
     for _ in 0..20 {
         tokio::time::sleep(ms(240)).await;
         assert!(clock::Instant::now() < heartbeat.deadline());
     }
-    let requests = fixture.proxy.requests();
+    let requests = fixture.proxy.take_requests();
     assert!(requests.iter().all(|op| *op == Op::Multi), "{requests:?}");
     assert!((5..=10).contains(&requests.len()), "{requests:?}");
     fixture.release(&waiter).await;
-    fixture.proxy.log();
+    fixture.proxy.take_frames();
     tokio::time::sleep(ms(2_400)).await;
-    let requests = fixture.proxy.requests();
+    let requests = fixture.proxy.take_requests();
     assert!(requests.iter().all(|op| *op == Op::Delete), "{requests:?}");
     assert!((2..=5).contains(&requests.len()), "{requests:?}");
 }
@@ -68,7 +69,7 @@ async fn g1_a_grant_after_the_deadline_waits_for_an_acknowledged_write_slow() {
     let theirs = fixture.create_foreign_node("lock-").await;
     let waiting = fixture.add_waiter(ms(2_000)).await;
     let heartbeat = fixture.heartbeat(&waiting);
-    fixture.proxy.rule(lose_writes);
+    fixture.proxy.set_rule(lose_writes);
     tokio::time::sleep(ms(100)).await;
     sleep_until(heartbeat.deadline()).await;
     fixture.raw.delete(&theirs, None).await.unwrap();
@@ -78,8 +79,8 @@ async fn g1_a_grant_after_the_deadline_waits_for_an_acknowledged_write_slow() {
         }
     });
     assert!(polled.await.is_err(), "granted past the deadline");
-    fixture.proxy.pass();
-    fixture.proxy.cut();
+    fixture.proxy.clear_rule();
+    fixture.proxy.close_connections();
     let reply = fixture.poll(&waiting).await;
     let AcquireReply::Granted(_, Validity::Until(until)) = reply else { panic!("{reply:?}") };
     assert!(clock::Instant::now() < until);
@@ -95,9 +96,9 @@ async fn g2_a_renewal_is_one_write_and_reports_a_deleted_node() {
             expect_soon("a renewal", fixture.zookeeper.renew(vec![lease])).await.unwrap();
         renewed.pop().unwrap().unwrap()
     };
-    fixture.proxy.log();
+    fixture.proxy.take_frames();
     assert!(matches!(renew(&kept).await, RenewReply::Renewed(Validity::Until(_))));
-    assert_eq!(fixture.proxy.requests(), [Op::Multi]);
+    assert_eq!(fixture.proxy.take_requests(), [Op::Multi]);
     fixture.delete_node_of(&kept).await;
     assert_eq!(renew(&kept).await, RenewReply::Lost);
 }

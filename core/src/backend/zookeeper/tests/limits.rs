@@ -1,6 +1,7 @@
 //! Tests for several leases of one name: readers, writers and semaphores.
 
-use super::proxy::{Frame, Op};
+use fencelock_testkit::zookeeper::{Frame, Op};
+
 use super::*;
 use crate::LockState;
 use crate::protocol::messages::NO_LIMIT;
@@ -87,8 +88,8 @@ async fn g4_a_semaphore_watches_each_node_once() {
     let mut watched = 0;
     for (leaving, expected) in [(5, 3), (4, 4), (3, 5)] {
         wait_until("the watches", || {
-            let log = fixture.proxy.log();
-            watched += log.iter().filter(|frame| **frame == Frame::Answer(Op::Exists)).count();
+            let log = fixture.proxy.take_frames();
+            watched += log.iter().filter(|frame| **frame == Frame::Reply(Op::Exists)).count();
             std::future::ready(watched == expected)
         })
         .await;

@@ -1,7 +1,8 @@
 //! Tests for a create without a reply. The client finds the node or creates it again, and never
 //! uses the node of another session.
 
-use super::proxy::{Fate, Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
+
 use super::*;
 use crate::leases::held_lease::HeldLease;
 use crate::leases::registry::RenewPolicy;
@@ -16,7 +17,7 @@ async fn g7_a_node_whose_create_got_no_reply_is_found_again() {
         let fixture = Fixture::with_layout(layout).await;
         let (first, _) = fixture.hold(TTL).await;
         fixture.release(&first).await;
-        fixture.proxy.once(Frame::Answer(Op::Create), Fate::Cut);
+        fixture.proxy.once(Frame::Reply(Op::Create), Action::Close);
         let (waiter, token) = fixture.hold(TTL).await;
         let [node] = fixture.nodes().await.try_into().unwrap();
         let path = format!("{}/{node}", fixture.directory());
@@ -31,7 +32,7 @@ async fn g7_a_create_that_never_arrived_is_sent_again() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
     fixture.release(&first).await;
-    fixture.proxy.once(Frame::Request(Op::Create), Fate::Cut);
+    fixture.proxy.once(Frame::Request(Op::Create), Action::Close);
     fixture.hold(TTL).await;
     assert_eq!(fixture.nodes().await.len(), 1);
 }
@@ -42,12 +43,12 @@ async fn g7_a_cancelled_create_whose_reply_is_lost_leaves_no_node() {
         let fixture = Fixture::with_layout(layout).await;
         let (first, _) = fixture.hold(TTL).await;
         fixture.release(&first).await;
-        fixture.proxy.once(Frame::Answer(Op::Create), Fate::Hold);
+        fixture.proxy.once(Frame::Reply(Op::Create), Action::Hold);
         let waiter = waiter(TTL);
         drop(fixture.acquire(&waiter, AcquireMode::Enqueue));
-        fixture.proxy.holds().await;
+        fixture.proxy.wait_until_holding().await;
         let release = fixture.zookeeper.release(&waiter, None, true);
-        fixture.proxy.cut();
+        fixture.proxy.close_connections();
         expect_soon("the withdrawal", release).await.unwrap();
         assert!(fixture.nodes().await.is_empty(), "{layout}");
     }
@@ -59,10 +60,10 @@ async fn g7_a_lost_create_is_searched_for_after_the_server_has_caught_up() {
     let fixture = Fixture::new().await;
     let (first, _) = fixture.hold(TTL).await;
     fixture.release(&first).await;
-    fixture.proxy.once(Frame::Answer(Op::Create), Fate::Cut);
-    fixture.proxy.log();
+    fixture.proxy.once(Frame::Reply(Op::Create), Action::Close);
+    fixture.proxy.take_frames();
     fixture.hold(TTL).await;
-    let requests = fixture.proxy.requests();
+    let requests = fixture.proxy.take_requests();
     let sync = requests.iter().position(|op| *op == Op::Sync).expect("a sync");
     let connect = requests.iter().position(|op| *op == Op::Connect).expect("a new connection");
     let list = requests.iter().rposition(|op| *op == Op::List).expect("a list");
@@ -78,7 +79,7 @@ async fn g1_a_node_of_another_session_is_never_used() {
     fixture.release(&first).await;
     let waiter = waiter(TTL);
     fixture.create_foreign_node(&format!("_c_{}-lock-", waiter.owner)).await;
-    fixture.proxy.once(Frame::Request(Op::Create), Fate::Cut);
+    fixture.proxy.once(Frame::Request(Op::Create), Action::Close);
     assert_eq!(fixture.enqueue(&waiter).await, AcquireReply::Gone);
     assert_eq!(fixture.nodes().await.len(), 1, "theirs was deleted");
 }

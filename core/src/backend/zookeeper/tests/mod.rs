@@ -2,15 +2,15 @@
 //! a test that fails without the rule.
 //!
 //! `core/tests/contract` tests the client's reaction to the replies.
-//! `core/tests/zookeeper_deployments` tests servers that die or lose each other.
+//! `core/tests/deployments/zookeeper` tests servers that die or lose each other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use fencelock_testkit::zookeeper::ZooKeeperProxy;
 use zookeeper_client as zk;
 
-use self::proxy::Proxy;
 use super::ZooKeeper;
 use super::heartbeat::Heartbeat;
 use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
@@ -30,7 +30,6 @@ mod admin;
 mod deadlines;
 mod limits;
 mod lost_replies;
-mod proxy;
 mod release;
 mod round_trips;
 mod session_safety;
@@ -40,7 +39,7 @@ mod waiting;
 const TTL: Duration = ms(30_000);
 /// A client's backend behind its own proxy, and a separate session for direct access to the nodes.
 struct Fixture {
-    proxy: Proxy,
+    proxy: ZooKeeperProxy,
     zookeeper: ZooKeeper,
     registry: Arc<Registry>,
     raw: zk::Client,
@@ -56,7 +55,7 @@ impl Fixture {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let root = format!("/test-{}-{count}", std::process::id());
-        let proxy = Proxy::start(server()).await;
+        let proxy = start_proxy();
         let options = format!("?fl.root={root}&fl.node_layout={layout}");
         let (target, settings) = parsed(&proxy.url(&options));
         let registry = Arc::<Registry>::default();
@@ -166,10 +165,15 @@ impl Fixture {
 
 /// Returns `host:port` of one server.
 fn server() -> String {
-    let url = std::env::var("FENCELOCK_TEST_ZOOKEEPER_URL")
-        .expect("FENCELOCK_TEST_ZOOKEEPER_URL is set; run tests/services/up");
+    let url = std::env::var("FENCELOCK_TEST_ZOOKEEPER_URL").expect(
+        "FENCELOCK_TEST_ZOOKEEPER_URL is not set; run the tests with `testkit run zookeeper`",
+    );
     let hosts = url.strip_prefix("zookeeper://").unwrap().trim_end_matches('/');
     hosts.split(',').next().unwrap().to_owned()
+}
+
+fn start_proxy() -> ZooKeeperProxy {
+    ZooKeeperProxy::to(server().rsplit_once(':').unwrap().1.parse().unwrap())
 }
 
 fn parsed(url: &str) -> (BackendUrl, Settings) {

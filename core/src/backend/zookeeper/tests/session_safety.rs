@@ -1,6 +1,7 @@
 //! Tests for the start times of sessions and writes, and for a session that is replaced unnoticed.
 
-use super::proxy::{Fate, Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
+
 use super::*;
 use crate::options::LockOptions;
 use crate::protocol::timing;
@@ -8,14 +9,14 @@ use crate::runtime::clock;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_a_session_counts_from_when_it_was_requested() {
-    let proxy = Proxy::start(server()).await;
-    proxy.once(Frame::Answer(Op::Connect), Fate::Hold);
+    let proxy = start_proxy();
+    proxy.once(Frame::Reply(Op::Connect), Action::Hold);
     let url = proxy.url("");
     let connecting = tokio::spawn(async move { connect(&url).await });
-    proxy.holds().await;
+    proxy.wait_until_holding().await;
     let asked = clock::Instant::now();
     tokio::time::sleep(ms(100)).await;
-    proxy.open();
+    proxy.resume();
     let zookeeper = expect_soon("a session", connecting).await.unwrap();
     let session = zookeeper.inner.sessions.get(LockOptions::default().ttl);
     let heartbeat = session.heartbeat().await.unwrap();
@@ -41,14 +42,14 @@ async fn g1_a_session_without_its_nodes_after_a_reconnect_is_abandoned() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
     let heartbeat = fixture.heartbeat(&waiter);
-    fixture.proxy.rule(|frame| match frame {
-        Frame::Request(Op::Connect) => Fate::Cut,
-        _ => Fate::Pass,
+    fixture.proxy.set_rule(|frame| match frame {
+        Frame::Request(Op::Connect) => Action::Close,
+        _ => Action::Pass,
     });
-    fixture.proxy.cut();
+    fixture.proxy.close_connections();
     wait_until("the disconnect", || async { !heartbeat.is_connected() }).await;
     fixture.delete_node_of(&waiter).await;
-    fixture.proxy.pass();
+    fixture.proxy.clear_rule();
     expect_soon("the end of the session", heartbeat.stopped()).await;
     wait_until("the end of the queue entry", || async {
         fixture.poll(&waiter).await == AcquireReply::Gone
@@ -65,7 +66,7 @@ async fn g1_a_created_node_of_another_session_is_no_grant() {
     let (first, _) = fixture.hold(TTL).await;
     let heartbeat = fixture.heartbeat(&first);
     fixture.release(&first).await;
-    fixture.proxy.once(Frame::Answer(Op::Create), Fate::Disown);
+    fixture.proxy.once(Frame::Reply(Op::Create), Action::ChangeOwner);
     assert_eq!(fixture.enqueue(&waiter(TTL)).await, AcquireReply::Gone);
     expect_soon("the end of the session", heartbeat.stopped()).await;
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Mutex;
 
+use fencelock_testkit::zookeeper::{Frame, Op};
 use tracing::field::{Field, Visit};
 use tracing::span;
 
-use super::proxy::{Frame, Op};
 use super::*;
 use crate::protocol::messages::{RenewReply, Renewal};
 
@@ -49,7 +49,7 @@ impl Visit for EventText {
 /// Changes the ensemble's reply, so that it grants a timeout of `millis`.
 fn grant_timeout(fixture: &Fixture, millis: i32) {
     fixture.proxy.edit(move |frame, body| {
-        if frame == Frame::Answer(Op::Connect) {
+        if frame == Frame::Reply(Op::Connect) {
             body[4..8].copy_from_slice(&millis.to_be_bytes());
         }
     });
@@ -89,7 +89,7 @@ async fn g1_another_session_after_a_reconnect_is_abandoned() {
             body[28..44].fill(0);
         }
     });
-    fixture.proxy.cut();
+    fixture.proxy.close_connections();
     expect_soon("the end of the session", heartbeat.stopped()).await;
     assert_eq!(fixture.poll(&holder).await, AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);

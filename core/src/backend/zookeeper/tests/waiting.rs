@@ -1,6 +1,7 @@
 //! Tests for queued waiters: the nodes that they watch, and the deletion of these nodes.
 
-use super::proxy::{Fate, Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -10,12 +11,14 @@ async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
     let holder = waiter(TTL);
     granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
-    wait_until("the watch", || async { fixture.proxy.log().contains(&Frame::Answer(Op::Exists)) })
-        .await;
-    fixture.proxy.log();
+    wait_until("the watch", || async {
+        fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
+    })
+    .await;
+    fixture.proxy.take_frames();
     other.release(&holder, None, false).await.unwrap();
     fixture.poll_until_granted(&waiting).await;
-    assert_eq!(fixture.proxy.requests(), [Op::List]);
+    assert_eq!(fixture.proxy.take_requests(), [Op::List]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,8 +26,10 @@ async fn g1_a_waiter_whose_node_was_deleted_with_its_predecessor_holds_nothing()
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
     let waiting = fixture.add_waiter(TTL).await;
-    wait_until("the watch", || async { fixture.proxy.log().contains(&Frame::Answer(Op::Exists)) })
-        .await;
+    wait_until("the watch", || async {
+        fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
+    })
+    .await;
     let mut all = fixture.raw.new_multi_writer();
     for node in fixture.nodes().await {
         all.add_delete(&format!("{}/{node}", fixture.directory()), None).unwrap();
@@ -50,8 +55,8 @@ async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
     let watches = async |count| {
         let mut replies = 0;
         wait_until("the watches", || {
-            let log = fixture.proxy.log();
-            replies += log.iter().filter(|frame| **frame == Frame::Answer(Op::Exists)).count();
+            let log = fixture.proxy.take_frames();
+            replies += log.iter().filter(|frame| **frame == Frame::Reply(Op::Exists)).count();
             std::future::ready(replies == count)
         })
         .await;
@@ -69,11 +74,11 @@ async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
 async fn g4_a_predecessor_that_vanishes_between_list_and_watch_is_not_waited_for() {
     let fixture = Fixture::new().await;
     let theirs = fixture.create_foreign_node("lock-").await;
-    fixture.proxy.once(Frame::Request(Op::Exists), Fate::Hold);
+    fixture.proxy.once(Frame::Request(Op::Exists), Action::Hold);
     let waiting = fixture.add_waiter(TTL).await;
-    fixture.proxy.holds().await;
+    fixture.proxy.wait_until_holding().await;
     fixture.raw.delete(&theirs, None).await.unwrap();
-    fixture.proxy.open();
+    fixture.proxy.resume();
     fixture.poll_until_granted(&waiting).await;
 }
 
@@ -84,19 +89,21 @@ async fn g4_after_a_reconnect_the_predecessor_is_watched_again() {
     let fixture = Fixture::new().await;
     let theirs = fixture.create_foreign_node("lock-").await;
     let waiting = fixture.add_waiter(TTL).await;
-    wait_until("the watch", || async { fixture.proxy.log().contains(&Frame::Answer(Op::Exists)) })
-        .await;
-    fixture.proxy.rule(|frame| match frame {
-        Frame::Answer(Op::Event) => Fate::Lose,
-        _ => Fate::Pass,
+    wait_until("the watch", || async {
+        fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
+    })
+    .await;
+    fixture.proxy.set_rule(|frame| match frame {
+        Frame::Reply(Op::Event) => Action::Discard,
+        _ => Action::Pass,
     });
     fixture.raw.delete(&theirs, None).await.unwrap();
     wait_until("the lost event", || async {
-        fixture.proxy.log().contains(&Frame::Answer(Op::Event))
+        fixture.proxy.take_frames().contains(&Frame::Reply(Op::Event))
     })
     .await;
     queued(fixture.poll(&waiting).await);
-    fixture.proxy.cut();
+    fixture.proxy.close_connections();
     fixture.poll_until_granted(&waiting).await;
 }
 
@@ -106,10 +113,10 @@ async fn g4_a_waiter_keeps_waiting_for_the_holder_after_a_reconnect() {
     let theirs = fixture.create_foreign_node("lock-").await;
     let waiting = fixture.add_waiter(TTL).await;
     for _ in 0..5 {
-        fixture.proxy.log();
-        fixture.proxy.cut();
+        fixture.proxy.take_frames();
+        fixture.proxy.close_connections();
         wait_until("the new watch", || async {
-            fixture.proxy.log().contains(&Frame::Answer(Op::Exists))
+            fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
         })
         .await;
         queued(fixture.poll(&waiting).await);

@@ -1,0 +1,66 @@
+//! Helpers for the contract tests and the deployment tests.
+
+use std::time::{Duration, Instant};
+
+use fencelock::{Client, ClientOptions, Lease, Lock, LockOptions};
+
+mod fixture;
+mod other_process;
+
+pub(crate) use fixture::{Fixture, between_processes, on_backend, on_each_backend};
+pub(crate) use other_process::OtherProcess;
+
+/// Returns the URL of a service that all tests share, such as `MONGODB`.
+pub(crate) fn shared_url(service: &str) -> String {
+    let variable = format!("FENCELOCK_TEST_{service}_URL");
+    std::env::var(&variable)
+        .unwrap_or_else(|_| panic!("{variable} is not set; run the tests with `testkit run`"))
+}
+
+/// Returns options with timeouts that only a hang exceeds.
+pub(crate) fn long_timeouts() -> ClientOptions {
+    ClientOptions::new().connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT)
+}
+
+pub(crate) fn lock(client: &Client, name: &str, ttl: Duration) -> Lock {
+    client.lock_with(name, LockOptions::new().ttl(ttl)).expect("valid options")
+}
+
+pub(crate) const fn ms(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+/// A timeout that only a hang exceeds, even on a busy machine.
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits for the future. Panics with `what` if it takes too long.
+pub(crate) async fn expect_soon<F: Future>(what: &str, future: F) -> F::Output {
+    tokio::time::timeout(HANG_TIMEOUT, future)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for {what}"))
+}
+
+/// Waits until the condition holds.
+pub(crate) async fn wait_until<F: Future<Output = bool>>(
+    what: &str,
+    mut condition: impl FnMut() -> F,
+) {
+    let start = Instant::now();
+    while !condition().await {
+        assert!(start.elapsed() < HANG_TIMEOUT, "timed out waiting for {what}");
+        tokio::time::sleep(ms(2)).await;
+    }
+}
+
+/// Spawns an acquire, and waits until the waiter is in the backend's queue.
+pub(crate) async fn spawn_waiter(client: &Client, lock: &Lock) -> tokio::task::JoinHandle<Lease> {
+    let queued = |info: fencelock::LockInfo| info.queue.len();
+    let before = queued(client.inspect(lock.name()).await.unwrap());
+    let waiter = lock.clone();
+    let task = tokio::spawn(async move { waiter.acquire().await.expect("a grant") });
+    wait_until("a queue entry", || async {
+        queued(client.inspect(lock.name()).await.unwrap()) > before
+    })
+    .await;
+    task
+}

@@ -1,0 +1,42 @@
+//! The guarantees of the contract, tested on every backend with real servers.
+//!
+//! A test gets a `Fixture` and can create any number of clients on it. `on_each_backend!` runs the
+//! test on each backend, and `between_processes!` on each except `memory:`.
+
+// A test that can't continue has failed. The lint's own exception covers only #[test] functions.
+#![allow(clippy::unwrap_used)]
+// Without all backends, some helpers are unused.
+#![cfg_attr(
+    not(all(
+        feature = "memory",
+        feature = "file",
+        feature = "redis",
+        feature = "mongodb",
+        feature = "zookeeper"
+    )),
+    allow(dead_code, unused_imports, unused_macros)
+)]
+
+mod common;
+
+mod contract {
+    #[cfg(feature = "redis")]
+    mod blocking_threads;
+    mod diagnostics;
+    #[cfg(feature = "file")]
+    mod file_backend;
+    mod g01_exclusion;
+    mod g02_deadline;
+    mod g03_fencing;
+    mod g04_liveness;
+    mod g05_order;
+    mod g06_ownership;
+    mod g07_no_leftovers;
+    mod g08_retries;
+    mod g10_validation;
+    mod host_runtimes;
+    #[cfg(feature = "redis")]
+    mod redis_faults;
+    mod scoped_and_lazy;
+    mod shared_and_multi_locks;
+}

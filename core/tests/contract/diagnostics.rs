@@ -1,0 +1,143 @@
+//! Tests the errors, statistics and lists of a lock.
+
+use std::time::Duration;
+
+use fencelock::{Client, Error, ErrorKind, Lease, LockOptions, Stats};
+
+use crate::common::{
+    Fixture, HANG_TIMEOUT, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until,
+};
+
+on_each_backend!(
+    a_timeout_names_the_holder_and_the_queue_position_slow,
+    a_single_attempt_names_the_holder,
+    stats_count_waits_and_leases_slow,
+    a_deadlock_names_the_tasks_that_wait_for_each_other_slow,
+);
+
+/// Returns a timeout error that names the holder.
+///
+/// It may take several attempts: a slow machine may not reply in the moment after a time limit.
+async fn timeout_error_with_holder(client: &Client, limit: Duration) -> Error {
+    let waiting = lock(client, "a", ms(30_000));
+    // The wait runs in its own task. If this task waited for itself, the error would report a
+    // deadlock.
+    let waiting = tokio::spawn(async move {
+        loop {
+            let error = waiting.acquire_timeout(limit).await.unwrap_err();
+            if error.holder().is_some() {
+                return error;
+            }
+        }
+    });
+    expect_soon("an error that names the holder", waiting).await.unwrap()
+}
+
+async fn a_timeout_names_the_holder_and_the_queue_position_slow(fixture: Fixture) {
+    let client = fixture.client().await;
+    let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
+    let others = [
+        spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await,
+        spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await,
+    ];
+    let error = timeout_error_with_holder(&client, ms(500)).await;
+    assert_eq!(error.kind(), ErrorKind::Timeout);
+    let found = error.holder().unwrap();
+    assert_eq!((&found.owner, found.token), (&holder.owner(), Some(holder.token())));
+    assert_eq!(error.ahead(), Some(2));
+    let text = error.to_string();
+    let process = format!("(rust, pid {})", std::process::id());
+    assert!(text.starts_with("lock \"a\": not acquired within 500 ms; held by "), "{text}");
+    assert!(text.contains(&process) && text.ends_with(", 2 ahead of you"), "{text}");
+    others.iter().for_each(|other| other.abort());
+}
+
+async fn a_single_attempt_names_the_holder(fixture: Fixture) {
+    let client = fixture.client().await;
+    let options = LockOptions::new().metadata("nightly report");
+    let holder = client.lock_with("a", options).unwrap().acquire().await.unwrap();
+    let error = timeout_error_with_holder(&client, ms(0)).await;
+    assert_eq!(error.holder().unwrap().owner, holder.owner());
+    assert_eq!(error.ahead(), Some(0));
+    let text = error.to_string();
+    assert!(text.starts_with("lock \"a\": not free; held by \"nightly report\""), "{text}");
+}
+
+fn group_stats(client: &Client, group: &str) -> Stats {
+    client.stats().into_iter().find(|stats| stats.group == group).unwrap()
+}
+
+fn wait_count(stats: &Stats, outcome: &str) -> u64 {
+    stats.wait_time[outcome].count()
+}
+
+async fn stats_count_waits_and_leases_slow(fixture: Fixture) {
+    let client = fixture.client().await;
+    let orders = lock(&client, "orders/42", ms(30_000));
+    let first = orders.acquire().await.unwrap();
+    let waiting = spawn_waiter(&client, &lock(&client, "orders/42", ms(30_000))).await;
+    assert!(lock(&client, "orders/42", ms(30_000)).try_acquire().await.unwrap().is_none());
+    orders.acquire_timeout(ms(20)).await.unwrap_err();
+    let stats = group_stats(&client, "orders");
+    assert_eq!((wait_count(&stats, "acquired"), wait_count(&stats, "timeout")), (1, 2));
+    assert_eq!((stats.held, stats.waiting, stats.use_time.count()), (1, 1, 0));
+    waiting.abort();
+    wait_until("the end of a cancelled wait", || async {
+        wait_count(&group_stats(&client, "orders"), "cancelled") == 1
+    })
+    .await;
+    tokio::time::sleep(ms(20)).await;
+    first.release().await.unwrap();
+    let stats = group_stats(&client, "orders");
+    assert_eq!((wait_count(&stats, "acquired"), stats.held, stats.waiting), (1, 0, 0));
+    assert_eq!(stats.use_time.count(), 1);
+    assert!(stats.use_time.sum() >= ms(20), "{stats:?}");
+    let mine = LockOptions::new().group("mine").ttl(ms(200)).renew(false);
+    let short = client.lock_with("a", mine).unwrap().acquire().await.unwrap();
+    expect_soon("the end of a fixed lease", short.lost()).await;
+    let stats = group_stats(&client, "mine");
+    assert_eq!((stats.held, stats.expired, stats.revoked), (0, 1, 0));
+    let ended = lock(&client, "a", ms(600)).acquire().await.unwrap();
+    assert!(client.force_release("a").await.unwrap());
+    expect_soon("the loss after a forced release", ended.lost()).await;
+    assert_eq!((group_stats(&client, "").revoked, group_stats(&client, "").held), (1, 0));
+}
+
+/// Takes `first`, waits until the other task has its own lock, and then waits for `second`.
+async fn lock_in_order(
+    client: Client,
+    first: &str,
+    second: &str,
+    limit: Duration,
+) -> Option<String> {
+    let options = LockOptions::new().metadata(format!("holder of {first}"));
+    let first: Lease = client.lock_with(first, options.clone()).unwrap().acquire().await.unwrap();
+    wait_until("two leases", || async { client.inspect(second).await.unwrap().token.is_some() })
+        .await;
+    let waited = client.lock_with(second, options).unwrap().acquire_timeout(limit).await;
+    first.release().await.unwrap();
+    waited.err().map(|error| error.to_string())
+}
+
+async fn a_deadlock_names_the_tasks_that_wait_for_each_other_slow(fixture: Fixture) {
+    let (one, other) = (fixture.client().await, fixture.client().await);
+    let client = if fixture.url == "memory:" { one.clone() } else { fixture.client().await };
+    let short = tokio::spawn(lock_in_order(one, "a", "b", ms(8_000)));
+    let long = tokio::spawn(lock_in_order(other, "b", "a", HANG_TIMEOUT));
+    let found = expect_soon("a deadlock", async {
+        loop {
+            if let [found] = client.deadlocks().await.unwrap().as_slice() {
+                break found.to_string();
+            }
+            tokio::time::sleep(ms(10)).await;
+        }
+    })
+    .await;
+    for part in ["\"holder of a\" waits for \"b\"", "\"holder of b\" waits for \"a\""] {
+        assert!(found.contains(part), "{found}");
+    }
+    let error = short.await.unwrap().expect("a wait that has a time limit");
+    assert!(error.contains("; deadlock: "), "{error}");
+    assert_eq!(long.await.unwrap(), None);
+    assert_eq!(client.deadlocks().await.unwrap(), []);
+}

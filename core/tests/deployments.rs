@@ -1,0 +1,19 @@
+//! The servers as they run in production: replicated, with TLS and with restricted users.
+//!
+//! Servers die, freeze, lose their data or get partitioned. A test that harms a server starts its
+//! own.
+
+// A test that can't continue has failed. The lint's own exception covers only #[test] functions.
+#![allow(clippy::unwrap_used)]
+
+#[allow(dead_code, unused_imports, unused_macros, reason = "the contract tests use the rest")]
+mod common;
+
+mod deployments {
+    #[cfg(feature = "mongodb")]
+    mod mongodb;
+    #[cfg(feature = "redis")]
+    mod redis;
+    #[cfg(feature = "zookeeper")]
+    mod zookeeper;
+}

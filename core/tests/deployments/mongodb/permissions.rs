@@ -1,0 +1,87 @@
+//! The permissions of users.
+//!
+//! - The minimum role has `find`, `insert` and `update` on the collection.
+//! - With `changeStream`, waiters are notified of a handover. Without it, they poll.
+//! - With `createIndex`, the server deletes documents that weren't used for a day.
+
+use fencelock_testkit::mongodb::MongoReplicaSet;
+use mongodb::bson::{Document, doc};
+
+use super::*;
+
+const ACTIONS: [&str; 4] = ["find", "insert", "update", "changeStream"];
+
+/// Returns the commands that the documentation shows, so that the tests cover them.
+fn documented_commands() -> [Document; 2] {
+    let page = include_str!("../../../docs/backends/mongodb.md");
+    let mut blocks = page.split("```json\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    [(); 2].map(|()| serde_json::from_str(blocks.next().unwrap()).unwrap())
+}
+
+/// Creates a user with the commands of the page, but with these actions. The role has the same
+/// name.
+fn user_with(set: &MongoReplicaSet, name: &str, actions: &[&str]) -> String {
+    let [mut role, mut user] = documented_commands();
+    let privilege = role.get_array_mut("privileges").unwrap()[0].as_document_mut().unwrap();
+    let documented = privilege.insert("actions", actions.to_vec()).unwrap();
+    assert_eq!(documented, ACTIONS.to_vec().into(), "the page lists other actions");
+    role.insert("createRole", name);
+    role.insert("writeConcern", doc! { "w": 3 });
+    user.insert("createUser", name);
+    user.get_array_mut("roles").unwrap()[0].as_document_mut().unwrap().insert("role", name);
+    tokio::task::block_in_place(|| {
+        let primary = &set.members[set.primary()];
+        primary.admin(role);
+        primary.admin(user);
+    });
+    format!("{}&authSource=admin", set.url_as(name, "secret"))
+}
+
+/// Uses all functions of a lock. Returns the time that a handover took.
+async fn use_all_operations(url: &str) -> Duration {
+    let client = Client::connect(url).await.unwrap();
+    let lock = lock(&client, "a", ms(30_000));
+    let lease = lock.acquire().await.unwrap();
+    lease.renew().await.unwrap();
+    let waiting = spawn_waiter(&client, &lock).await;
+    // By now, the stream is open or was rejected.
+    tokio::time::sleep(ms(500)).await;
+    let start = Instant::now();
+    lease.release().await.unwrap();
+    let next = expect_soon("the handover", waiting).await.unwrap();
+    let handed_over = start.elapsed();
+    assert_eq!(client.list().await.unwrap().len(), 1);
+    assert!(client.force_release("a").await.unwrap());
+    drop(next);
+    handed_over
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_minimum_role_is_enough_and_each_missing_permission_is_reported_at_acquire() {
+    let set = tokio::task::block_in_place(MongoReplicaSet::start_with_auth);
+    use_all_operations(&user_with(&set, "all", &ACTIONS)).await;
+    let handed_over = use_all_operations(&user_with(&set, "reader", &ACTIONS[..3])).await;
+    assert!(handed_over < ms(2_000), "{handed_over:?}");
+    for missing in &ACTIONS[..3] {
+        let actions: Vec<_> = ACTIONS.into_iter().filter(|action| action != missing).collect();
+        let url = user_with(&set, &format!("without-{missing}"), &actions);
+        let client = Client::connect(&url).await.unwrap();
+        for error in [
+            client.lock("b").unwrap().acquire().await.unwrap_err(),
+            client.lock("b").unwrap().try_acquire().await.unwrap_err(),
+        ] {
+            assert_eq!(error.kind().code(), "AUTH_FAILED", "{missing}: {error}");
+            assert!(error.to_string().contains("find, insert and update"), "{error}");
+        }
+    }
+    // The password is rejected when the client connects. No message shows the password.
+    let url = set.url_as("all", "hunter2");
+    let error = Client::connect(&format!("{url}&authSource=admin")).await.unwrap_err();
+    assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+    assert!(!format!("{error} {error:?}").contains("hunter2"));
+    // Without a user, a client can connect but not lock.
+    let url = set.url_as("all", "secret").replace("all:secret@", "");
+    let client = Client::connect(&url).await.unwrap();
+    let error = client.lock("b").unwrap().acquire().await.unwrap_err();
+    assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+}

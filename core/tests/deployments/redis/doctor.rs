@@ -1,0 +1,40 @@
+//! Tests the guarantees of single servers, replicas and Sentinel.
+
+use fencelock::{Client, Safety};
+use fencelock_testkit::redis::{RedisPair, RedisSentinel, RedisServer};
+
+/// Returns the subjects that are at risk.
+async fn risks(url: &str) -> Vec<&'static str> {
+    let guarantees = Client::connect(url).await.unwrap().guarantees().await.unwrap();
+    let subjects: Vec<_> = guarantees.iter().map(|guarantee| guarantee.subject).collect();
+    assert_eq!(subjects, ["restart", "memory", "failover", "clock"]);
+    let at_risk = guarantees.into_iter().filter(|guarantee| guarantee.safety == Safety::Risk);
+    at_risk
+        .map(|guarantee| {
+            assert!(guarantee.remedy.is_some(), "{guarantee:?}");
+            guarantee.subject
+        })
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_server_reports_risks_of_persistence_and_eviction() {
+    let evicts = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"];
+    for (arguments, expected) in [
+        (&[][..], vec!["restart"]),
+        (&["--appendonly", "yes"], vec![]),
+        (&evicts, vec!["restart", "memory"]),
+    ] {
+        let server = RedisServer::start_with(arguments);
+        assert_eq!(risks(&server.url()).await, expected, "{arguments:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_is_a_risk_unless_locks_wait_for_replicas() {
+    let pair = RedisPair::start();
+    assert_eq!(risks(&pair.url()).await, ["restart", "failover"]);
+    assert_eq!(risks(&format!("{}?fl.replicas=1", pair.url())).await, ["restart"]);
+    let sentinel = tokio::task::block_in_place(|| RedisSentinel::start(1));
+    assert_eq!(risks(&sentinel.url()).await, ["restart", "failover"]);
+}

@@ -1,0 +1,10 @@
+//! Redis with TLS, replicas, Sentinel, Cluster, and as a quorum.
+
+mod cluster;
+mod data_loss;
+mod doctor;
+mod frozen_at_connect;
+mod quorum;
+mod replicas;
+mod sentinel;
+mod tls;

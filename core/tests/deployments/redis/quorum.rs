@@ -1,0 +1,283 @@
+//! A quorum of independent servers, some of which die, freeze, lose their data or have a wrong
+//! clock.
+
+use std::time::{Duration, Instant};
+
+use fencelock::{Client, Lease, LockOptions, LockState, Safety};
+
+use fencelock_testkit::Network;
+use fencelock_testkit::redis::RedisServer;
+
+use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
+
+/// The ttl of the locks, and the longest one allowed. A server that lost its data gives no votes
+/// for this time.
+const TTL: Duration = ms(3_000);
+
+struct Quorum {
+    servers: Vec<RedisServer>,
+}
+
+impl Quorum {
+    fn start(servers: usize) -> Self {
+        Quorum { servers: (0..servers).map(|_| RedisServer::start()).collect() }
+    }
+
+    fn start_with_clocks() -> Self {
+        Quorum { servers: (0..3).map(|_| RedisServer::start_with_clock()).collect() }
+    }
+
+    async fn client(&self) -> Client {
+        client_at(self.servers.iter().map(RedisServer::host)).await
+    }
+
+    /// Returns a client that can be cut off from each server. Its number in the network is `node`.
+    async fn client_via(&self, network: &Network, node: usize) -> Client {
+        let servers = self.servers.iter().enumerate();
+        client_at(servers.map(|(to, server)| network.route(node, to, server.port()))).await
+    }
+}
+
+async fn client_at(hosts: impl Iterator<Item = String>) -> Client {
+    let hosts: Vec<_> = hosts.collect();
+    let url = format!(
+        "redis-quorum://{}/?fl.longest_ttl_ms=3000&fl.connect_timeout_ms=20000",
+        hosts.join(",")
+    );
+    Client::connect(&url).await.unwrap()
+}
+
+/// Returns a lease without renewals, and the instant until which it is certainly held.
+async fn fixed_lease(client: &Client, name: &str) -> (Lease, Instant) {
+    let options = LockOptions::new().ttl(TTL).renew(false);
+    let lease = client.lock_with(name, options).unwrap().acquire().await.unwrap();
+    let deadline = Instant::now() + lease.remaining();
+    (lease, deadline)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_g4_a_minority_that_is_frozen_or_dead_delays_no_handover() {
+    for size in [3, 5] {
+        let mut quorum = Quorum::start(size);
+        let (one, other) = (quorum.client().await, quorum.client().await);
+        let mut last = None;
+        for index in 0..size / 2 {
+            if index == 0 {
+                quorum.servers[index].freeze();
+            } else {
+                quorum.servers[index].kill();
+            }
+            let mut holder = lock(&one, "a", TTL).acquire().await.unwrap();
+            let mut delays = Vec::new();
+            for _ in 0..10 {
+                let start = Instant::now();
+                let waiting = spawn_waiter(&other, &lock(&other, "a", TTL)).await;
+                holder.release().await.unwrap();
+                let next = expect_soon("the handover", waiting).await.unwrap();
+                assert!(Some(next.token()) > last, "tokens rise");
+                delays.push(start.elapsed());
+                last = Some(next.token());
+                holder = next;
+            }
+            delays.sort();
+            assert!(delays[5] < ms(500), "{delays:?}");
+            holder.release().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_without_a_majority_leases_are_lost_and_the_error_names_the_servers() {
+    let quorum = Quorum::start(3);
+    let client = quorum.client().await;
+    let lease = lock(&client, "a", TTL).acquire().await.unwrap();
+    let frozen = &quorum.servers[..2];
+    frozen.iter().for_each(RedisServer::freeze);
+    expect_soon("lost", lease.lost()).await;
+    let error = lock(&client, "b", TTL).acquire_timeout(TTL).await.unwrap_err();
+    assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
+    for server in frozen {
+        assert!(error.to_string().contains(&server.port().to_string()), "{error}");
+    }
+    frozen.iter().for_each(RedisServer::thaw);
+    let next = expect_soon("a grant", lock(&client, "a", TTL).acquire()).await.unwrap();
+    assert!(next.token() > lease.token());
+    next.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_g3_servers_without_their_data_give_no_votes_until_older_leases_have_ended() {
+    let mut quorum = Quorum::start(3);
+    let network = Network::new();
+    let (one, other) = (quorum.client_via(&network, 3).await, quorum.client().await);
+    quorum.servers[2].kill();
+    let (lease, deadline) = fixed_lease(&one, "a").await;
+    // Otherwise, this client would ask for their votes again before the other client does.
+    (1..3).for_each(|server| network.cut(3, server));
+    // Two servers have now lost the lease. They must not give the lock away.
+    quorum.servers[2].restart();
+    quorum.servers[1].restart();
+    let next = expect_soon("a grant", lock(&other, "a", TTL).acquire()).await.unwrap();
+    assert!(Instant::now() >= deadline, "two holders at once");
+    assert!(next.token() > lease.token());
+    next.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_server_with_older_data_gives_no_votes_until_older_leases_have_ended() {
+    for is_new_client in [false, true] {
+        let mut quorum = Quorum::start(3);
+        let network = Network::new();
+        let (one, mut other) = (quorum.client_via(&network, 3).await, quorum.client().await);
+        quorum.servers[1].query::<()>(&["SAVE"]);
+        network.cut(3, 2);
+        let (lease, deadline) = fixed_lease(&one, "a").await;
+        network.cut(3, 1);
+        quorum.servers[1].restart();
+        if is_new_client {
+            other = quorum.client().await;
+        }
+        let next = expect_soon("a grant", lock(&other, "a", TTL).acquire()).await.unwrap();
+        assert!(Instant::now() >= deadline, "two holders at once");
+        assert!(next.token() > lease.token());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
+    let mut quorum = Quorum::start(3);
+    let client = quorum.client().await;
+    let outage = || async { client.guarantees().await.unwrap().remove(0) };
+    let found = outage().await;
+    assert!(found.safety == Safety::Safe && found.text.contains("experimental"), "{found:?}");
+    quorum.servers[0].query::<()>(&["SAVE"]);
+    quorum.servers[..2].iter_mut().for_each(RedisServer::restart);
+    let found = outage().await;
+    assert_eq!(found.safety, Safety::Unknown);
+    let error = lock(&client, "a", TTL).try_acquire().await.unwrap_err().to_string();
+    for server in &quorum.servers[..2] {
+        let text = format!("{} gives no votes", server.port());
+        assert!(found.text.contains(&text) && error.contains(&text), "{found:?} {error}");
+    }
+    wait_until("all servers in service", || async { outage().await.safety == Safety::Safe }).await;
+    quorum.servers[2].freeze();
+    assert!(outage().await.text.contains(&quorum.servers[2].port().to_string()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g10_the_minimum_permissions_work_on_a_quorum() {
+    let page = include_str!("../../../docs/backends/redis.md");
+    let user = page.lines().find(|line| line.starts_with("ACL SETUSER fencelock on >")).unwrap();
+    let quorum = Quorum::start(3);
+    let everywhere = |command: &str| {
+        let command: Vec<_> = command.split(' ').collect();
+        quorum.servers.iter().for_each(|server| server.query::<()>(&command));
+    };
+    let hosts: Vec<_> = quorum.servers.iter().map(RedisServer::host).collect();
+    let url = format!("redis-quorum://fencelock:secret@{}/", hosts.join(","));
+    everywhere(&format!("{user} +info"));
+    let client = Client::connect(&url).await.unwrap();
+    let lease = client.lock("a").unwrap().acquire().await.unwrap();
+    everywhere("ACL SETUSER fencelock -info");
+    lease.release().await.unwrap();
+    let at_acquire = lock(&client, "a", TTL).acquire().await.unwrap_err();
+    for error in [at_acquire, Client::connect(&url).await.unwrap_err()] {
+        assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+        assert!(error.to_string().contains("+info"), "{error}");
+    }
+}
+
+/// The queue entry is older than the token that the servers lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g3_an_old_waiter_gets_no_old_token_from_servers_without_their_data() {
+    let mut quorum = Quorum::start(3);
+    let network = Network::new();
+    let (old, other) = (quorum.client_via(&network, 3).await, quorum.client().await);
+    (0..3).for_each(|server| network.cut(3, server));
+    let waiting = lock(&old, "a", TTL);
+    let waiting = tokio::spawn(async move { waiting.acquire().await });
+    tokio::time::sleep(ms(50)).await;
+    let lease = lock(&other, "a", TTL).acquire().await.unwrap();
+    lease.release().await.unwrap();
+    quorum.servers[..2].iter_mut().for_each(RedisServer::restart);
+    network.heal();
+    let next = expect_soon("a grant", waiting).await.unwrap().unwrap();
+    assert!(next.token() > lease.token(), "{:?} after {:?}", next.token(), lease.token());
+    next.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_new_servers_vote_at_once_even_with_many_first_clients() {
+    let quorum = Quorum::start(3);
+    let start = Instant::now();
+    let clients = (0..8).map(|_| async {
+        let client = quorum.client().await;
+        lock(&client, "a", TTL).acquire().await.unwrap().release().await.unwrap();
+    });
+    expect_soon("a lease for each", futures_util::future::join_all(clients)).await;
+    assert!(start.elapsed() < TTL, "new servers were quarantined as if they had lost data");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_clients_that_reach_a_minority_only_do_not_block_the_others() {
+    let quorum = Quorum::start(3);
+    let network = Network::new();
+    let clients = [
+        quorum.client_via(&network, 3).await,
+        quorum.client_via(&network, 4).await,
+        quorum.client().await,
+    ];
+    // Each of the first two clients reaches one server and has its vote.
+    for (client, server) in [(3, 0), (4, 1)] {
+        (0..3).filter(|other| *other != server).for_each(|other| network.cut(client, other));
+    }
+    let stuck: Vec<_> = clients[..2]
+        .iter()
+        .map(|client| {
+            let lock = lock(client, "a", TTL);
+            tokio::spawn(async move { lock.acquire().await.unwrap().release().await.unwrap() })
+        })
+        .collect();
+    tokio::time::sleep(ms(200)).await;
+    let lease = expect_soon("a grant", lock(&clients[2], "a", TTL).acquire()).await.unwrap();
+    lease.release().await.unwrap();
+    network.heal();
+    for stuck in stuck {
+        expect_soon("a grant for those that were cut off", stuck).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_a_server_whose_clock_steps_forward_gives_no_votes() {
+    let quorum = Quorum::start_with_clocks();
+    let network = Network::new();
+    let (one, other) = (quorum.client_via(&network, 3).await, quorum.client().await);
+    quorum.servers[2].freeze();
+    let (lease, deadline) = fixed_lease(&one, "a").await;
+    (1..3).for_each(|server| network.cut(3, server));
+    // On this server the lease has expired, and the third server never knew it.
+    quorum.servers[1].step_clock(10);
+    quorum.servers[2].thaw();
+    let next = expect_soon("a grant", lock(&other, "a", TTL).acquire()).await.unwrap();
+    assert!(Instant::now() >= deadline, "two holders at once");
+    assert!(next.token() > lease.token());
+    next.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g3_g4_a_server_whose_clock_steps_back_delays_no_handover() {
+    let quorum = Quorum::start_with_clocks();
+    let (one, other) = (quorum.client().await, quorum.client().await);
+    let (lease, deadline) = fixed_lease(&one, "a").await;
+    quorum.servers[0].step_clock(-60);
+    // The lease ends by itself, but not on the server with the slow clock.
+    std::mem::forget(lease);
+    let next = expect_soon("a grant", lock(&other, "a", TTL).acquire()).await.unwrap();
+    assert!(Instant::now() >= deadline);
+    assert!(Instant::now() < deadline + ms(2_000), "{:?}", deadline.elapsed());
+    next.release().await.unwrap();
+    wait_until("a free lock", || async {
+        other.inspect("a").await.unwrap().state == LockState::Free
+    })
+    .await;
+}

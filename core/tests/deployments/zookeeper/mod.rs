@@ -1,0 +1,7 @@
+//! ZooKeeper with partitions, permissions, TLS and a chroot.
+
+mod counter_overflow;
+mod doctor;
+mod partitions;
+mod permissions;
+mod tls;
