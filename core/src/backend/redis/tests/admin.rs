@@ -54,7 +54,7 @@ async fn inspect_shows_free_and_foreign_locks() {
     assert!(info.owner.is_none() && info.token.is_none() && info.ttl_left.is_none());
     let (waiter, token) = fixture.hold(TTL).await;
     fixture.redis.release(&waiter, Some(token), false).await.unwrap();
-    assert_eq!(fixture.inspect("n").await.unwrap().token, None, "nobody holds it");
+    assert_eq!(fixture.inspect("n").await.unwrap().token, None, "the lock is free");
 
     let value = [b"\xff", "x".repeat(5000).as_bytes()].concat();
     fixture.set(keys("n").lock, value);
@@ -135,7 +135,7 @@ async fn force_release_ends_the_lease_notifies_its_client_and_hands_over() {
     let mut listener = raw(fixture.server.port());
     let mut inbox = listener.as_pubsub();
     inbox.subscribe(fixture.redis.inner.prefix.channel(fixture.redis.inner.client)).unwrap();
-    assert!(!fixture.force_release("n").await.unwrap(), "nobody holds it");
+    assert!(!fixture.force_release("n").await.unwrap(), "the lock is free");
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     fixture.enqueue(&waiting).await;

@@ -150,7 +150,7 @@ async fn g4_a_request_timeout_does_not_cancel_connecting() {
     server.thaw();
     assert!(attempt(&redis, HANG_TIMEOUT).await.is_some_and(|reply| reply.is_ok()));
     let clients: String = redis::cmd("CLIENT").arg("LIST").query(&mut raw(server.port())).unwrap();
-    assert_eq!(clients.lines().count(), 2, "one connection of ours:\n{clients}");
+    assert_eq!(clients.lines().count(), 2, "the client has one connection:\n{clients}");
 }
 
 #[tokio::test]
