@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails if its fixture fails")]
 
 mod background;
+mod data_dir;
 pub mod mongodb;
 mod network;
 mod port;
@@ -16,6 +17,7 @@ pub mod redis;
 mod tls;
 pub mod zookeeper;
 
+pub use data_dir::DataDir;
 pub use network::Network;
 pub use port::Port;
 pub use tls::CertificateAuthority;

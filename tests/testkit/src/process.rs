@@ -1,42 +1,28 @@
 //! Server processes that a test can freeze, kill and restart.
 
 use std::fs::File;
-use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use tempfile::TempDir;
+
+use crate::DataDir;
 
 /// The limit for each wait. On a busy machine, several elections may fail before one succeeds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_START_ATTEMPTS: u32 = 3;
-const MIN_FREE_MEMORY_BYTES: u64 = 1 << 30;
-
-/// A shell script that cleans up if this process dies without running destructors, as on SIGKILL.
-///
-/// Each input line is the server's current pid, or empty after a kill. The input ends when this
-/// process dies. The arguments are the stop signal and the server's folder.
-const REAPER: &str = r#"
-    while read -r line; do pid=$line; done
-    [ -z "$pid" ] || kill "-$1" "$pid"
-    sleep 1
-    rm -rf "$2"
-"#;
 
 /// A server process with its data folder. Dropping it ends the process and removes the folder.
 pub struct ServerProcess {
     command: Command,
     child: Child,
     stop_signal: Signal,
-    reaper: Child,
     is_running: AtomicBool,
-    dir: TempDir,
+    dir: DataDir,
 }
 
 /// The error of a server that exited before it was ready. It contains the end of the server's log.
@@ -44,22 +30,22 @@ pub struct EarlyExit(String);
 
 impl ServerProcess {
     /// Starts a server in `dir`. Its output goes to the file `log` there.
-    pub fn start(command: Command, dir: TempDir) -> Self {
+    pub fn start(command: Command, dir: DataDir) -> Self {
         Self::start_with_stop_signal(command, dir, Signal::KILL)
     }
 
     /// Starts a server that would leave something behind after SIGKILL.
-    pub fn start_with_stop_signal(mut command: Command, dir: TempDir, stop_signal: Signal) -> Self {
-        let mut reaper = Command::new("sh");
-        reaper.args(["-c", REAPER, "reaper", &stop_signal.as_raw().to_string()]).arg(dir.path());
-        let reaper =
-            spawn(reaper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()));
+    pub fn start_with_stop_signal(mut command: Command, dir: DataDir, stop_signal: Signal) -> Self {
         let log = File::options().create(true).append(true).open(dir.path().join("log")).unwrap();
-        command.current_dir(&dir).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        command
+            .current_dir(dir.path())
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
         let child = spawn(&mut command);
         let is_running = AtomicBool::new(true);
-        let server = ServerProcess { command, child, stop_signal, reaper, is_running, dir };
-        server.tell_reaper(&server.pid().to_string());
+        let server = ServerProcess { command, child, stop_signal, is_running, dir };
+        server.register_pid();
         server
     }
 
@@ -91,7 +77,7 @@ impl ServerProcess {
             let _ = kill_process(Pid::from_child(&self.child), self.stop_signal);
             let _ = self.child.wait();
         }
-        self.tell_reaper("");
+        self.dir.set_server(None);
         self.is_running.store(false, Ordering::SeqCst);
     }
 
@@ -99,7 +85,7 @@ impl ServerProcess {
     pub fn restart(&mut self) {
         self.kill();
         self.child = spawn(&mut self.command);
-        self.tell_reaper(&self.pid().to_string());
+        self.register_pid();
         self.is_running.store(true, Ordering::SeqCst);
     }
 
@@ -140,8 +126,8 @@ impl ServerProcess {
         format!("{} {problem}; the end of its log:{tail}", self.command.get_program().display())
     }
 
-    fn tell_reaper(&self, pid: &str) {
-        let _ = self.reaper.stdin.as_ref().unwrap().write_all(format!("{pid}\n").as_bytes());
+    fn register_pid(&self) {
+        self.dir.set_server(Some((self.pid(), self.stop_signal)));
     }
 }
 
@@ -151,8 +137,6 @@ impl Drop for ServerProcess {
             eprintln!("testkit: {}", self.describe("exited during the test"));
         }
         self.kill();
-        let _ = self.reaper.kill();
-        let _ = self.reaper.wait();
     }
 }
 
@@ -163,7 +147,7 @@ impl std::fmt::Debug for EarlyExit {
 }
 
 /// Starts a process in its own group, so that Ctrl-C in the terminal doesn't reach it.
-fn spawn(command: &mut Command) -> Child {
+pub(crate) fn spawn(command: &mut Command) -> Child {
     let child = command.process_group(0).spawn();
     child.unwrap_or_else(|e| panic!("can't start {}: {e}", command.get_program().display()))
 }
@@ -186,18 +170,6 @@ pub fn freeze(child: &Child) {
 /// Sends SIGCONT to a child.
 pub fn thaw(child: &Child) {
     kill_process(Pid::from_child(child), Signal::CONT).unwrap();
-}
-
-/// Creates a folder for the data of a server. Its path is short enough for a Unix socket.
-///
-/// The folder is on a memory file system, because on a disk every write waits for fsync. A small
-/// memory file system, as in a container, would fill up and isn't used.
-pub fn data_dir() -> TempDir {
-    let memory = "/dev/shm";
-    let is_usable = access(memory, Access::WRITE_OK).is_ok()
-        && statvfs(memory).is_ok_and(|fs| fs.f_bavail * fs.f_frsize > MIN_FREE_MEMORY_BYTES);
-    let parent = if is_usable { memory.into() } else { std::env::temp_dir() };
-    tempfile::Builder::new().prefix("fencelock-").tempdir_in(parent).unwrap()
 }
 
 /// Calls `poll` until it returns a value. Panics with `what` after a timeout.

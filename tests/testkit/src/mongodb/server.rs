@@ -11,8 +11,8 @@ use mongodb::options::ClientOptions;
 
 use super::{PASSWORD, USER};
 use crate::background::block_on;
-use crate::process::{EarlyExit, ServerProcess, data_dir, start_with_retries};
-use crate::{Port, programs};
+use crate::process::{EarlyExit, ServerProcess, start_with_retries};
+use crate::{DataDir, Port, programs};
 
 /// A standalone `mongod`, or a member of a replica set.
 pub struct MongoServer {
@@ -45,7 +45,7 @@ impl MongoServer {
 
     /// Starts a server without waiting for it. Members with a key file require authentication.
     pub(super) fn spawn(arguments: &[&str], has_key_file: bool) -> Self {
-        let (port, dir) = (Port::reserve(), data_dir());
+        let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let mut command = Command::new(programs::mongod());
         command
             .args(["--bind_ip", "127.0.0.1", "--nounixsocket", "--wiredTigerCacheSizeGB", "0.25"])

@@ -7,8 +7,8 @@ use std::process::Command;
 use redis::{Connection, FromRedisValue, RedisResult};
 
 use super::{FAST_REPLICATION, RedisServer};
-use crate::process::{EarlyExit, ServerProcess, data_dir, start_with_retries, wait_for};
-use crate::{Port, programs};
+use crate::process::{EarlyExit, ServerProcess, start_with_retries, wait_for};
+use crate::{DataDir, Port, programs};
 
 /// The name under which the sentinels monitor the primary.
 pub const SERVICE: &str = "orders";
@@ -100,7 +100,7 @@ impl RedisSentinel {
 
 impl SentinelProcess {
     fn try_start(primary_port: u16, extra_config: &str) -> Result<Self, EarlyExit> {
-        let (port, dir) = (Port::reserve(), data_dir());
+        let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let config = format!(
             "port {}\nbind 127.0.0.1\nsentinel monitor {SERVICE} 127.0.0.1 {primary_port} 2\n\
              sentinel down-after-milliseconds {SERVICE} 700\n\

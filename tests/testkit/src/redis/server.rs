@@ -8,8 +8,8 @@ use std::process::Command;
 use redis::aio::MultiplexedConnection;
 use redis::{Connection, FromRedisValue, RedisResult};
 
-use crate::process::{EarlyExit, ServerProcess, data_dir, start_with_retries, wait_for};
-use crate::{Port, programs};
+use crate::process::{EarlyExit, ServerProcess, start_with_retries, wait_for};
+use crate::{DataDir, Port, programs};
 
 /// A placeholder in a server's arguments for [`RedisServer::second_port`].
 pub const SECOND_PORT: &str = "<second port>";
@@ -44,7 +44,7 @@ impl RedisServer {
     fn try_start(arguments: &[&str], has_fake_clock: bool) -> Result<Self, EarlyExit> {
         let (port, second_port) = (Port::reserve(), Port::reserve());
         // A memory file system may forbid executable files, such as the fake clock's library.
-        let dir = if has_fake_clock { tempfile::tempdir().unwrap() } else { data_dir() };
+        let dir = if has_fake_clock { DataDir::on_disk() } else { DataDir::prefer_memory() };
         let second = second_port.number().to_string();
         let mut command = Command::new(programs::redis_server());
         command

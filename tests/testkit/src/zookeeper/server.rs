@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::process::{EarlyExit, ServerProcess, data_dir, start_with_retries};
-use crate::{Port, programs};
+use crate::process::{EarlyExit, ServerProcess, start_with_retries};
+use crate::{DataDir, Port, programs};
 
 /// The settings of all servers. A later line with the same key overrides one of these.
 const BASE_CONFIG: &str = "\
@@ -46,7 +46,7 @@ impl ZooKeeperServer {
 
     /// Starts the member `id` of an ensemble, without waiting for it.
     pub(super) fn spawn(id: usize, config: &[String]) -> Self {
-        let (port, dir) = (Port::reserve(), data_dir());
+        let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let (path, number, config) = (dir.path().display(), port.number(), config.join("\n"));
         let config = format!("{BASE_CONFIG}dataDir={path}\nclientPort={number}\n{config}\n");
         let file = dir.path().join("zoo.cfg");
@@ -119,11 +119,6 @@ impl ZooKeeperServer {
     pub fn mode(&self) -> Option<String> {
         if self.process.is_running() { mode(self.port()) } else { None }
     }
-
-    /// Returns the reply to a four-letter word, such as `mntr` or `dump`.
-    pub fn query(&self, word: &str) -> String {
-        query(self.port(), word).unwrap_or_else(|| panic!("no reply to {word}"))
-    }
 }
 
 /// Returns a command that runs Java with the server's classes.
@@ -142,6 +137,7 @@ fn mode(port: u16) -> Option<String> {
     reply.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
 }
 
+/// Returns the reply to a four-letter word, such as `srvr`.
 fn query(port: u16, word: &str) -> Option<String> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
     socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();

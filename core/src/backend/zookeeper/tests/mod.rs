@@ -2,7 +2,7 @@
 //! a test that fails without the rule.
 //!
 //! `core/tests/contract` tests the client's reaction to the replies.
-//! `core/tests/deployments/zookeeper` tests servers that die or lose each other.
+//! `core/tests/deployments/zookeeper` tests servers that die or get partitioned.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

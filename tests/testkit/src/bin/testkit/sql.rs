@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use fencelock_testkit::process::{ServerProcess, data_dir, start_with_retries};
-use fencelock_testkit::{Port, programs};
+use fencelock_testkit::process::{ServerProcess, start_with_retries};
+use fencelock_testkit::{DataDir, Port, programs};
 use rustix::process::{Signal, geteuid};
 
 use crate::services::{Service, fetch};
@@ -16,7 +16,7 @@ pub(crate) fn postgresql() -> Service {
     fetch("postgresql");
     let postgres = std::fs::canonicalize(programs::find("postgres")).unwrap();
     start_with_retries(|| {
-        let (port, dir) = (Port::reserve(), data_dir());
+        let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let (number, data) = (port.number().to_string(), dir.path().join("data"));
         let mut initdb = without_root(&postgres.with_file_name("initdb"), dir.path());
         initdb.args(["--username=shop", "--auth=trust", "--encoding=UTF8", "--locale=C"]);
@@ -42,7 +42,7 @@ pub(crate) fn mariadb() -> Service {
     fetch("mariadb");
     let (mariadbd, install_db) = (programs::find("mariadbd"), programs::find("mariadb-install-db"));
     start_with_retries(|| {
-        let (port, dir) = (Port::reserve(), data_dir());
+        let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let path = dir.path().display();
         let init = "CREATE DATABASE shop;\nCREATE USER shop;\nGRANT ALL ON *.* TO shop;\n";
         std::fs::write(dir.path().join("init.sql"), init).unwrap();
