@@ -96,9 +96,9 @@ CLAIMS = [
 # them with more arguments. So they aren't run here, but their files and targets must exist.
 CLONE = [
     Claim("README.md", ["sh"], "Makefile", "demo:", "Try fencelock"),
-    Claim("CONTRIBUTING.md", ["sh"], "Makefile", "test:"),
-    Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Installation"),
-    Claim("bindings/*/README.md", ["sh"], "Makefile", "test:", "Testing"),
+    Claim("CONTRIBUTING.md", ["sh"], "tests/tests.mk", "test:"),
+    Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Installation"),
+    Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Testing"),
     Claim("bindings/uniffi/README.md", ["sh"], "Makefile", "uniffi-generator:", "Generating Swift"),
     Claim("examples/README.md", ["sh"], "tests/e2e/examples/test_examples.py", "FENCELOCK_URL"),
 ]

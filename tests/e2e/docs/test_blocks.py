@@ -57,7 +57,7 @@ def test_each_claim_is_of_blocks_and_of_a_test_that_exist(claim: claims.Claim) -
 
 
 def test_commands_for_a_clone_name_what_there_is() -> None:
-    makefile = (pages.ROOT / "Makefile").read_text()
+    makefile = "".join((pages.ROOT / name).read_text() for name in ["Makefile", "tests/tests.mk"])
     manifests = "\n".join(file.read_text() for file in pages.ROOT.glob("*/**/Cargo.toml"))
     wrong = []
     for block in filter(claims.in_clone, BLOCKS):

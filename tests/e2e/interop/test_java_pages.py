@@ -1,7 +1,7 @@
 """The Java code from the pages on replacing a lock compiles, and runs next to the old lock.
 
-The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, and ``pages/`` has the programs
-that call them.
+The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, and ``pages/`` has the
+programs that call them.
 """
 
 import os

@@ -1,0 +1,174 @@
+# The test targets of the Makefile. tests/README.md describes the tiers and the test kit.
+#
+# Each `test-*` step works alone, and takes two options:
+#   TIER=quick   only runs the tests of `make test`
+#   K=word       only runs the tests that the word selects, in the syntax of the step's test runner
+
+TIER := all
+export FENCELOCK_TEST_TIER = $(TIER)
+# $(call tier,A,B) is A in the quick tier, and B otherwise.
+tier = $(if $(filter quick,$(TIER)),$(1),$(2))
+comma := ,
+
+LOGS := $(CURDIR)/target/test-logs
+REPORTS = $(LOGS)/$@
+DEV_OUT := $(CARGO_TARGET_DIR)/debug
+DEV_PREFIX := target/test-install
+SERVERS := $(DEV_OUT)/testkit run
+WITH_SERVERS := $(SERVERS) $(call tier,redis$(comma)postgresql,all)
+# The languages whose tools `make test` couldn't get. ZooKeeper needs Java.
+WITHOUT :=
+NO_JAVA := $(filter java,$(WITHOUT))
+CORE_SERVERS := $(SERVERS) redis,mongodb$(if $(NO_JAVA),,$(comma)zookeeper)
+AVAILABLE := $(foreach language,$(filter node java,$(WITHOUT)),and not $(language))
+
+# ---- The two tiers
+
+test: ## the quick tier, with real servers; the last line is the total
+	@tests/scripts/tools.sh rust python redis mongodb postgresql
+	@$(MAKE) steps TIER=quick WITHOUT="$$(for language in node java c; do \
+		tests/scripts/tools.sh $$language || printf '%s ' $$language; done)"
+
+test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
+	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper postgresql mariadb
+	@$(MAKE) steps TIER=all
+
+SETUP := rust-tests downloads
+BUILDS := $(filter-out $(WITHOUT:%=dev-%),dev-java dev-python dev-node $(call tier,,dev-c dev-cli dev-uniffi))
+TESTS := $(filter-out $(WITHOUT:%=test-%),$(addprefix test-,core java python c node cli sales docs \
+	$(call tier,,deployments languages examples uniffi packages)))
+
+# Runs two steps at a time, and continues after a failure. Builds come first, or they would slow the tests.
+steps:
+	@rm -rf $(LOGS) && mkdir -p $(LOGS) && echo "each step writes its output to $(LOGS)/STEP.log"
+	@for stage in "$(SETUP:%=logged-%)" "$(BUILDS:%=logged-%)" "$(TESTS:%=logged-%)"; do \
+		$(MAKE) -j2 BUILT=yes $$stage; done
+	@tests/scripts/summary.py $(WITHOUT:%=--without=%) $(LOGS) $(SETUP) $(BUILDS) $(TESTS)
+
+logged-%:
+	@result=FAILED; $(MAKE) -j1 $* >$(LOGS)/$*.log 2>&1 </dev/null && result=ok && touch $(LOGS)/$*.ok; \
+		printf 'make %-17s %s after %s s\n' $* $$result $$SECONDS
+
+ifeq ($(filter logged-%,$(MAKECMDGOALS)),)
+.NOTPARALLEL:
+endif
+
+# ---- Builds
+
+# $(call needs,TARGETS) names the builds of a step, unless `steps` has made them.
+needs = $(if $(BUILT),,testkit $(1))
+
+# Builds a binding for the tests: unoptimised, and apart from the builds that the README installs.
+dev-% test-% chaos: export FENCELOCK_NODE_MODULE := test.node
+dev-%:
+	@$(MAKE) $* PROFILE=dev PREFIX=$(DEV_PREFIX) MVN_GOAL=package
+
+# With fencelock-shared selected, the drivers get the same features as in all other builds.
+testkit: tools-rust ## build target/debug/testkit, which runs a command with its own servers
+	cargo build $(LOCKED) -p fencelock-shared -p fencelock-testkit --bin testkit
+
+# The crates that `make test-core` tests. Each binding has its own step.
+CRATES := $(LOCKED) $(call tier,$(addprefix -p fencelock-,shared metrics testkit) -p fencelock,\
+	--workspace $(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen))
+
+rust-tests: testkit
+	cargo test $(CRATES) --no-run
+	cargo test $(LOCKED) -p fencelock-cli --no-run
+	$(call tier,,cargo test $(CRATES) --test deployments --no-run)
+
+downloads: .venv/.ready $(if $(filter node,$(WITHOUT)),,$(NODE_MODULES)) \
+	$(if $(NO_JAVA),,interop tools-zookeeper) $(call tier,,uniffi-generator)
+
+# The other Java locks and the JDBC drivers that tests use.
+interop: target/interop/classpath
+target/interop/classpath: $(wildcard tests/e2e/interop/java/pom.xml tests/e2e/interop/java/src/main/java/*) | tools-java
+	mvn -q -B -Dstyle.color=never -f tests/e2e/interop/java package
+	@touch $@
+
+target/tools/bin/bun: | tools-node
+	npm install --global --prefix target/tools --no-audit --no-fund bun@1.5.0
+
+# ---- Steps. Tests mostly wait, so more of them run at once than there are cores.
+
+export RUST_TEST_THREADS := 3
+RUST_FILTER := -- $(K) $(if $(NO_JAVA),--skip zookeeper) $(call tier,$(addprefix --skip ,_slow g9_ signals:: terminal::))
+PYTEST = $(VENV)/python -m pytest $(if $(K),-k '$(K)') --junitxml=$(REPORTS)/pytest.xml
+# Maven selects classes and methods. The conformance cases are neither, so they read a property.
+MVN_TEST = $(MVN) -Dtest.reports=$(REPORTS) $(if $(K),$(MVN_FILTER))
+MVN_FILTER := -Dtest="*$(K)*,\#*$(K)*,ConformanceTest\#cases" -Dcases="$(K)" -Dsurefire.failIfNoSpecifiedTests=false
+# The C tests need a library with test hooks, which users don't get.
+C_LIBRARY := cargo rustc $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
+CTEST := bindings/c/tests/run.sh $(DEV_OUT) $(DEV_PREFIX)
+
+test-core: export RUST_TEST_THREADS := 6
+test-core: $(call needs,rust-tests) ## the Rust tests and doc tests
+	$(CORE_SERVERS) cargo test $(CRATES) --no-fail-fast $(RUST_FILTER)
+	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory$(comma)file --test conformance -- $(K))
+
+test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clusters, which start their own servers
+	$(CORE_SERVERS) cargo test $(CRATES) --test deployments --no-fail-fast -- $(K)
+
+test-python: $(call needs,dev-python $(call tier,,interop)) ## the Python tests
+	cd bindings/python && $(WITH_SERVERS) $(PYTEST) --numprocesses=3 --dist=worksteal
+
+test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun) ## the Node tests
+	@mkdir -p $(REPORTS)
+	$(WITH_SERVERS) bindings/node/tests/run.sh --test-concurrency=3 $(if $(K),--test-name-pattern='$(K)') \
+		--test-reporter=spec --test-reporter-destination=stdout \
+		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
+
+test-java: $(call needs,dev-java) ## the Java and Spring tests; again on the newest JDK
+	$(WITH_SERVERS) $(MVN_TEST) $(call tier,test,-Pexamples verify) -fae
+	$(if $(K)$(call tier,quick),,$(WITH_SERVERS) bindings/java/newest-jdk.sh $(MVN_TEST) -pl fencelock surefire:test)
+
+test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
+	$(SERVERS) redis $(MVN_TEST) -Pkotlin -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test
+
+test-c: tools-c $(call tier,,tools-packages) $(call needs,$(call tier,,dev-c)) ## the C tests; again with AddressSanitizer
+	@mkdir -p $(REPORTS)
+	$(C_LIBRARY)
+	$(WITH_SERVERS) $(CTEST) plain -j 6 --output-junit $(REPORTS)/plain.xml $(if $(K),-R '$(K)')
+ifeq ($(K)$(TIER),all)
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh $(C_LIBRARY)
+	$(SERVERS) redis $(CTEST) asan -j 4 --output-junit $(REPORTS)/asan.xml
+endif
+
+test-cli: $(call needs) ## the tests of the command
+	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast $(RUST_FILTER)
+
+test-sales: $(call needs,dev-python dev-node dev-java interop) ## buyers of each language sell under the fence
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions \
+		$(call tier,-k '(fenced_sale or is_lost_oversells) and postgresql $(AVAILABLE)')
+
+test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java $(call tier,,dev-node dev-c dev-cli)) ## the code blocks and links of the pages
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/docs \
+		$(call tier,-k 'not (test_runs or test_fencing or test_operating) or test_runs[README.md $(AVAILABLE)')
+
+test-languages: $(call needs,dev-python dev-node dev-java dev-c dev-cli interop) ## all languages, and other libraries, contend for one lock
+	cargo build $(CRATES) --bin peer
+	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_SERVERS) $(PYTEST) tests/e2e/languages tests/e2e/interop
+
+test-examples: tools-c tools-packages $(call needs,dev-python dev-node dev-java dev-c interop) ## each example, on each backend
+	cargo build $(CRATES) --bin flash_sale --bin order_code
+	$(WITH_SERVERS) $(PYTEST) tests/e2e/examples
+
+# `test-c` leaves its own library in the target folder, so this step builds the C library again.
+test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is installed in an empty folder and used
+	cargo build $(LOCKED) -p fencelock-c
+	bindings/dist.sh $(DEV_OUT) target/packages-debug
+	FENCELOCK_TEST_DIST=target/packages-debug $(SERVERS) redis $(PYTEST) tests/e2e/packages
+
+# ---- Long runs
+
+chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java interop) ## faults at random moments; the C tests under valgrind
+	tests/chaos/run.sh
+	$(WITH_SERVERS) $(VENV)/python tests/e2e/transactions/chaos.py
+	$(C_LIBRARY)
+	$(SERVERS) redis $(CTEST) valgrind -j 2
+
+mutants: testkit ## break one rule of core at a time; a test must catch each. K selects by name
+	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')
+
+bench: tools-bench testkit ## measure the speeds that the pages publish, as ratios in one run
+	tests/bench/run.sh
+	$(SERVERS) redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py
