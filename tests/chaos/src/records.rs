@@ -51,8 +51,8 @@ pub fn misordered_tokens(records: &mut [LeaseRecord]) -> Vec<String> {
     pairs.map(|w| format!("tokens do not increase: {:?} and {:?}", w[0], w[1])).collect()
 }
 
-/// Returns the microseconds from the call of release to the return of the next acquire. A lease only
-/// counts if its acquire was already waiting at the release.
+/// Returns the microseconds from the call of release to the return of the next acquire. A lease
+/// only counts if its acquire was already waiting at the release.
 pub fn handover_times(records: &mut [LeaseRecord]) -> Samples {
     records.sort_by_key(|r| r.token);
     let waited = records.windows(2).filter(|w| w[1].requested < w[0].ended);

@@ -238,7 +238,7 @@ async fn hold(lease: &Lease, acquired: u64, time: Duration) -> u64 {
     }
 }
 
-/// Adds one to an unguarded counter inside the lock. Each line of the ledger is a single write, so
+/// Adds one to an unguarded counter under the lock. Each line of the ledger is a single write, so
 /// a kill leaves no partial lines.
 async fn incrementer(
     lock: &Lock,

@@ -35,7 +35,7 @@ struct Events {
 }
 
 impl Workers {
-    /// Starts the processes. Returns when all are connected and have made `count` leases together.
+    /// Starts the processes. Returns when all are connected and `count` leases have been granted.
     pub(crate) async fn start(url: &str, name: &str, ttl: Duration, count: usize) -> Result<Self> {
         Self::launch(&[url, name, &ttl.as_millis().to_string()], count).await
     }

@@ -48,7 +48,7 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
         // Only the two sessions write, however many waiters they have. Each sends a heartbeat every
         // quarter of its timeout, and one more may fall on the edge of the measurement.
         Backend::Zookeeper => 2.0 * (seconds / (TTL.as_secs_f64() / 4.0) + 1.0),
-        // Each waiter polls at most every 10 s.
+        // Each poll is a write, and a waiter may poll once in 10 s on average.
         _ => 0.1 * seconds * waiters as f64,
     };
     let mut outcome = Outcome::default();

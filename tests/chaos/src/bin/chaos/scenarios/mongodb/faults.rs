@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use fencelock_chaos::clock::{ms, now};
+use fencelock_testkit::mongodb::MongoReplicaSet;
 use tokio::task::block_in_place;
 
 use crate::deployment::Backend;
 use crate::outcome::Outcome;
 use crate::workers::{Recoveries, Workers};
-use fencelock_testkit::mongodb::MongoReplicaSet;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

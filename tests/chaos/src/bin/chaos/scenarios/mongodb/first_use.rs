@@ -5,12 +5,12 @@ use anyhow::Result;
 use fencelock_chaos::agent::Agent;
 use fencelock_chaos::clock::{ms, now};
 use fencelock_chaos::records::LeaseRecord;
+use fencelock_testkit::mongodb::MongoReplicaSet;
 use tokio::task::block_in_place;
 
 use crate::outcome::Outcome;
 use crate::roles::{Event, Instruction};
 use crate::workers::check_records;
-use fencelock_testkit::mongodb::MongoReplicaSet;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

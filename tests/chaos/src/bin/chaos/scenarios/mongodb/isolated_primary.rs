@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use fencelock::{Client, LockOptions};
 use fencelock_chaos::clock::{ms, now};
+use fencelock_testkit::mongodb::MongoReplicaSet;
+use fencelock_testkit::process::wait_for;
 use mongodb::bson::doc;
 use tokio::task::block_in_place;
 
 use crate::deployment::Backend;
 use crate::outcome::Outcome;
 use crate::workers::{Recoveries, Workers};
-use fencelock_testkit::mongodb::MongoReplicaSet;
-use fencelock_testkit::process::wait_for;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

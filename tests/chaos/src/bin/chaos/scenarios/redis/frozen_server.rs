@@ -1,12 +1,10 @@
 //! The server is frozen at a random moment while a lease is held.
 //!
-//! The server expires the lock one ttl after it ran the last renewal. The client counts
-//! from the moment when it sent that renewal, so its lease must end earlier. MONITOR shows when the
-//! server ran the renewal.
+//! The server expires the lock one ttl after it ran the last renewal, and MONITOR shows that time.
+//! The client counts from the moment when it sent the renewal, so its lease must end earlier.
 
 use std::time::Duration;
 
-use super::monitor::{Command, Monitor};
 use anyhow::{Context, Result, ensure};
 use fencelock::{Client, Lease, LockOptions};
 use fencelock_chaos::clock::{ms, wall_micros};
@@ -14,6 +12,7 @@ use fencelock_chaos::samples::Samples;
 use fencelock_testkit::redis::RedisServer;
 use futures_util::future::try_join_all;
 
+use super::monitor::{Command, Monitor};
 use crate::outcome::Outcome;
 use crate::roles::result_code;
 
@@ -46,19 +45,14 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let freezes: Vec<Freeze> = series.into_iter().flatten().collect();
 
     let mut outcome = Outcome::default();
-    let unheld: Samples = freezes.iter().map(|t| t.unheld).collect();
-    let woken: Samples = freezes.iter().map(|t| t.woken).collect();
-    let early = freezes.iter().filter(|t| t.unheld > 0.0).count();
-    outcome.report(
-        "held was false before the server's expiry",
-        format!("{early} of {}", freezes.len()),
-    );
+    let unheld: Samples = freezes.iter().map(|freeze| freeze.unheld).collect();
+    let woken: Samples = freezes.iter().map(|freeze| freeze.woken).collect();
+    outcome.report("freezes", freezes.len());
     outcome.report("held was false before the server's expiry by", unheld.summary("ms"));
     outcome.report("lost() returned before the server's expiry by", woken.summary("ms"));
-    for t in &freezes {
-        outcome
-            .check(t.unheld > 0.0, || format!("held until {:.1} ms after the expiry", -t.unheld));
-        outcome.check(t.release == "LOST", || format!("the release returned {}", t.release));
+    for Freeze { unheld, release, .. } in freezes {
+        outcome.check(unheld > 0.0, || format!("held until {:.1} ms after the expiry", -unheld));
+        outcome.check(release == "LOST", || format!("the release returned {release}"));
     }
     Ok(outcome)
 }

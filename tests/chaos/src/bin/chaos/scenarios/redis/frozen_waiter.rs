@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use fencelock::{Client, Lock, LockOptions};
+use fencelock::{Client, Lease, Lock, LockOptions};
 use fencelock_chaos::agent::Agent;
 use fencelock_chaos::clock::{ms, ms_between, now};
 use fencelock_chaos::records::{LeaseRecord, misordered_tokens, overlaps};
@@ -121,9 +121,8 @@ async fn freeze_once(
     let released = now();
 
     // The next waiter holds the lock for a while, so that an overlap would show.
-    let hold = |next: tokio::task::JoinHandle<Result<(fencelock::Lease, u64)>>, time: Duration| async move {
-        let (lease, acquired) = next.await??;
-        tokio::time::sleep(time).await;
+    let release_after = async move |(lease, acquired): (Lease, u64), hold_ms| {
+        tokio::time::sleep(ms(hold_ms)).await;
         let held = lease.is_held();
         let ended = now();
         lease.release().await?;
@@ -131,17 +130,13 @@ async fn freeze_once(
     };
     let (next_record, held) = match thaw {
         Thaw::AfterSkip => {
-            let (lease, acquired) = next.await??;
+            let grant = next.await??;
             tokio::time::sleep(ms(fastrand::u64(0..300))).await;
             agent.thaw()?;
-            tokio::time::sleep(ms(400)).await;
-            let held = lease.is_held();
-            let ended = now();
-            lease.release().await?;
-            (LeaseRecord::new(&lease, requested, acquired, ended), held)
+            release_after(grant, 400).await?
         }
         Thaw::AtExpiry => {
-            let holding = tokio::spawn(hold(next, ms(200)));
+            let holding = tokio::spawn(async move { release_after(next.await??, 200).await });
             tokio::time::sleep(ms(fastrand::u64(500..1100))).await;
             agent.thaw()?;
             holding.await??

@@ -1,9 +1,8 @@
-//! Many waiters in several processes pass one lock among themselves. This checks their order, cost and speed.
+//! Many waiters in several processes contend for one lock. This checks order, cost and speed.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::monitor::{Command, Monitor};
 use anyhow::Result;
 use fencelock::{Client, LockOptions};
 use fencelock_chaos::clock::ms;
@@ -13,6 +12,7 @@ use fencelock_chaos::waiter_pool::WaiterPool;
 use fencelock_testkit::redis::{RedisServer, SCRIPT_COMMANDS, calls};
 use redis::aio::MultiplexedConnection;
 
+use super::monitor::{Command, Monitor};
 use crate::outcome::Outcome;
 use crate::scenarios::wait_for_queue_length;
 
@@ -86,7 +86,7 @@ async fn check_contention(
     let calls_per_lease = requests as f64 / records.len() as f64;
     let times = handover_times(&mut records);
     outcome.report("leases, of which handed over", format!("{}, {}", records.len(), times.len()));
-    outcome.report("script calls calls_per_lease lease", format!("{calls_per_lease:.2}"));
+    outcome.report("script calls per lease", format!("{calls_per_lease:.2}"));
     outcome.report(
         "release called → next acquire returned, p50 / p90 / p99",
         format!(
@@ -99,7 +99,7 @@ async fn check_contention(
     let waits: Samples = records.iter().map(|r| (r.acquired - r.requested) as f64 / 1e6).collect();
     outcome.report("wait for one lease", waits.summary("ms"));
     outcome.check(calls_per_lease <= 3.0, || {
-        format!("{calls_per_lease:.2} commands calls_per_lease handover, more than 3")
+        format!("{calls_per_lease:.2} commands per handover, more than 3")
     });
     outcome.violations.extend(overlaps(&mut records));
     outcome.violations.extend(misordered_tokens(&mut records));

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::monitor::{Command, Monitor};
 use anyhow::Result;
 use fencelock::{Client, LockOptions};
 use fencelock_chaos::clock::ms;
@@ -17,6 +16,7 @@ use fencelock_testkit::redis::RedisServer;
 use futures_util::future::try_join_all;
 
 use self::tasks::{LeaseChecker, ReleaseResult};
+use super::monitor::{Command, Monitor};
 use crate::outcome::Outcome;
 use crate::scenarios::leftovers;
 
@@ -99,7 +99,7 @@ fn released_owners(commands: &[Command]) -> HashSet<String> {
     let mut releasing = None;
     for command in commands {
         if !command.in_script {
-            // A release call has 11 words, with the owner value as the eighth and a flag as the last.
+            // A release call has 11 words. The eighth is the owner value, and the last is a flag.
             let value = command.words.get(7).filter(|_| command.words.len() == 11);
             let is_release = command.words.last().is_some_and(|flag| flag == "0" || flag == "1");
             let owner = value.and_then(|value| value.split(':').nth(1));

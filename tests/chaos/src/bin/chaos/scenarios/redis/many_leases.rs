@@ -1,4 +1,4 @@
-//! Many leases of one client over a slow connection: one watchdog renews them all, and none is lost.
+//! One client holds many leases over a slow connection. Its watchdog must renew them all in time.
 
 use std::time::{Duration, Instant};
 
@@ -25,8 +25,8 @@ pub(crate) struct Options {
     delay_ms: u64,
 }
 
-/// Returns the number of concurrent acquires. It is small, because leases reuse the memory
-/// of finished acquires and would seem to need less.
+/// Returns the number of concurrent acquires. It is small, because leases reuse the memory of
+/// finished acquires and would seem to need less.
 fn concurrency(leases: u32) -> usize {
     (leases as usize / 100).max(50)
 }

@@ -16,7 +16,7 @@ use crate::outcome::Outcome;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Scenario {
-    /// Fails over to a replica without the newest grant: no token repeats, and with replicas = 1 no overlap
+    /// Loses the newest grant in a failover: no token repeats, and no overlap with replicas = 1
     FailoverLosesGrant(failover_loses_grant::Options),
     /// Freezes a holder: its first check afterwards reports the loss
     FrozenHolder(frozen_holder::Options),

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use fencelock_chaos::clock::{ms, now};
+use fencelock_testkit::Network;
+use fencelock_testkit::redis::RedisServer;
 use tokio::task::block_in_place;
 
 use crate::outcome::Outcome;
 use crate::workers::{Recoveries, Workers};
-use fencelock_testkit::Network;
-use fencelock_testkit::redis::RedisServer;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

@@ -8,6 +8,7 @@ use fencelock::{Client, LockOptions};
 use fencelock_chaos::clock::{ms, ms_between, now};
 use fencelock_chaos::samples::Samples;
 use fencelock_testkit::proxy::{Direction, Fault, Proxy};
+use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 use futures_util::future::try_join_all;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 use super::takeover::{SafetyMargins, Takeover};
 use crate::outcome::Outcome;
 use crate::scenarios::wait_for_queue_length;
-use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

@@ -1,18 +1,18 @@
 //! The holder's server is cut off from the others, or frozen. A cut-off follower still serves for
-//! a while, and a cut-off leader still replies to requests that need no quorum. The holder must know
-//! that its lease is over before the next grant.
+//! a while, and a cut-off leader still replies to requests that need no quorum. The holder must
+//! find out about its loss before the next grant.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use fencelock::{Client, LockOptions};
 use fencelock_chaos::clock::ms;
+use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 use tokio::task::block_in_place;
 
 use super::takeover::{SafetyMargins, Takeover};
 use crate::outcome::Outcome;
 use crate::scenarios::wait_for_queue_length;
-use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
