@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Replaces a section of the pages, and notes date, machine and commit.
 
-usage: tests/scripts/publish.py SECTION <TABLE     (the section stands between two comments with its name)
+usage: tests/scripts/publish.py SECTION <TABLE  (two comments with its name enclose the section)
 """
 
 import datetime

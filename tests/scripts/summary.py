@@ -50,7 +50,7 @@ def junit(file: Path) -> Counter[str]:
         if (failure := children.get("failure", children.get("error"))) is not None:
             count["failed"] += 1
             # CTest leaves the message empty, and only records the test's output.
-            output = failure.text or failure.get("message") or test.findtext("system-out", "")
+            output = failure.text or failure.get("message") or test.findtext("system-out") or ""
             failures.append((f"{test.get('classname')}::{test.get('name')}", output))
         else:
             count["skipped" if "skipped" in children else "passed"] += 1
