@@ -27,6 +27,9 @@ WORDS = {
     "hand-off": "handover",
     "hand-over": "handover",
     "beside": "next to",
+    "contender": "waiter",
+    "contenders": "waiters",
+    "sign of life": "heartbeat",
 }
 WORD = re.compile(rf"\b({'|'.join(WORDS)})\b", re.IGNORECASE)
 
