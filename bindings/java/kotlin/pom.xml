@@ -56,13 +56,14 @@
   </dependencies>
 
   <build>
+    <!-- Kotlin's standard folders, which Maven doesn't know. -->
+    <sourceDirectory>src/main/kotlin</sourceDirectory>
+    <testSourceDirectory>src/test/kotlin</testSourceDirectory>
     <plugins>
       <plugin>
         <groupId>org.jetbrains.kotlin</groupId>
         <artifactId>kotlin-maven-plugin</artifactId>
         <version>${kotlin.version}</version>
-        <!-- Adds src/main/kotlin and src/test/kotlin to the source folders. -->
-        <extensions>true</extensions>
         <configuration>
           <jvmTarget>17</jvmTarget>
           <args>
