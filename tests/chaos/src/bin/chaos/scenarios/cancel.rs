@@ -30,7 +30,7 @@ pub(crate) async fn run(Options { backend, cancels }: Options) -> Result<Outcome
     let (scheme, port, ttl, max_cancel_delay) = match &deployment {
         Deployment::Redis(server) => ("redis", server.port(), ms(1_000), ms(20)),
         Deployment::Zookeeper(ensemble) => {
-            ("zookeeper", ensemble.members[0].port(), ms(10_000), ms(30))
+            ("zookeeper", ensemble.members[0].port(), ms(10_000), ms(60))
         }
         Deployment::Mongodb(_) => bail!("this scenario has no check for leftovers in MongoDB"),
     };
@@ -41,6 +41,9 @@ pub(crate) async fn run(Options { backend, cancels }: Options) -> Result<Outcome
     let client = Client::connect(&format!("{scheme}://{}/", proxy.host())).await?;
     let names: Vec<_> = (0..10).map(|i| format!("name-{i}")).collect();
     let lock = |client: &Client, name| client.lock_with(name, LockOptions::new().ttl(ttl));
+
+    // The first acquire may open a session, which takes longer than any delay below.
+    lock(&client, &names[0])?.acquire().await?.release().await?;
 
     // Half of the names stay free.
     let busy_locks = names[..5].iter().map(|name| lock(&holder, name)).collect::<Result<_, _>>()?;
@@ -67,6 +70,7 @@ pub(crate) async fn run(Options { backend, cancels }: Options) -> Result<Outcome
 
     let mut outcome = Outcome::default();
     outcome.report("cancelled, granted in time", format!("{cancelled}, {granted}"));
+    outcome.check(granted > 0, || "all acquires were cancelled long before a grant".into());
     if let Deployment::Redis(server) = &deployment {
         check_redis(server, &mut outcome).await?;
     } else {
