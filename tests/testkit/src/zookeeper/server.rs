@@ -119,6 +119,11 @@ impl ZooKeeperServer {
     pub fn mode(&self) -> Option<String> {
         if self.process.is_running() { mode(self.port()) } else { None }
     }
+
+    /// Returns the reply to a four-letter word, such as `srvr`.
+    pub fn query(&self, word: &str) -> String {
+        query(self.port(), word).unwrap()
+    }
 }
 
 /// Returns a command that runs Java with the server's classes.
