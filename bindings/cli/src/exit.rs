@@ -46,7 +46,7 @@ pub(crate) const COMMON_EXIT_CODES: &[(&str, &str)] = &[
     ("128 + n", "signal n ended fencelock while it waited; nothing was left behind"),
 ];
 
-/// How the process exits.
+/// The way in which the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Code(u8),

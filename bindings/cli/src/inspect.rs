@@ -45,10 +45,10 @@ pub(crate) fn text(lock: &LockInfo) -> String {
         );
     }
     row("queue", Some(lock.queue.len().to_string()));
-    for (place, waiter) in lock.queue.iter().enumerate() {
+    for (position, waiter) in lock.queue.iter().enumerate() {
         let who = waiter.metadata.as_deref().unwrap_or(&waiter.owner);
         let waiting = time::format(waiter.waiting);
-        row(&format!("{:>5}.", place + 1), Some(format!("{who}, waiting for {waiting}")));
+        row(&format!("{:>5}.", position + 1), Some(format!("{who}, waiting for {waiting}")));
     }
     text
 }

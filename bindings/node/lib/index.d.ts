@@ -47,8 +47,8 @@ export interface ClientOptions {
 /** Options of a lock. Times are in milliseconds. */
 export interface LockOptions {
   /**
-   * How long `acquire`, `using` and `transaction` wait, unless the call has its own `timeout`: 0 to
-   * 10 years, default forever. 0 = one attempt. `tryAcquire` ignores this option.
+   * Limits the wait of `acquire`, `using` and `transaction`, unless the call has its own `timeout`:
+   * 0 to 10 years, default forever. 0 = one attempt. `tryAcquire` ignores this option.
    */
   timeout?: number
   /**

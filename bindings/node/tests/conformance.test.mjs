@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { World, withQuery } from './conformance/world.mjs'
+import { CaseRunner, withQuery } from './conformance/runner.mjs'
 import { directory, ROOT, serverUrl } from './support.mjs'
 
 /** Functions that make an empty space in a backend. All clients of one run share the space. */
@@ -33,10 +33,10 @@ describe('conformance', { concurrency: 8 }, () => {
   for (const { name, backend, skip, steps } of JSON.parse(printed)) {
     test(name, { skip: skip ?? false }, async (t) => {
       assert.equal(process.env.FENCELOCK_URL, undefined, 'unset it for these tests')
-      const world = new World(SPACES[backend](t))
+      const runner = new CaseRunner(SPACES[backend](t))
       try {
         for (const [index, step] of steps.entries()) {
-          await world.judged(step).catch((difference) => {
+          await runner.judged(step).catch((difference) => {
             const what = JSON.stringify(step).slice(0, 2000)
             throw new Error(`step ${index + 1}: ${what}: ${difference.message}`, {
               cause: difference,
@@ -44,7 +44,7 @@ describe('conformance', { concurrency: 8 }, () => {
           })
         }
       } finally {
-        await world.close()
+        await runner.close()
       }
     })
   }

@@ -110,8 +110,8 @@ const COUNTER_PROGRAM = `
 import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
-const [place, url, key, file, count] = process.argv.slice(1)
-const require = createRequire(place)
+const [manifest, url, key, file, count] = process.argv.slice(1)
+const require = createRequire(manifest)
 const { Redis } = require('ioredis')
 const redis = new Redis(url)
 async function rounds(acquire, release) {

@@ -19,7 +19,7 @@ use crate::lease::Lease;
 
 /// The time for which a daemon thread waits for the end of the process.
 const DAEMON_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the main thread checks for signals. Ctrl-C must work within 0.5 s.
+/// The main thread checks for signals at this interval. Ctrl-C must work within 0.5 s.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Converts a value to a Python object. This needs the GIL, so the engine's thread must never call

@@ -93,9 +93,9 @@ def test_it_connects_with_the_settings_of_the_redis_client(
     client = redis.Redis(port=own_redis.port, db=3, username="a@b", password="p:/@")
     with RedisLock(client, name):
         assert client.exists(name) and not admin.exists(name)
-    refused = redis.Redis(port=own_redis.port, username="a@b", password="wrong")
+    rejected = redis.Redis(port=own_redis.port, username="a@b", password="wrong")
     with pytest.raises(redis.AuthenticationError):
-        RedisLock(refused, name).acquire()
+        RedisLock(rejected, name).acquire()
     gone = redis.Redis(port=1)
     with pytest.raises(redis.ConnectionError):
         RedisLock(gone, name).acquire(blocking=False)

@@ -136,7 +136,7 @@ class EventLoop:
 
 
 @dataclass
-class World:
+class CaseRunner:
     """The objects that the steps of one case have created, by name. Each kind of step has a
     method."""
 
@@ -254,18 +254,18 @@ class World:
     def tokens(self, step: Object) -> None:
         assert list(self.leases[step["lease"]].tokens) == step["names"]
 
-    def look(self, step: Object) -> LockInfo:
+    def lock_info(self, step: Object) -> LockInfo:
         info = self.clients[step["client"]].inspect(step["name"])
         assert info.name == step["name"]
         return info
 
     def inspect(self, step: Object) -> None:
-        check_info(step.get("shows", {}), self.look(step), self.all_tokens)
+        check_info(step.get("shows", {}), self.lock_info(step), self.all_tokens)
 
     def wait_until(self, step: Object) -> None:
         end = time.monotonic() + STEP_TIMEOUT * 2 / 3
         while True:
-            info = self.look(step)
+            info = self.lock_info(step)
             try:
                 check_info(step["shows"], info, self.all_tokens)
                 return
@@ -399,15 +399,15 @@ def test_case(case: Object, start: Callable[[Object], "Future[None]"]) -> None:
 
 def run(case: Object, directory: Path) -> None:
     assert "FENCELOCK_URL" not in os.environ, "unset it for these tests"
-    world = World(SPACES[case["backend"]](directory))
+    runner = CaseRunner(SPACES[case["backend"]](directory))
     # A step that hangs must fail its case, not stop the run. Closing the clients ends the step.
     with ThreadPoolExecutor(max_workers=1) as thread:
         try:
             for number, step in enumerate(case["steps"], start=1):
                 try:
-                    thread.submit(world.judged, step).result(STEP_TIMEOUT)
+                    thread.submit(runner.judged, step).result(STEP_TIMEOUT)
                 except Exception as difference:
                     difference.add_note(f"step {number}: {json.dumps(step)[:2000]}")
                     raise
         finally:
-            world.end()
+            runner.end()

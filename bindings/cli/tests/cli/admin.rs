@@ -157,7 +157,7 @@ fn deadlocks_names_the_cycle_and_top_shows_its_locks() {
     fixture.run(&["deadlocks"]).assert_silent(0);
     let client = fencelock::blocking::Client::connect(&fixture.url).unwrap();
     let both_hold = std::sync::Arc::new(std::sync::Barrier::new(2));
-    let embrace = |first: &str, second: &str| {
+    let lock_both = |first: &str, second: &str| {
         let [first, second] = [first, second].map(|name| client.lock(name).unwrap());
         let both_hold = both_hold.clone();
         std::thread::spawn(move || {
@@ -168,7 +168,7 @@ fn deadlocks_names_the_cycle_and_top_shows_its_locks() {
             drop(first);
         })
     };
-    let embraced = [embrace("a", "b"), embrace("b", "a")];
+    let threads = [lock_both("a", "b"), lock_both("b", "a")];
     fixture.wait_for_queue("a", 1);
     fixture.wait_for_queue("b", 1);
     let found = fixture.run(&["deadlocks"]);
@@ -182,7 +182,7 @@ fn deadlocks_names_the_cycle_and_top_shows_its_locks() {
     let task_ids = [0, 1].map(|number| &found[0][number]["waiter"]["task_id"]);
     assert!(task_ids.contains(&&top[0]["queue"][0]["task_id"]), "{top} {found}");
     client.close();
-    embraced.into_iter().for_each(|thread| thread.join().unwrap());
+    threads.into_iter().for_each(|thread| thread.join().unwrap());
 }
 
 #[test]

@@ -42,10 +42,10 @@ on_each_backend! {
         let (name, order) = (fixture.name(), fixture.path("order"));
         let holder = fixture.hold(&name, &[]);
         let mut waiting = Vec::new();
-        for place in 1..=5 {
-            let script = format!("echo {place} >>{order}");
+        for position in 1..=5 {
+            let script = format!("echo {position} >>{order}");
             waiting.push(fixture.start(&["run", &name, "--", "sh", "-c", &script]));
-            fixture.wait_for_queue(&name, place);
+            fixture.wait_for_queue(&name, position);
         }
         assert_eq!(holder.end().code(), 0);
         waiting.into_iter().for_each(|run| run.end().assert_silent(0));

@@ -115,7 +115,7 @@ fn intended_differences_from_flock() {
         assert_eq!(
             (ours.code(), theirs.code()),
             (64, 71),
-            "its timer refuses what ours does not get"
+            "flock(1) only fails when it sets its timer"
         );
     }
     // `--` before the command, options after the name.

@@ -59,8 +59,8 @@ class LockOptions(TypedDict, total=False):
     ttl: float
     """The time for which the backend keeps a lease without renewal, 100 ms to 24 h. Default 30."""
     timeout: float | None
-    """How long ``acquire``, a block, a decorator and ``transaction`` wait. Default None: forever.
-    0 = one attempt. A ``timeout`` of the call overrides it, and ``try_acquire`` ignores it."""
+    """Limits the wait of ``acquire``, a block, a decorator and ``transaction``. Default None:
+    forever. 0 = one attempt. A ``timeout`` of the call overrides it. ``try_acquire`` ignores it."""
     renew: bool
     """False = a fixed lease. It ends after ``ttl`` unless you call ``lease.renew()``."""
     max_hold: float | None

@@ -18,7 +18,7 @@ use crate::{DataDir, Port, programs};
 pub struct MongoServer {
     pub(super) process: ServerProcess,
     port: Port,
-    /// Whether admin commands authenticate as [`USER`].
+    /// True if admin commands authenticate as [`USER`].
     pub(super) has_root_user: bool,
 }
 

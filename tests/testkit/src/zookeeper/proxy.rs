@@ -188,7 +188,7 @@ impl ZooKeeperProxy {
 /// The filter that applies the script to one connection.
 struct FrameFilter {
     script: Arc<Script>,
-    /// Whether the first frame of each [`Direction`] has passed.
+    /// For each [`Direction`], true once its first frame has passed.
     saw_handshake: [AtomicBool; 2],
     /// The operation of each request id. A reply only names the id.
     requests: Mutex<HashMap<i32, Op>>,

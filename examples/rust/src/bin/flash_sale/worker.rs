@@ -19,7 +19,7 @@ use crate::shop::{Shop, sell, stock};
 /// The time until the lock expires without renewal.
 const TTL: Duration = Duration::from_millis(200);
 
-/// How the stock is protected from concurrent workers.
+/// The protection of the stock against concurrent workers.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Protection {
     NoLock,

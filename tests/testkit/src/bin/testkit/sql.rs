@@ -74,8 +74,8 @@ fn greeting(port: &Port) -> Option<String> {
     Some(String::from_utf8_lossy(&greeting[..len]).into_owned())
 }
 
-/// Returns a command for a program that won't run as root. For root, it switches to the user
-/// `nobody`, which then owns `dir`.
+/// Returns a command for a program that won't run as root. For root, it switches to an
+/// unprivileged user, who then owns `dir`.
 fn without_root(program: &Path, dir: &Path) -> Command {
     if !geteuid().is_root() {
         return Command::new(program);

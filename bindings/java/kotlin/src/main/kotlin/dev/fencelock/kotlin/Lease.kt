@@ -73,7 +73,7 @@ public class Lease internal constructor(
     /**
      * Waits for the end of the lease. Returns true if the lease was lost, and false if it was
      * released. A loss is reported at the deadline at the latest, even if the server doesn't
-     * answer.
+     * reply.
      */
     public suspend fun lost(): Boolean = translateErrors { lease.ended() }
 

@@ -42,7 +42,7 @@ export function withQuery(url, query) {
   return `${url}${url.includes('?') ? '&' : '?'}${query}`
 }
 
-export class World {
+export class CaseRunner {
   clients = new Map()
   /** All clients, including those with a reused name. */
   allClients = []
@@ -74,7 +74,7 @@ export class World {
     assert.ok(!('error' in step), `succeeded, not ${step.error}`)
   }
 
-  async look(step) {
+  async inspect(step) {
     const info = await this.clients.get(step.client).inspect(step.name)
     assert.equal(info.name, step.name)
     return info
@@ -100,39 +100,39 @@ async function limited(work) {
   }
 }
 
-async function connect(world, step) {
-  let { url = world.space.url } = step
+async function connect(runner, step) {
+  let { url = runner.space.url } = step
   if (url !== null && 'query' in step) url = withQuery(url, step.query)
   if (url !== null && 'credentials' in step) url = url.replace('://', `://${step.credentials}@`)
   const client = await fencelock.connect(url, given(step, CONNECT))
-  world.allClients.push(client)
-  world.clients.set(step.as, client)
+  runner.allClients.push(client)
+  runner.clients.set(step.as, client)
 }
 
-async function startAcquire(world, step) {
+async function startAcquire(runner, step) {
   const abort = new AbortController()
-  const lock = world.locks.get(step.lock)
+  const lock = runner.locks.get(step.lock)
   const lease = lock.acquire({ ...given(step, WAIT), signal: abort.signal })
   lease.catch(() => {}) // awaitAcquire checks the error
-  world.waiting.set(step.as, { lease, abort })
+  runner.waiting.set(step.as, { lease, abort })
 }
 
-async function awaitAcquire(world, step) {
-  const { lease } = world.waiting.get(step.lease)
-  world.waiting.delete(step.lease)
-  world.keep(step.lease, await lease)
+async function awaitAcquire(runner, step) {
+  const { lease } = runner.waiting.get(step.lease)
+  runner.waiting.delete(step.lease)
+  runner.keep(step.lease, await lease)
 }
 
-async function cancelAcquire(world, step) {
-  const { lease, abort } = world.waiting.get(step.lease)
-  world.waiting.delete(step.lease)
+async function cancelAcquire(runner, step) {
+  const { lease, abort } = runner.waiting.get(step.lease)
+  runner.waiting.delete(step.lease)
   const reason = new Error('cancelled by the case')
   abort.abort(reason)
   await assert.rejects(lease, (error) => error === reason)
 }
 
-async function waitLost(world, step) {
-  const lease = world.leases.get(step.lease)
+async function waitLost(runner, step) {
+  const lease = runner.leases.get(step.lease)
   const { signal } = lease
   const end = new AbortController()
   const over = pause('within_ms' in step ? millis(step.within_ms) : STEP_TIMEOUT, end)
@@ -147,9 +147,9 @@ async function waitLost(world, step) {
   expect(step, lease.signal.aborted)
 }
 
-async function redis(world, step) {
-  assert.ok(world.space.server, 'no server with keys')
-  const { url, prefix } = world.space.server
+async function redis(runner, step) {
+  assert.ok(runner.space.server, 'no server with keys')
+  const { url, prefix } = runner.space.server
   const server = new Redis(url)
   try {
     await server.call(step.command, prefix + step.name, ...step.arguments)
@@ -158,56 +158,57 @@ async function redis(world, step) {
   }
 }
 
-const lease = (world, step) => world.leases.get(step.lease)
+const lease = (runner, step) => runner.leases.get(step.lease)
 const byBytes = (a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b))
 
 /** The steps by their names. */
 const STEPS = {
   connect,
-  close: (world, step) => world.clients.get(step.client).close(),
-  lock: async (world, step) => {
-    const client = world.clients.get(step.client)
-    world.locks.set(step.as, client.lock(step.name, given(step, LOCK)))
+  close: (runner, step) => runner.clients.get(step.client).close(),
+  lock: async (runner, step) => {
+    const client = runner.clients.get(step.client)
+    runner.locks.set(step.as, client.lock(step.name, given(step, LOCK)))
   },
-  lock_all: async (world, step) => {
-    const client = world.clients.get(step.client)
-    world.locks.set(step.as, client.lockAll(step.names, given(step, LOCK)))
+  lock_all: async (runner, step) => {
+    const client = runner.clients.get(step.client)
+    runner.locks.set(step.as, client.lockAll(step.names, given(step, LOCK)))
   },
-  acquire: async (world, step) =>
-    world.keep(step.as, await world.locks.get(step.lock).acquire(given(step, WAIT))),
-  try_acquire: async (world, step) => {
-    const lease = await world.locks.get(step.lock).tryAcquire()
-    if (lease !== null) world.keep(step.as, lease)
+  acquire: async (runner, step) =>
+    runner.keep(step.as, await runner.locks.get(step.lock).acquire(given(step, WAIT))),
+  try_acquire: async (runner, step) => {
+    const lease = await runner.locks.get(step.lock).tryAcquire()
+    if (lease !== null) runner.keep(step.as, lease)
     expect(step, lease !== null)
   },
   start_acquire: startAcquire,
   await_acquire: awaitAcquire,
   cancel_acquire: cancelAcquire,
-  release: (world, step) => lease(world, step).release(),
-  drop: async (world, step) => world.leases.delete(step.lease),
-  renew: (world, step) => lease(world, step).renew(),
-  check: async (world, step) => lease(world, step).check(),
-  held: async (world, step) => expect(step, lease(world, step).held),
-  is_lost: async (world, step) => expect(step, lease(world, step).lost),
+  release: (runner, step) => lease(runner, step).release(),
+  drop: async (runner, step) => runner.leases.delete(step.lease),
+  renew: (runner, step) => lease(runner, step).renew(),
+  check: async (runner, step) => lease(runner, step).check(),
+  held: async (runner, step) => expect(step, lease(runner, step).held),
+  is_lost: async (runner, step) => expect(step, lease(runner, step).lost),
   wait_lost: waitLost,
-  remaining: async (world, step) =>
-    within('remaining', lease(world, step).remaining, [step.at_least_ms, step.at_most_ms]),
-  token: async (world, step) => {
-    const ours = world.tokens.get(step.lease)
-    for (const other of step.greater_than) assert.ok(ours > world.tokens.get(other), other)
+  remaining: async (runner, step) =>
+    within('remaining', lease(runner, step).remaining, [step.at_least_ms, step.at_most_ms]),
+  token: async (runner, step) => {
+    const ours = runner.tokens.get(step.lease)
+    for (const other of step.greater_than) assert.ok(ours > runner.tokens.get(other), other)
   },
-  tokens: async (world, step) => {
-    const { token, tokens } = lease(world, step)
+  tokens: async (runner, step) => {
+    const { token, tokens } = lease(runner, step)
     assert.deepEqual(Object.keys(tokens), step.names)
     assert.equal(tokens[step.names[0]], token)
   },
-  inspect: async (world, step) => checkInfo(step.shows ?? {}, await world.look(step), world.tokens),
-  wait_until: async (world, step) => {
+  inspect: async (runner, step) =>
+    checkInfo(step.shows ?? {}, await runner.inspect(step), runner.tokens),
+  wait_until: async (runner, step) => {
     let difference
     const seen = async () => {
-      const info = await world.look(step)
+      const info = await runner.inspect(step)
       try {
-        checkInfo(step.shows, info, world.tokens)
+        checkInfo(step.shows, info, runner.tokens)
         return true
       } catch (error) {
         difference = error
@@ -218,16 +219,16 @@ const STEPS = {
       throw difference
     })
   },
-  list: async (world, step) => {
-    const found = await world.clients.get(step.client).list()
+  list: async (runner, step) => {
+    const found = await runner.clients.get(step.client).list()
     assert.deepEqual(found.map((info) => info.name).sort(byBytes), step.names)
   },
-  force_release: async (world, step) =>
-    expect(step, await world.clients.get(step.client).forceRelease(step.name)),
+  force_release: async (runner, step) =>
+    expect(step, await runner.clients.get(step.client).forceRelease(step.name)),
   sleep: (_, step) => pause(millis(step.ms)),
-  stopwatch: async (world, step) => world.stopwatches.set(step.as, performance.now()),
-  elapsed: async (world, step) => {
-    const found = performance.now() - world.stopwatches.get(step.since)
+  stopwatch: async (runner, step) => runner.stopwatches.set(step.as, performance.now()),
+  elapsed: async (runner, step) => {
+    const found = performance.now() - runner.stopwatches.get(step.since)
     within('elapsed', found, [step.at_least_ms, step.at_most_ms])
   },
   redis,
