@@ -1,7 +1,7 @@
 //! Acquires are cancelled at random moments, many with a request in flight. They must leave nothing
 //! on the server, although their client stays connected.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use fencelock::{Client, Lock, LockOptions};
@@ -27,11 +27,9 @@ const NETWORK_DELAY: Duration = ms(3);
 
 pub(crate) async fn run(Options { backend, cancels }: Options) -> Result<Outcome> {
     let deployment = Deployment::start(backend);
-    let (scheme, port, ttl, max_cancel_delay) = match &deployment {
-        Deployment::Redis(server) => ("redis", server.port(), ms(1_000), ms(20)),
-        Deployment::Zookeeper(ensemble) => {
-            ("zookeeper", ensemble.members[0].port(), ms(10_000), ms(60))
-        }
+    let (scheme, port, ttl) = match &deployment {
+        Deployment::Redis(server) => ("redis", server.port(), ms(1_000)),
+        Deployment::Zookeeper(ensemble) => ("zookeeper", ensemble.members[0].port(), ms(10_000)),
         Deployment::Mongodb(_) => bail!("this scenario has no check for leftovers in MongoDB"),
     };
     let direct_url = format!("{scheme}://127.0.0.1:{port}/");
@@ -40,16 +38,17 @@ pub(crate) async fn run(Options { backend, cancels }: Options) -> Result<Outcome
     let holder = Client::connect(&direct_url).await?;
     let client = Client::connect(&format!("{scheme}://{}/", proxy.host())).await?;
     let names: Vec<_> = (0..10).map(|i| format!("name-{i}")).collect();
-    let lock = |client: &Client, name| client.lock_with(name, LockOptions::new().ttl(ttl));
-
-    // The first acquire may open a session, which takes longer than any delay below.
-    lock(&client, &names[0])?.acquire().await?.release().await?;
+    let lock = |client: &Client, name: &str| client.lock_with(name, LockOptions::new().ttl(ttl));
 
     // Half of the names stay free.
     let busy_locks = names[..5].iter().map(|name| lock(&holder, name)).collect::<Result<_, _>>()?;
     let holder_task = tokio::spawn(hold_in_turn(busy_locks));
     let (mut cancelled, mut granted) = (0, 0);
     while cancelled < cancels {
+        // The delays follow the server's current speed, so that some acquires are granted in time.
+        let start = Instant::now();
+        lock(&client, "never-cancelled")?.acquire().await?.release().await?;
+        let max_cancel_delay = start.elapsed() * 2;
         let mut tasks = Vec::new();
         for _ in 0..10 {
             let lock = lock(&client, &names[fastrand::usize(..names.len())])?;
