@@ -1,4 +1,4 @@
-//! The same lock for code without an async runtime.
+//! A blocking API for code without an async runtime.
 //!
 //! Don't call these functions from async code: they block the thread.
 //!
@@ -219,7 +219,7 @@ impl Lease {
         self.0.check()
     }
 
-    /// Waits until the lease is lost, but at most this long. Returns true if the lease is lost.
+    /// Waits up to `timeout` for the lease to be lost. Returns true if it is lost.
     ///
     /// Returns false at once if the lease was released.
     pub fn wait_lost(&self, timeout: Duration) -> bool {

@@ -18,14 +18,14 @@ use crate::options::{ClientOptions, LockOptions};
 use crate::runtime::clock::with_timeout;
 use crate::runtime::engine::Engine;
 
-/// The connections to one backend, with one watchdog and one wake-up channel for all locks.
+/// A client of one backend. All its locks share its connections and its renewal task.
 ///
 /// Cloning is cheap, and all clones are the same client.
 ///
-/// The connections and renewals run on a background thread that all clients of a process share.
-/// Your own runtime may block or end.
+/// Connections and renewals run on one background thread per process, so they continue even if your
+/// runtime blocks or shuts down.
 ///
-/// Leases keep the client alive. [`close`](Client::close) releases them.
+/// A lease keeps its client alive. [`close`](Client::close) releases all leases.
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<ClientHandle>,
@@ -35,11 +35,13 @@ impl Client {
     /// Connects to the backend of `url`: `memory:`, `file:///dir`, `redis://…`, `mongodb://…`,
     /// `zookeeper://…` and their variants.
     ///
-    /// Makes one handshake and fails fast.
+    /// Makes one connection attempt and doesn't retry.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument`, `Unsupported`, `AuthFailed`, or `Unavailable` within the connect timeout.
+    /// Returns `InvalidArgument` for a malformed URL or option, and `Unsupported` for an
+    /// unsupported scheme or server. Returns `AuthFailed` if the credentials are rejected, and
+    /// `Unavailable` if the server can't be reached within the connect timeout.
     pub async fn connect(url: &str) -> Result<Self> {
         Self::connect_with(url, ClientOptions::new()).await
     }
@@ -56,8 +58,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` if the variable isn't set. There is no default, because a local lock would
-    /// silently not work across hosts.
+    /// Returns `InvalidArgument` if the variable isn't set. There is no default URL, because a
+    /// local backend would silently fail to exclude other machines.
     pub async fn from_env() -> Result<Self> {
         Self::from_env_with(ClientOptions::new()).await
     }
@@ -76,8 +78,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `InvalidArgument`: a name has 1 to 1024 bytes of UTF-8 without NUL and doesn't begin with
-    /// `~fl`.
+    /// Returns `InvalidArgument` if the name is empty, exceeds 1024 bytes, contains NUL or begins
+    /// with `~fl`.
     pub fn lock(&self, name: &str) -> Result<Lock> {
         self.lock_with(name, LockOptions::new())
     }
@@ -86,21 +88,22 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `InvalidArgument`. The message lists the allowed values.
+    /// Returns `InvalidArgument` if the name or an option is invalid. The message lists the allowed
+    /// values.
     pub fn lock_with(&self, name: &str, options: LockOptions) -> Result<Lock> {
         Lock::new(self.handle.clone(), [name], options)
     }
 
     /// Returns a lock over several names. You get all of them or none.
     ///
-    /// All clients acquire the names in the same order, so two such locks never wait for each
-    /// other. If you lose the lease of one name, fencelock releases the others.
+    /// All clients acquire the names in the same order, so two such locks can't deadlock each
+    /// other. If you lose the lease on one name, fencelock releases the others.
     ///
     /// [`Lease::tokens`](crate::Lease::tokens) returns a token for each name.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument`, also if there is no name.
+    /// Returns `InvalidArgument` if `names` is empty or contains an invalid name.
     pub fn lock_all(&self, names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Lock> {
         self.lock_all_with(names, LockOptions::new())
     }
@@ -118,7 +121,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `Unavailable`, and the errors of [`Lock::acquire`].
+    /// Returns `Unavailable` if the backend doesn't reply within the request timeout. The other
+    /// errors are those of [`Lock::acquire`].
     pub async fn inspect(&self, name: &str) -> Result<LockInfo> {
         let name = Name::new(name)?;
         self.send_admin_request(|backend| backend.inspect(&name))
@@ -126,14 +130,13 @@ impl Client {
             .map_err(|e| e.of_lock(&name))
     }
 
-    /// Returns the names in use that have this client's backend and prefix. Cancel-safe.
+    /// Returns all locks under this client's prefix that have a holder or a waiter. Cancel-safe.
     ///
-    /// This call reads all keys, so use it for inspection and not in your program's normal work.
+    /// This call scans all keys, so use it for inspection and keep it off your hot path.
     pub async fn list(&self) -> Result<Vec<LockInfo>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        // A list can take many requests, one for each page. So one request timeout can't cover the
-        // whole list.
+        // The request timeout isn't applied here, because listing may take one request per page.
         inner.call(async { inner.backend.list().await }).await
     }
 
@@ -142,19 +145,20 @@ impl Client {
     /// The search covers the locks of this backend and prefix, in all languages. It lists all locks
     /// twice, so use it for inspection only.
     ///
-    /// A waiter also searches by itself during a long wait, and logs the deadlocks that it finds.
+    /// During a long wait, an acquire also runs this search automatically and logs its own
+    /// deadlock.
     pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
         inner.call(find_deadlocks(&*inner.backend)).await
     }
 
-    /// Returns this deployment's guarantees: do locks survive a restart, a full memory, a failover?
-    /// Cancel-safe.
+    /// Reports whether locks in this deployment survive events such as a restart, a failover or
+    /// memory pressure. Cancel-safe.
     ///
-    /// The servers report these facts, and some servers don't reveal everything.
+    /// The report is based on what the servers disclose, so some entries may be unknown.
     ///
-    /// `connect` logs a warning if the servers delete locks that are held.
+    /// `connect` logs a warning if the servers are configured to evict held locks.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         self.send_admin_request(|backend| backend.guarantees()).await
     }
@@ -167,8 +171,8 @@ impl Client {
     /// Ends all current leases of `name`, including those of other clients. The next waiter then
     /// gets the lock. Returns false if there were none.
     ///
-    /// Use it in emergencies only. A former holder may not notice before its next renewal. Until
-    /// then, two holders may believe that the lock is theirs.
+    /// Use it in emergencies only. A former holder may not notice until its next renewal, so two
+    /// holders can briefly believe that they have the lock.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
         let name = Name::new(name)?;
         self.send_admin_request(|backend| backend.force_release(&name))
@@ -176,15 +180,16 @@ impl Client {
             .map_err(|e| e.of_lock(&name))
     }
 
-    /// Releases all leases, ends all waits with `Closed` and closes the connections, within 500 ms.
+    /// Releases all leases, fails pending acquires with `Closed` and closes the connections. Takes
+    /// at most 500 ms.
     ///
-    /// You can call it again. Cancel-safe: closing continues in the background.
+    /// Calling it again is harmless. Cancel-safe: closing continues in the background.
     pub async fn close(&self) {
         self.handle.close().await;
     }
 
-    /// Returns true if no release or withdrawal is in progress. Dropped leases are released in the
-    /// background. For bindings, which wait for them at exit.
+    /// Returns true if no release or withdrawal is in progress. Bindings check this at exit,
+    /// because dropped leases are released in the background.
     #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
         self.handle.existing().is_none_or(|inner| inner.is_settled())

@@ -1,4 +1,4 @@
-//! The one error type, and its stable codes for all languages.
+//! The crate's error type, and the error codes that all bindings share.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -17,13 +17,14 @@ use crate::name::Name;
 pub enum ErrorKind {
     /// The wait for the lock reached its timeout.
     Timeout,
-    /// The lease passed its deadline, or the backend says that it has ended. This is final.
+    /// The lease passed its deadline, or the backend reported that it has ended. A lost lease can't
+    /// be recovered.
     Lost,
     /// The call was cancelled.
     Cancelled,
     /// The client has been closed.
     Closed,
-    /// The client or lease belongs to the process that this one was forked from.
+    /// The client or lease belongs to the parent of this forked process.
     Forked,
     /// An argument, option or URL is not allowed. The message lists the allowed values.
     InvalidArgument,
@@ -33,7 +34,7 @@ pub enum ErrorKind {
     Unavailable,
     /// The backend rejected the credentials, or they lack a permission that the lock needs.
     AuthFailed,
-    /// Other data is stored under the lock's key. fencelock left it untouched.
+    /// The lock's key contains data that fencelock didn't write. The data was left untouched.
     Conflict,
     /// A bug in fencelock.
     Internal,
@@ -141,25 +142,26 @@ impl Error {
         self.kind
     }
 
-    /// Returns the holder of the lock when the wait reached its timeout, or the first of several.
+    /// Returns the lock's holder at the time of the timeout. If there were several, returns the
+    /// first.
     ///
     /// Returns `None` if the lock had just become free, or if the backend didn't reply in time.
     pub fn holder(&self) -> Option<&HolderInfo> {
         self.blockers.as_ref()?.info.holders.first()
     }
 
-    /// Returns the number of waiters ahead of this one when its wait reached its timeout.
+    /// Returns the number of waiters that were ahead in the queue at the time of the timeout.
     pub fn ahead(&self) -> Option<usize> {
         self.blockers.as_ref().map(|blockers| blockers.ahead)
     }
 
-    /// Returns the full state of the lock when a wait reached its timeout. For bindings.
+    /// Returns the lock's full state at the time of the timeout. For bindings.
     #[doc(hidden)]
     pub fn info(&self) -> Option<&LockInfo> {
         self.blockers.as_ref().map(|blockers| &*blockers.info)
     }
 
-    /// Adds the state of the lock to a timeout: its holders, and the number of waiters ahead.
+    /// Adds the lock's holders and the number of waiters ahead to a timeout error.
     ///
     /// `owner` and `waited` belong to the waiter that timed out.
     pub(crate) fn with_lock_info(
@@ -174,37 +176,38 @@ impl Error {
         self
     }
 
-    /// Returns the same error with more text at its end.
+    /// Appends `text` to the message.
     pub(crate) fn with_suffix(mut self, text: &str) -> Self {
         self.message += text;
         self
     }
 
-    /// Returns the same error with the name of the lock in its message.
+    /// Prefixes the message with the lock's name.
     pub(crate) fn of_lock(mut self, name: &Name) -> Self {
         self.message = format!("lock {name}: {}", self.message);
         self
     }
 
-    /// Marks the error as permanent: the same request would fail again a moment later.
+    /// Marks the error as permanent, so that the request isn't retried.
     pub(crate) fn permanent(mut self) -> Self {
         self.is_permanent = true;
         self
     }
 
-    /// Records that the request took effect although it failed. The caller must undo the effect.
+    /// Records that the failed request still took effect on the server. The caller must undo that
+    /// effect.
     pub(crate) fn applied(mut self) -> Self {
         self.is_permanent = true;
         self.was_applied = true;
         self
     }
 
-    /// Returns true if the same request may succeed a moment later.
+    /// Returns true if a retry may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         self.kind == ErrorKind::Unavailable && !self.is_permanent
     }
 
-    /// Returns true if the request took effect although it failed.
+    /// Returns true if the failed request still took effect on the server.
     pub(crate) fn was_applied(&self) -> bool {
         self.was_applied
     }
@@ -236,7 +239,7 @@ impl Error {
         .of_lock(name)
     }
 
-    /// Returns the error of a waiter that waited this long. Zero means a single attempt.
+    /// Returns the error for an acquire that timed out after `waited`. Zero means a single attempt.
     pub(crate) fn timeout(name: &Name, waited: Duration) -> Self {
         let message = match waited {
             Duration::ZERO => "not free".to_owned(),

@@ -16,11 +16,11 @@ use crate::token::Token;
 
 /// A held lock: the value that `acquire` returns. You can release it from any thread or task.
 ///
-/// Dropping a lease releases it in the background. [`release`](Lease::release) also reports if the
-/// lock stayed yours to the end.
+/// Dropping a lease releases it in the background. Call [`release`](Lease::release) to find out
+/// whether you held the lock until the end.
 ///
-/// [`is_held`](Lease::is_held) reads the clock and asks no server. From the deadline on, it returns
-/// false.
+/// [`is_held`](Lease::is_held) only compares the local clock with the lease's deadline. It sends no
+/// request.
 ///
 /// A lease can't stop your code between a check and the next write. Pass the [fencing
 /// token](Lease::token) along with the write.
@@ -32,9 +32,9 @@ impl Lease {
         Lease(guard)
     }
 
-    /// Makes a release free the names at once, despite `min_hold`.
+    /// Disables `min_hold` for this lease, so that releasing it starts no cooldown.
     ///
-    /// For bindings, if the work of the holder never began.
+    /// Bindings call this if the code that the lock protects never started.
     #[doc(hidden)]
     pub fn skip_min_hold(&self) {
         self.0.leases.iter().for_each(|held| held.skip_min_hold());
@@ -72,9 +72,9 @@ impl Lease {
         check_transaction(&names, self.0.leases.first().waiter.limit)
     }
 
-    /// Returns the trace that held the lock when the wait for this lease began.
+    /// Returns the trace of the holder that this acquire had to wait for.
     ///
-    /// The result is `None` unless the acquire had a trace itself and had to wait; see
+    /// Returns `None` if the acquire didn't wait or had no trace of its own; see
     /// [`Lock::in_trace`](crate::Lock::in_trace).
     pub fn waited_for(&self) -> Option<&str> {
         self.0.holder_trace.as_ref()?.get().map(String::as_str)
@@ -82,8 +82,8 @@ impl Lease {
 
     /// Returns true if the lock is yours now.
     ///
-    /// The result is exact, even right after a pause of the whole process. It is false in a forked
-    /// child.
+    /// Each call checks the clock, so the result is correct even right after the process was
+    /// paused. It is always false in a forked child.
     pub fn is_held(&self) -> bool {
         self.0.is_held()
     }
@@ -108,15 +108,15 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// `Lost` if the lease was lost or released, `Forked` in a forked child.
+    /// Returns `Lost` if the lease was lost or released, and `Forked` in a forked child.
     pub fn check(&self) -> Result<()> {
         self.0.check()
     }
 
     /// Waits until the lease is lost. Cancel-safe.
     ///
-    /// Returns no later than just after the deadline, even if the server is silent. Never returns
-    /// once the lease was released.
+    /// Completes shortly after the deadline at the latest, even if the server doesn't respond.
+    /// Never completes if the lease is released.
     pub async fn lost(&self) {
         if self.ended().await == LeaseEnd::Released {
             std::future::pending().await
@@ -128,10 +128,10 @@ impl Lease {
         self.0.leases.ended().await
     }
 
-    /// Fails in a process that was forked from the lease's process.
+    /// Returns `Forked` if the lease was acquired in a parent process.
     ///
-    /// The check costs no I/O and takes no lock. So a binding makes it before it starts anything in
-    /// the child (G9).
+    /// The check does no I/O and takes no mutex, so bindings can safely call it first in a forked
+    /// child (guarantee G9).
     #[doc(hidden)]
     pub fn check_process(&self) -> Result<()> {
         self.0.client.check_fork()
@@ -151,39 +151,39 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// `Lost` if the lock is no longer yours.
+    /// Returns `Lost` if the lock is no longer yours.
     ///
-    /// `Unavailable` if the backend doesn't reply within the request timeout, or a third of a short
-    /// ttl. The lease then lasts until its deadline.
+    /// Returns `Unavailable` if the backend doesn't reply within the request timeout, which is
+    /// capped at about a third of the ttl. The lease then keeps its current deadline.
     pub async fn renew(&self) -> Result<()> {
         self.renew_for(self.0.leases.first().waiter.ttl).await
     }
 
-    /// Extends the lease like [`renew`](Lease::renew), but for this ttl. It never shortens the
+    /// Extends the lease like [`renew`](Lease::renew), but to `ttl` from now. It never shortens the
     /// lease.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` if `ttl` isn't 100 ms to 24 h, and the errors of [`renew`](Lease::renew).
+    /// Returns `InvalidArgument` if `ttl` is below 100 ms or above 24 h. The other errors are those
+    /// of [`renew`](Lease::renew).
     pub async fn renew_for(&self, ttl: Duration) -> Result<()> {
         self.0.renew_for(ttl).await
     }
 
-    /// Releases the lock and hands it to the next waiter. From the call on,
-    /// [`is_held`](Lease::is_held) returns false.
+    /// Releases the lock and hands it to the next waiter. [`is_held`](Lease::is_held) returns false
+    /// as soon as the release starts.
     ///
-    /// You can call it again. After a success it does nothing, and after an error it sends the
-    /// release again.
+    /// A repeated call does nothing if the release succeeded, and retries it if it failed.
     ///
     /// Cancel-safe: a cancelled release continues in the background.
     ///
     /// # Errors
     ///
-    /// `Lost` if the lease had ended before. If fencelock already knows that, the call returns at
-    /// once, without I/O.
+    /// Returns `Lost` if the lease was lost before the release. If the loss is already known, the
+    /// call returns at once, without I/O.
     ///
-    /// `Unavailable` if the backend doesn't reply within the request timeout. The release then
-    /// continues in the background until the deadline.
+    /// Returns `Unavailable` if the backend doesn't reply within the request timeout. The release
+    /// then continues in the background until the deadline.
     pub async fn release(&self) -> Result<()> {
         self.0.release().await
     }
@@ -202,7 +202,8 @@ impl Lease {
         lease.combine_results(result, lease.release().await)
     }
 
-    /// Combines the result of the work with the result of the release after it.
+    /// Merges the results of the protected work and the release. A lost lease turns success into an
+    /// error, and other release errors don't.
     pub(crate) fn combine_results<T, E: From<Error>>(
         &self,
         result: Result<T, E>,
@@ -211,7 +212,7 @@ impl Lease {
         match released {
             Err(error) if error.kind() == ErrorKind::Lost => result.and(Err(error.into())),
             Err(error) if error.kind() == ErrorKind::Unavailable => {
-                tracing::warn!(%error, "the release goes on in the background");
+                tracing::warn!(%error, "the release continues in the background");
                 result
             }
             _ => result,

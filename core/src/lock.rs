@@ -24,7 +24,8 @@ use crate::runtime::engine::Engine;
 pub struct Lock {
     handle: Arc<ClientHandle>,
     spec: Arc<LockSpec>,
-    /// The caller that a binding set. `None` stands for the current task or thread, with `trace`.
+    /// The caller set by a binding. If `None`, the current task or thread is used, together with
+    /// `trace`.
     caller: Option<Caller>,
     trace: Option<Arc<str>>,
 }
@@ -54,18 +55,18 @@ impl Lock {
         self.spec.options.timeout
     }
 
-    /// Returns the same lock for acquires in this trace. The format is that of the header
-    /// `traceparent`.
+    /// Returns a copy of this lock whose acquires belong to the given trace, a W3C `traceparent`
+    /// value.
     ///
-    /// [`inspect`](crate::Client::inspect) then shows the trace.
-    /// [`Lease::waited_for`](crate::Lease::waited_for) returns the trace that held the lock before.
+    /// [`inspect`](crate::Client::inspect) then shows the trace, and
+    /// [`Lease::waited_for`](crate::Lease::waited_for) returns the previous holder's trace.
     pub fn in_trace(&self, traceparent: &str) -> Self {
         Lock { trace: Some(traceparent.into()), ..self.clone() }
     }
 
-    /// Returns the same lock for a caller other than the current task or thread.
+    /// Returns a copy of this lock whose acquires are attributed to `caller`.
     ///
-    /// For bindings, because core doesn't know their tasks.
+    /// Bindings need this, because the core can't see the host language's tasks.
     #[doc(hidden)]
     pub fn called_by(&self, caller: Caller) -> Self {
         Lock { caller: Some(caller), ..self.clone() }
@@ -94,12 +95,14 @@ impl Lock {
         self.acquire_unless(CallTimeout::NotGiven, pending()).await
     }
 
-    /// Waits for the lock, but at most this long. This timeout overrides the lock's own.
+    /// Waits up to `timeout` for the lock. This argument overrides the lock's `timeout` option.
     ///
-    /// Zero makes one attempt, which can succeed. It neither queues nor overtakes another waiter.
+    /// A zero timeout makes a single attempt, which succeeds if the lock is free and has no
+    /// waiters.
     ///
-    /// Returns by `timeout` + 50 ms, even if the server is silent. With a zero timeout, it returns
-    /// by the request timeout + 50 ms. Cancel-safe like [`acquire`](Lock::acquire).
+    /// The call takes at most `timeout` + 50 ms, even if the server doesn't respond. With a zero
+    /// timeout, the limit is the request timeout + 50 ms. Cancel-safe like
+    /// [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
@@ -113,12 +116,14 @@ impl Lock {
 
     /// Waits like [`acquire`](Lock::acquire), but gives up when `cancelled` completes.
     ///
-    /// For bindings that interrupt a call. The waiter then waits up to 50 ms for its
-    /// withdrawal. If you drop the future instead, it withdraws in the background.
+    /// Bindings use this to interrupt a call. After a cancellation, it waits up to 50 ms for the
+    /// waiter to leave the queue. Dropping the future instead withdraws the waiter in the
+    /// background.
     ///
     /// # Errors
     ///
-    /// `Cancelled`, and the errors of [`acquire_timeout`](Lock::acquire_timeout).
+    /// Returns `Cancelled` if `cancelled` completes first. The other errors are those of
+    /// [`acquire_timeout`](Lock::acquire_timeout).
     #[doc(hidden)]
     pub async fn acquire_unless(
         &self,
@@ -143,11 +148,12 @@ impl Lock {
 
     /// Takes the lock if it is free and has no waiters. It makes one request and never queues.
     ///
-    /// Returns by the request timeout + 50 ms. Cancel-safe like [`acquire`](Lock::acquire).
+    /// The call takes at most the request timeout + 50 ms. Cancel-safe like
+    /// [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
-    /// `Unavailable` if the request got no reply, and the other errors of
+    /// Returns `Unavailable` if the request got no reply. The other errors are those of
     /// [`acquire`](Lock::acquire).
     pub async fn try_acquire(&self) -> Result<Option<Lease>> {
         self.acquire_in_mode(AcquireMode::Try, None, pending()).await
@@ -174,9 +180,9 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// The error of `work`, or an error of [`acquire`](Lock::acquire).
+    /// Returns the error of `work`, or an error of [`acquire`](Lock::acquire).
     ///
-    /// `Lost` if the lease was lost, even if `work` had succeeded.
+    /// Returns `Lost` if the lease was lost, even if `work` succeeded.
     pub async fn with<T, E: From<Error>>(
         &self,
         work: impl AsyncFnOnce(Arc<Lease>) -> Result<T, E>,

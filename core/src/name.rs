@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::error::{Error, Result};
 
 const MAX_NAME_BYTES: usize = 1024;
-/// The prefix of names that the backends use for their helper records.
+/// Lock names must not begin with this prefix, because the backends use it for internal records.
 const RESERVED_PREFIX: &str = "~fl";
 
 /// The name of a lock: 1 to 1024 bytes of UTF-8 without NUL, compared byte by byte.

@@ -104,8 +104,7 @@ impl LockOptions {
         self
     }
 
-    /// Sets the shortest time for which the name stays taken, counted from the acquire. Default:
-    /// none.
+    /// Sets the minimum time that the lock stays taken after it is acquired. Default: none.
     ///
     /// If you release the lease earlier, the release returns at once, and the name is in *cooldown*
     /// until this time is over. So a short job runs only once, even if all your servers start it at
@@ -121,18 +120,18 @@ impl LockOptions {
     /// Sets how many leases of the name may exist at the same time, this one included. Default 1:
     /// an exclusive lock.
     ///
-    /// With a higher limit, the lock is a semaphore. Locks with different limits may share a name.
-    /// A lease is then granted only if the number of leases stays within the limit of each.
+    /// With a higher limit, the lock is a semaphore. If locks with different limits use the same
+    /// name, the lowest limit among the holders and the new lease applies.
     #[must_use]
     pub fn limit(mut self, limit: u32) -> Self {
         self.limit = Some(limit);
         self
     }
 
-    /// Makes the lock shared: a reader.
+    /// Makes this a shared (read) lock.
     ///
-    /// Any number of readers can hold a name at the same time. A lock with the default limit is the
-    /// writer that excludes them.
+    /// Any number of readers can hold a name at the same time. An exclusive lock with the same name
+    /// acts as the write lock.
     #[must_use]
     pub fn shared(mut self) -> Self {
         self.is_shared = true;
@@ -188,7 +187,7 @@ impl LockOptions {
         Ok(self)
     }
 
-    /// Returns how many leases this lock allows at the same time, its own included.
+    /// Returns the maximum number of concurrent holders that this lock allows, including itself.
     pub(crate) fn holder_limit(&self) -> u32 {
         if self.is_shared { NO_LIMIT } else { self.limit.unwrap_or(1) }
     }
@@ -224,9 +223,9 @@ impl From<Option<Duration>> for CallTimeout {
 
 /// Checks the timeout of a wait.
 ///
-/// `None` waits forever, and zero makes one attempt. The longest limit is 10 years.
+/// Returns `InvalidArgument` if the timeout exceeds 10 years.
 ///
-/// For bindings, whose own waits have the same range.
+/// Bindings use it to validate the timeouts of their own waits.
 #[doc(hidden)]
 pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
     match timeout {
@@ -269,7 +268,8 @@ pub struct ClientOptions {
     pub(crate) language: Option<&'static str>,
 }
 
-/// The names of waiters' nodes in ZooKeeper.
+/// The naming scheme for lock nodes in ZooKeeper. It determines which other libraries' locks are
+/// compatible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeLayout {
@@ -317,7 +317,7 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the timeout for one request. A request for a lock never takes longer than its ttl.
+    /// Sets the timeout for one request. Requests for a lock are also limited to that lock's ttl.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = Some(timeout);
@@ -353,12 +353,12 @@ impl ClientOptions {
         self
     }
 
-    /// Sets how many replicas must acknowledge a grant or a renewal before it counts (Redis).
+    /// Sets how many replicas must acknowledge a grant or a renewal before it succeeds (Redis).
     ///
     /// With 0, a failover to a replica that is behind can lose leases early.
     ///
-    /// If too few replicas acknowledge a request in time, it fails with `Unavailable`, and
-    /// fencelock undoes a grant.
+    /// If too few replicas acknowledge in time, the request fails with `Unavailable` and fencelock
+    /// releases the unconfirmed grant.
     #[must_use]
     pub fn replicas(mut self, replicas: u32) -> Self {
         self.replicas = Some(replicas);
@@ -367,18 +367,18 @@ impl ClientOptions {
 
     /// Sets the longest ttl that a lock may have (experimental Redis quorum). Default 30 s.
     ///
-    /// A restarted or emptied server gives no votes for this time, because leases that it forgot
-    /// may last that long. All clients of the servers need the same value.
+    /// A server that restarted or lost its data doesn't vote for this long, so that all leases it
+    /// lost can expire. All clients of these servers must use the same value.
     #[must_use]
     pub fn longest_ttl(mut self, longest: Duration) -> Self {
         self.longest_ttl = Some(longest);
         self
     }
 
-    /// Sets the PEM file with the authorities that may sign the server's certificate (Redis and
-    /// ZooKeeper with TLS).
+    /// Sets the PEM file with the CA certificates that verify the server (Redis and ZooKeeper with
+    /// TLS).
     ///
-    /// The file replaces the authorities of the system.
+    /// The file replaces the system's trusted CAs.
     #[must_use]
     pub fn tls_ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.tls.ca = Some(file.into());
@@ -413,8 +413,8 @@ impl ClientOptions {
         self
     }
 
-    /// Makes [`connect`](crate::Client::connect) return at once, so the first request connects.
-    /// Default `false`.
+    /// Makes [`connect`](crate::Client::connect) return at once and defers connecting to the first
+    /// request. Default `false`.
     ///
     /// This helps a service that starts before its server. An acquire then waits for the server, up
     /// to the connect timeout. It reports the errors that `connect` would have reported.
@@ -424,11 +424,11 @@ impl ClientOptions {
         self
     }
 
-    /// Sets the option `fl.<name>` of a URL, for settings that come as text.
+    /// Sets an option from text, as the URL parameter `fl.<name>=<value>` would.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` if there is no such option, or if it doesn't accept this value.
+    /// Returns `InvalidArgument` if the option is unknown or the value is invalid.
     pub fn set(mut self, name: &str, value: &str) -> Result<Self> {
         let invalid = |expected| {
             Error::invalid(format!("option fl.{name} is {value:?}; expected {expected}"))
@@ -472,7 +472,7 @@ impl ClientOptions {
         self
     }
 
-    /// Adds the options of `url` that aren't set here.
+    /// Fills in the unset options from `url`.
     pub(crate) fn or(self, url: ClientOptions) -> Self {
         ClientOptions {
             connect_timeout: self.connect_timeout.or(url.connect_timeout),

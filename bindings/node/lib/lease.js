@@ -152,7 +152,7 @@ function releaseErrorToThrow(error) {
   // The lease belongs to another process, or closing the client has released it.
   if (error instanceof ForkedError || error instanceof ClosedError) return undefined
   if (error instanceof UnavailableError) {
-    warn(`${error.message}; the release goes on in the background`)
+    warn(`${error.message}; the release continues in the background`)
     return undefined
   }
   return error

@@ -227,7 +227,7 @@ slow('g7 leaving never throws UnavailableError; an explicit release does', async
   await thaw()
   const [{ name, message }] = await warned
   assert.equal(name, 'FencelockWarning')
-  assert.match(message, /goes on in the background/)
+  assert.match(message, /continues in the background/)
 
   const lease = await lock.acquire({ timeout: HANG_TIMEOUT })
   await freeze()

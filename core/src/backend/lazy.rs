@@ -1,7 +1,7 @@
 //! A backend that connects at its first request.
 //!
-//! This helps services that start before their server. It also helps forked children: their first
-//! call must not wait for a separate handshake.
+//! It lets a service start before its server is up. Forked children use it too, because they create
+//! their backend in synchronous code that can't wait for a handshake.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,8 @@ impl Lazy {
         }
         let connector = self.0.clone();
         Box::pin(async move {
-            // Connecting runs in its own task, because it may take longer than one request may.
+            // Connect in a separate task, so that a request that times out doesn't cancel the
+            // connection attempt.
             let connecting = tokio::spawn(async move { connector.connect().await });
             let backend = connecting.await.map_err(|error| {
                 Error::new(ErrorKind::Internal, "connecting failed").with_source(error)

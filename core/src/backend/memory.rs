@@ -20,7 +20,7 @@ use crate::runtime::clock::{Instant, unix_micros};
 use crate::runtime::fork::PerProcess;
 use crate::token::Token;
 
-/// A client of one namespace.
+/// The `memory:` backend: one client of a [`Namespace`].
 pub(super) struct Memory {
     namespace: Arc<Mutex<Namespace>>,
     client: ClientId,
@@ -45,7 +45,8 @@ impl Memory {
         Ok(memory)
     }
 
-    /// Releases or withdraws. No request can arrive late here, so it needs no tombstone.
+    /// Releases a lease or withdraws a waiter. No tombstone is needed, because in-memory requests
+    /// can't arrive late.
     fn release_owner(
         &self,
         waiter: &LockRequest,
@@ -160,7 +161,7 @@ struct Namespace {
 
 /// The clients and the last token of a namespace.
 ///
-/// The last token is kept for all names together, so a name that isn't in use takes no memory.
+/// All names share one token counter, so an unused name takes no memory.
 #[derive(Default)]
 struct MemoryEnv {
     clients: HashMap<ClientId, Weak<dyn EventSink>>,

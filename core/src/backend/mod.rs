@@ -1,11 +1,12 @@
-//! The interface of the backends: acquire, renew, release and inspect.
+//! The interface that every backend implements: acquire, renew, release and inspect.
 //!
-//! The wait loop, deadlines, watchdog, cleanup and validation exist once, above this trait.
+//! Waiting, deadlines, the watchdog, cleanup and validation are implemented once, on top of this
+//! trait.
 //!
 //! A backend turns each call into one request and its reply. It never retries, because only the
 //! caller knows how much time is left.
 //!
-//! The clock of a client never decides which client holds a lock.
+//! A client's clock never decides who holds a lock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -40,34 +41,35 @@ mod zookeeper;
 
 /// The reply to a request in flight.
 ///
-/// It owns all its data, so a cancelled caller can pass it to a background task. Dropping it loses
-/// the reply but doesn't undo the request.
+/// The future owns all its data, so a cancelled caller can move it to a background task. Dropping
+/// it discards the reply but doesn't undo the request.
 pub(crate) type ReplyFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
 
-/// Receives the events that a backend reports without a request, such as a grant.
+/// Receives the events that a backend pushes, such as a grant.
 pub(crate) trait EventSink: Send + Sync {
-    /// The backend granted the lock to this waiter.
+    /// Called when the backend has granted the lock to this waiter.
     fn granted(&self, owner: OwnerId, token: u64);
 
-    /// The lock of this waiter may have changed, so the waiter should poll.
+    /// Called when this waiter's lock may have changed. The waiter then polls the backend.
     fn changed(&self, owner: OwnerId);
 
-    /// The connection may have missed grants, so every waiter should poll.
+    /// Called when notifications may have been missed, for example after a reconnect. Every waiter
+    /// then polls the backend.
     fn all_changed(&self);
 
-    /// The session of this lease lasts at least until this instant.
+    /// Called when this lease's session is known to last at least until `until`.
     fn extended(&self, owner: OwnerId, until: Instant);
 
-    /// The lease ended early, by a forced release or the end of its session.
+    /// Called when a lease was force-released or its session has ended.
     fn revoked(&self, owner: OwnerId);
 
     /// Returns true if this owner id belongs to an active waiter.
     fn is_waiting(&self, owner: OwnerId) -> bool;
 }
 
-/// A backend. Every method makes one request, and the caller applies the timeout.
+/// A store for locks. Each method sends one request, and the caller applies the timeout.
 ///
-/// The backend reports all other events to the [`EventSink`] that it was created with.
+/// Events that aren't replies go to the [`EventSink`] that the backend was created with.
 pub(crate) trait Backend: Send + Sync + 'static {
     /// Returns an owner id for a new waiter.
     fn new_owner_id(&self) -> OwnerId {
@@ -79,10 +81,11 @@ pub(crate) trait Backend: Send + Sync + 'static {
 
     /// Releases a lease, or withdraws a waiter if `token` is `None`.
     ///
-    /// A withdrawal also releases a lease that the waiter has just got.
+    /// If the lock was granted to the waiter in the meantime, the withdrawal releases that lease
+    /// too.
     ///
-    /// With `tombstone`, the backend records that the owner id has ended. It then rejects an
-    /// acquire request that arrives late.
+    /// If `tombstone` is true, the backend records that the owner id has ended. A delayed acquire
+    /// request with that id is then rejected.
     fn release(
         &self,
         waiter: &Arc<LockRequest>,
@@ -93,7 +96,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Releases a lease like [`release`](Backend::release), but keeps its name taken for
     /// `cooldown`.
     ///
-    /// Never called for backends without `min_hold`.
+    /// Never called on backends that don't support `min_hold`.
     fn release_after(
         &self,
         waiter: &Arc<LockRequest>,
@@ -104,13 +107,13 @@ pub(crate) trait Backend: Send + Sync + 'static {
         self.release(waiter, Some(token), tombstone)
     }
 
-    /// Renews leases. Returns one result for each, in the same order. An outer error applies to all
-    /// of them.
+    /// Renews leases and returns one result per lease, in the same order. An outer error applies to
+    /// all leases.
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>>;
 
     /// Returns the index of the shard that stores this name.
     ///
-    /// Each shard can fail by itself, so each gets its own request for renewals.
+    /// The watchdog batches renewals by shard, so that one failed shard doesn't delay the others.
     fn shard(&self, _name: &Name) -> usize {
         0
     }
@@ -124,12 +127,13 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Returns the guarantees of the deployment, as reported by its servers.
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>>;
 
-    /// Returns the setting that makes the backend delete held locks, if there is one.
+    /// Returns the risk that the server evicts held locks, or `None` if no such setting was found.
     fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Returns true if [`list`](Backend::list) is cheap enough for waiters to call it.
+    /// Returns true if [`list`](Backend::list) is cheap enough for the waiters' automatic deadlock
+    /// searches.
     fn can_list_often(&self) -> ReplyFuture<bool> {
         Box::pin(std::future::ready(Ok(true)))
     }
@@ -138,6 +142,6 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// there were none.
     fn force_release(&self, name: &Name) -> ReplyFuture<bool>;
 
-    /// Closes the connections. No request follows.
+    /// Closes the connections. The caller must send no further requests.
     fn close(&self) -> ReplyFuture<()>;
 }

@@ -1,4 +1,4 @@
-//! Picks the backend that a URL names.
+//! Creates the backend that matches a URL's scheme.
 
 use std::sync::Arc;
 
@@ -48,8 +48,8 @@ pub(crate) fn check(
 
 /// Connects to the backend of the URL. The caller applies the timeout.
 ///
-/// The futures of the drivers are large, and callers may have small stacks. So these futures are
-/// boxed.
+/// Each server backend's connect future is boxed, because it is large and callers may have small
+/// stacks.
 pub(crate) async fn connect(
     url: &BackendUrl,
     settings: &Settings,

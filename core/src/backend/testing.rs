@@ -7,7 +7,8 @@ use crate::protocol::messages::{AcquireReply, Queued};
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
-/// The timeout of each wait in a test. Even on a busy machine, only a hang takes longer.
+/// The timeout for each wait in a test. It is generous, so that only a hang exceeds it, even on a
+/// busy machine.
 pub(crate) const HANG_TIMEOUT: Duration = ms(60_000);
 
 pub(crate) const fn ms(n: u64) -> Duration {
@@ -30,7 +31,7 @@ pub(crate) fn queued(reply: AcquireReply) -> Queued {
     }
 }
 
-/// Waits for the future. Panics with `what` if it takes too long.
+/// Waits for the future. After [`HANG_TIMEOUT`], panics with a message that includes `what`.
 pub(crate) async fn expect_soon<F: Future>(what: &str, future: F) -> F::Output {
     tokio::time::timeout(HANG_TIMEOUT, future)
         .await

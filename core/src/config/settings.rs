@@ -1,4 +1,4 @@
-//! Client options after checking, and the features of each kind of backend.
+//! Validated client options, and the features that each kind of backend supports.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use crate::runtime::unix::host_name;
 const CLIENT_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(3600);
 const MAX_REPLICAS: u32 = 100;
-/// With a lower `longest_ttl`, a quorum's server that lost its data twice could repeat a token.
+/// The minimum for the `longest_ttl` option. Below it, a quorum server that loses its data twice
+/// could issue the same token again.
 const MIN_LONGEST_TTL: Duration = Duration::from_secs(3);
 
-/// The kinds of backends. Each has its own options.
+/// The kind of backend that a URL selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackendKind {
     Memory,
@@ -33,10 +34,10 @@ impl BackendKind {
         if self == BackendKind::MongoDb { PollSchedule::SLOW } else { PollSchedule::FAST }
     }
 
-    /// Returns true if leases live as long as a session that the backend itself keeps alive.
+    /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
-    /// The backend reports this by [`EventSink::extended`](crate::backend::EventSink::extended). So
-    /// the watchdog renews none of these leases.
+    /// The watchdog doesn't renew such leases. The backend extends them through
+    /// [`EventSink::extended`](crate::backend::EventSink::extended).
     pub(crate) fn uses_sessions(self) -> bool {
         self == BackendKind::ZooKeeper
     }
@@ -104,10 +105,10 @@ impl std::fmt::Debug for SentinelCredentials {
 }
 
 impl ClientOptions {
-    /// Checks the options for this kind of backend.
+    /// Validates the options for this kind of backend and fills in the defaults.
     ///
-    /// An option that the backend doesn't have is an error. If it were ignored, the user would rely
-    /// on a feature that is missing.
+    /// An unsupported option is an error. Ignoring it would let the user rely on a feature that
+    /// isn't there.
     pub(crate) fn into_settings(self, backend_kind: BackendKind) -> Result<Settings> {
         use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
         for (option, is_given, kinds) in [
@@ -168,7 +169,7 @@ impl ClientOptions {
     }
 }
 
-/// Client options after checking, with the defaults filled in.
+/// Validated client options, with the defaults filled in.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) backend_kind: BackendKind,
@@ -188,9 +189,10 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Checks the ttl and returns it in whole milliseconds, as the backends count it.
+    /// Validates the ttl and rounds it down to whole milliseconds.
     ///
-    /// Otherwise the local deadline could be later than the backend's.
+    /// Backends store milliseconds, so an unrounded ttl could put the local deadline after the
+    /// backend's expiry.
     pub(crate) fn check_ttl(&self, ttl: Duration) -> Result<Duration> {
         if !TTL_RANGE.contains(&ttl) {
             return Err(Error::invalid(format!("ttl is {ttl:?}; expected 100 ms to 24 h")));
@@ -205,7 +207,7 @@ impl Settings {
         Ok(ttl)
     }
 
-    /// Checks `min_hold` and returns it in whole milliseconds.
+    /// Validates `min_hold` and rounds it down to whole milliseconds.
     pub(crate) fn check_min_hold(&self, min_hold: Duration) -> Result<Duration> {
         if min_hold.is_zero() {
             return Ok(min_hold);
@@ -216,8 +218,8 @@ impl Settings {
                 "min_hold doesn't work with ZooKeeper, where a lease can't outlast its holder's session",
             ));
         }
-        // A quorum's server that lost its data gives no votes for `longest_ttl`. No cooldown may
-        // last longer.
+        // A quorum server that lost its data stops voting for `longest_ttl`. A longer cooldown
+        // could still be running when that server votes again.
         if min_hold > self.longest_ttl {
             return Err(Error::invalid(format!(
                 "min_hold is {min_hold:?}; expected up to {:?}",
@@ -241,7 +243,8 @@ impl Settings {
         Err(Error::new(ErrorKind::Unsupported, format!("only exclusive locks work here: {reason}")))
     }
 
-    /// Returns the metadata for locks of this process that have none of their own.
+    /// Returns the metadata for locks without a `metadata` option: host name, process id and
+    /// language.
     pub(crate) fn default_metadata(&self) -> Arc<str> {
         let host: String = host_name().chars().filter(|c| !c.is_control()).take(64).collect();
         format!("host={host} pid={} lang={}", std::process::id(), self.language).into()

@@ -81,7 +81,7 @@ impl std::fmt::Debug for BackendUrl {
     }
 }
 
-/// Decodes a key or value of a query. A plus means a space.
+/// Percent-decodes a query key or value, and turns `+` into a space.
 fn decode(text: &str) -> String {
     percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }

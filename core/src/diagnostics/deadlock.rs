@@ -9,20 +9,20 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deadlock {
-    /// The waits that form the cycle. Each holder is the next waiter, and the last holder is the
-    /// first waiter.
+    /// The edges of the cycle. Each edge's holder is the next edge's waiter, and the last edge
+    /// leads back to the first.
     pub cycle: Vec<WaitEdge>,
 }
 
-/// One wait of a [`Deadlock`].
+/// One edge of a [`Deadlock`] cycle: a waiter that is blocked by a holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaitEdge {
     /// The blocked waiter.
     pub waiter: WaiterInfo,
-    /// The lock that it waits for.
+    /// The name of the lock that the waiter wants.
     pub name: String,
-    /// The holder of that lock.
+    /// The holder that blocks the waiter.
     pub holder: HolderInfo,
 }
 
@@ -41,11 +41,12 @@ impl fmt::Display for Deadlock {
 }
 
 impl Deadlock {
-    /// Returns those of the `candidates` that are also in `later`, a second list of all locks.
+    /// Keeps the `candidates` whose edges all still exist in `later`, a second listing of all
+    /// locks.
     ///
-    /// Reading a list takes time, so it can show states that never existed together. But an owner
-    /// id that has ended never comes back. So a wait in both lists also existed at the moment
-    /// between them.
+    /// A listing isn't atomic, so it can show a cycle whose edges never existed at the same time.
+    /// Owner ids are never reused, so an edge in both listings existed throughout the time between
+    /// them.
     pub(crate) fn confirmed(candidates: Vec<Deadlock>, later: &[LockInfo]) -> Vec<Deadlock> {
         let still_exists = |WaitEdge { waiter, name, holder }: &WaitEdge| {
             later.iter().any(|info| {
@@ -64,8 +65,8 @@ impl Deadlock {
 
     /// Finds the deadlocks in a list of all locks. Each task is in at most one of them.
     ///
-    /// A wait may end as long as one of the holders can continue. So a wait counts only if all
-    /// holders are stuck.
+    /// A waiter may still get its lock if any holder can make progress. So a waiter is stuck only
+    /// if all holders of its lock are stuck.
     pub(crate) fn find(infos: &[LockInfo]) -> Vec<Deadlock> {
         let mut waits: BTreeMap<&str, Vec<(&LockInfo, &WaiterInfo)>> = BTreeMap::new();
         for info in infos {
@@ -97,8 +98,8 @@ impl Deadlock {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
         for task in &stuck {
-            // Each stuck task waits for another stuck task. So the path from holder to holder ends
-            // in a cycle.
+            // Each stuck task waits for another stuck task, so following the holders always leads
+            // to a cycle.
             let mut path: Vec<(&str, WaitEdge)> = Vec::new();
             let mut task = *task;
             while seen.insert(task) {

@@ -1,20 +1,19 @@
-//! Describes holders, waiters and durations for people.
+//! Formats holders, waiters and durations for error messages and logs.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 
-/// Returns the number of waiters ahead of the waiter with this owner id, which has waited this
-/// long.
+/// Returns the number of waiters ahead of `owner`, which has been waiting for `waited`.
 pub(crate) fn waiters_ahead(info: &LockInfo, owner: Option<&str>, waited: Duration) -> usize {
     let position = info.queue.iter().position(|waiter| Some(waiter.owner.as_str()) == owner);
-    // A single attempt has no queue entry, and the entry of a waiter may already be gone. The
-    // waiters that have waited longer then count as ahead.
+    // `owner` may not be in the queue, because it never joined or was already removed. In that
+    // case, count the waiters that have waited at least as long.
     position.unwrap_or_else(|| info.queue.iter().filter(|waiter| waiter.waiting >= waited).count())
 }
 
-/// Returns the end of a timeout's message: the holders, and the number of waiters ahead.
+/// Returns the suffix of a timeout message, which names the holder and the number of waiters ahead.
 pub(crate) fn describe_blockers(info: &LockInfo, ahead: usize) -> String {
     let mut text = match info.holders.as_slice() {
         [] => String::new(),
@@ -37,7 +36,7 @@ fn describe_holder(holder: &HolderInfo) -> String {
     }
 }
 
-/// Writes the holder for people: `orders-7f9c (java, pid 41)`, or the metadata of the lock.
+/// Formats the holder as `orders-7f9c (java, pid 41)`, or as its custom metadata.
 impl fmt::Display for HolderInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.state {
@@ -47,7 +46,7 @@ impl fmt::Display for HolderInfo {
     }
 }
 
-/// Writes the waiter for people, like [`HolderInfo`].
+/// Formats the waiter in the same way as a [`HolderInfo`].
 impl fmt::Display for WaiterInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_identity(f, self.metadata.as_deref(), &self.owner)
@@ -55,7 +54,7 @@ impl fmt::Display for WaiterInfo {
 }
 
 fn write_identity(f: &mut fmt::Formatter<'_>, metadata: Option<&str>, owner: &str) -> fmt::Result {
-    // The format that `Settings::default_metadata` writes.
+    // Parse the format that `Settings::default_metadata` writes.
     let process = |text: &str| {
         let (host, rest) = text.strip_prefix("host=")?.split_once(" pid=")?;
         let (pid, language) = rest.split_once(" lang=")?;
@@ -67,7 +66,7 @@ fn write_identity(f: &mut fmt::Formatter<'_>, metadata: Option<&str>, owner: &st
     }
 }
 
-/// Formats a duration for people: `250 ms`, `1.5 s`, `12 min`.
+/// Displays a duration in a readable unit: `250 ms`, `1.5 s`, `12 min`.
 pub(crate) struct HumanDuration(pub(crate) Duration);
 
 impl fmt::Display for HumanDuration {

@@ -9,21 +9,21 @@ use std::fmt;
 pub struct Guarantee {
     /// The subject: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions` or `reach`.
     pub subject: &'static str,
-    /// The safety of locks in this case.
+    /// Tells whether locks are safe from this risk.
     pub safety: Safety,
     /// One sentence about the consequences.
     pub text: String,
-    /// The command or setting that gives a better guarantee.
+    /// The command or setting that reduces the risk, if there is one.
     pub remedy: Option<String>,
 }
 
-/// The safety of locks in a [`Guarantee`].
+/// The rating of a [`Guarantee`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Safety {
-    /// Locks survive.
+    /// Locks are safe from this risk.
     Safe,
-    /// The server didn't report enough to tell.
+    /// The server didn't disclose the settings that determine this risk.
     Unknown,
     /// A lock can be lost early, so two holders may have it for a while.
     Risk,
@@ -56,7 +56,7 @@ impl Guarantee {
         self
     }
 
-    /// Returns the worst guarantee of each subject, for a deployment of several servers.
+    /// Merges the guarantees of several servers, keeping the worst one per subject.
     pub(crate) fn worst(all: Vec<Guarantee>) -> Vec<Guarantee> {
         let mut worst: Vec<Guarantee> = Vec::new();
         for guarantee in all {

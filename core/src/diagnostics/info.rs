@@ -42,10 +42,10 @@ impl LockState {
 pub struct LockInfo {
     /// The name of the lock.
     pub name: String,
-    /// The state. A name is in cooldown only if all its leases are.
+    /// The lock's state. It is `Cooldown` only if all holders are in cooldown.
     pub state: LockState,
-    /// The owner id of the holder, 32 hexadecimal digits. For a foreign holder, it is the stored
-    /// value.
+    /// The holder's owner id, as 32 hexadecimal digits. If another library holds the lock, this is
+    /// the value that it stored.
     pub owner: Option<String>,
     /// The fencing token of the lease. `None` for a foreign holder.
     pub token: Option<Token>,
@@ -100,7 +100,7 @@ impl LockInfo {
     }
 }
 
-/// Splits the task id and the trace off the metadata that a backend stored, and returns them.
+/// Removes the task id and the trace from stored metadata, and returns them.
 ///
 /// They follow the user's text after a line break. Returns `None` if there is no line break.
 pub(crate) fn split_caller(text: &mut Option<String>) -> Option<(Option<String>, Option<String>)> {
@@ -110,13 +110,14 @@ pub(crate) fn split_caller(text: &mut Option<String>) -> Option<(Option<String>,
     Some((fields.next().filter(|task_id| task_id != "-"), fields.next()))
 }
 
-/// One lease of a name.
+/// One holder of a lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HolderInfo {
     /// The state: held, cooldown or foreign.
     pub state: LockState,
-    /// The owner id, 32 hexadecimal digits. For a foreign holder, it is the stored value.
+    /// The owner id, as 32 hexadecimal digits. If another library holds the lock, this is the value
+    /// that it stored.
     pub owner: String,
     /// The fencing token. `None` for a foreign holder.
     pub token: Option<Token>,
@@ -124,14 +125,14 @@ pub struct HolderInfo {
     pub held: Option<Duration>,
     /// The time until the lease ends without a renewal. `None` if it never ends.
     pub ttl_left: Option<Duration>,
-    /// The number of leases that this one allows at the same time, itself included. `None` if it is
-    /// shared.
+    /// The maximum number of concurrent holders that this holder allows, including itself. `None`
+    /// for a shared lease.
     pub limit: Option<u32>,
     /// The metadata of the holder.
     pub metadata: Option<String>,
     /// The id of the thread or task that acquired the lease.
     pub task_id: Option<String>,
-    /// The trace in which the lease was acquired, in the format of the header `traceparent`.
+    /// The trace in which the lease was acquired, as a W3C `traceparent` value.
     pub trace: Option<String>,
 }
 
@@ -145,8 +146,8 @@ pub struct WaiterInfo {
     pub waiting: Duration,
     /// The metadata of the waiter.
     pub metadata: Option<String>,
-    /// The id of the thread or task that waits.
+    /// The id of the waiting thread or task.
     pub task_id: Option<String>,
-    /// The trace in which the waiter waits, in the format of the header `traceparent`.
+    /// The waiter's trace, as a W3C `traceparent` value.
     pub trace: Option<String>,
 }

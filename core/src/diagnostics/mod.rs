@@ -1,6 +1,6 @@
-//! Reports about locks for people and tools: plain data and its text.
+//! Diagnostic reports about locks, and their formatting.
 //!
-//! No decision about a lock depends on a report.
+//! The locking protocol never depends on these reports.
 
 pub(crate) mod deadlock;
 pub(crate) mod describe;

@@ -1,24 +1,24 @@
-//! The statistics of one client: how long waiters waited for locks and held them.
+//! A client's statistics, such as wait times and hold times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The upper bounds of the buckets in milliseconds. One more bucket has no bound.
+/// The upper bounds of the histogram buckets, in milliseconds. A final, unbounded bucket follows
+/// them.
 pub(crate) const BUCKET_BOUNDS_MS: [u64; 17] = [
     1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000,
     1_800_000,
 ];
 
-/// The statistics of the locks of one group, since the client connected; see
+/// The statistics for one group of locks since the client connected; see
 /// [`Client::stats`](crate::Client::stats).
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// The group: the option [`group`](crate::LockOptions::group), or the names up to their last
-    /// `/`.
+    /// The [`group`](crate::LockOptions::group) option, which defaults to the lock name up to its
+    /// last `/`.
     pub group: String,
-    /// The durations of waits, by their outcome: `acquired`, `timeout`, `cancelled` or
-    /// `unavailable`.
+    /// The wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`.
     ///
     /// `unavailable` includes all other errors. A single attempt that finds the lock taken is a
     /// `timeout`.
@@ -38,39 +38,39 @@ pub struct Stats {
     pub renewal_failures: u64,
 }
 
-/// Durations, sorted into buckets.
+/// A histogram of durations.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Histogram {
-    /// The buckets, the shortest durations first.
+    /// The buckets, in ascending order.
     pub buckets: Vec<Bucket>,
 }
 
-/// The durations between two bounds.
+/// One bucket of a [`Histogram`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Bucket {
-    /// The longest duration in this bucket. `None` for the last bucket.
+    /// The inclusive upper bound. `None` for the last bucket.
     pub up_to: Option<Duration>,
-    /// The number of durations.
+    /// The number of samples in this bucket.
     pub count: u64,
-    /// The sum of these durations.
+    /// The sum of the samples in this bucket.
     pub sum: Duration,
 }
 
 impl Histogram {
-    /// Returns the bounds between the buckets. They are the same in all histograms. For bindings.
+    /// Returns the buckets' upper bounds, which are the same in all histograms. For bindings.
     #[doc(hidden)]
     pub fn bounds() -> impl Iterator<Item = Duration> {
         BUCKET_BOUNDS_MS.into_iter().map(Duration::from_millis)
     }
 
-    /// Returns the number of all durations.
+    /// Returns the total number of samples.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.count).sum()
     }
 
-    /// Returns the sum of all durations.
+    /// Returns the sum of all samples.
     pub fn sum(&self) -> Duration {
         self.buckets.iter().map(|bucket| bucket.sum).sum()
     }

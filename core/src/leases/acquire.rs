@@ -1,4 +1,4 @@
-//! Does the I/O of an acquire. [`WaitMachine`] makes the decisions.
+//! Performs the I/O for an acquire, as directed by its [`WaitMachine`].
 
 use std::future::{Future, pending};
 use std::pin::{Pin, pin};
@@ -29,10 +29,10 @@ use crate::runtime::clock::Instant;
 
 /// The validated names and options of a lock.
 pub(crate) struct LockSpec {
-    /// The names in the order in which they are acquired. All locks use the same order.
+    /// The names, sorted. Acquiring them in this order prevents deadlocks between multi-name locks.
     pub(crate) names: Vec<Name>,
     pub(crate) options: LockOptions,
-    /// A process id, and the counters of each name in that process.
+    /// The cached statistics counters for each name, and the id of the process that they belong to.
     counters: OnceLock<(u32, Vec<Arc<Counters>>)>,
 }
 
@@ -82,8 +82,8 @@ impl LockSpec {
     ) -> Result<Option<LeaseGuard>> {
         let deadline = timeout.map(|timeout| Instant::now().plus(timeout));
         let options = &self.options;
-        // While this lock waits for the last name, the earlier leases must not expire. If the wait
-        // fails, they must not start a cooldown.
+        // Use interim options until all names are acquired. Earlier leases must not expire during
+        // the wait, or start a cooldown if the acquire fails.
         let interim_options = options.clone().renew(true).max_hold(None).min_hold(None);
         loop {
             let mut all: Option<LeaseGuard> = None;
@@ -104,7 +104,8 @@ impl LockSpec {
                     None => all = Some(lease),
                 }
             }
-            // The first names may have been lost while this lock waited for the last one.
+            // An earlier lease may have been lost during the wait for a later name. If so, start
+            // over.
             if let Some(mut all) = all.filter(LeaseGuard::is_held) {
                 all.apply_options(options);
                 return Ok(Some(all));
@@ -152,7 +153,8 @@ impl LockSpec {
         result
     }
 
-    /// Returns the error of a single attempt that found the lock taken. It names the holder.
+    /// Returns the `Timeout` error for a single attempt that found the lock taken. The message
+    /// names the holder.
     pub(crate) async fn busy_error(&self, handle: &ClientHandle) -> Error {
         let waited = Duration::ZERO;
         for name in &self.names {
@@ -169,8 +171,7 @@ impl LockSpec {
         let look_up =
             |name: &Name| client.groups.counters_for(self.options.group.as_deref(), name.as_str());
         let Some((pid, counters)) = self.counters.get() else {
-            // Store the process id too, because a forked child may use this lock and has its own
-            // counters.
+            // Cache the process id too, so that a forked child doesn't use its parent's counters.
             let counters = self.names.iter().map(look_up).collect();
             let _ = self.counters.set((client.pid, counters));
             return look_up(name);
@@ -205,13 +206,14 @@ struct Acquire<'a> {
     inbox: Arc<Inbox>,
     /// The acquire request whose reply is pending.
     in_flight: Option<ReplyFuture<AcquireReply>>,
-    /// True if the waiter has a lease, or if its withdrawal has begun.
+    /// True once the waiter has a lease or its withdrawal has begun, so `drop` has nothing to clean
+    /// up.
     is_settled: bool,
-    /// Makes closing the client wait until the withdrawal has begun.
+    /// Makes `Client::close` wait until this acquire has finished or started its withdrawal.
     _tracked: TaskTrackerToken,
 }
 
-/// The way in which an [`Acquire`] ends without an error.
+/// The result of an [`Acquire`] that didn't fail.
 enum AcquireOutcome {
     Held(LeaseGuard),
     Busy,
@@ -274,8 +276,8 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    /// Withdraws and returns the error. After a timeout, the error also names the holder of the
-    /// lock.
+    /// Withdraws the waiter and returns `error`. A timeout error is extended with the lock's holder
+    /// and any deadlock.
     async fn give_up(&mut self, error: Error) -> Error {
         let withdrawal = self.take_withdrawal();
         let withdrawing = async {
@@ -287,7 +289,8 @@ impl<'a> Acquire<'a> {
             withdrawing.await;
             return error;
         }
-        // The inspection is sent first, so it still finds this waiter's queue entry.
+        // Send the inspect request before the withdrawal, so that its reply still shows this
+        // waiter's queue position.
         let (info, ()) = join(self.client.inspect_briefly(&self.waiter.name), withdrawing).await;
         let (owner, waited) = (self.waiter.owner.to_string(), self.wait.waited(Instant::now()));
         let error = match info {
@@ -309,7 +312,8 @@ impl<'a> Acquire<'a> {
         if now >= self.probe.next_search {
             self.probe.search(self.client, &self.waiter, now);
         }
-        // A due deadlock search may wake the waiter early. Its wait then simply continues.
+        // Also wake up for the next deadlock search. The state machine ignores a timer that fires
+        // early.
         let delay = now.until(until.min(self.probe.next_search));
         let next_reply = async {
             match &mut self.in_flight {
@@ -345,12 +349,13 @@ impl<'a> Acquire<'a> {
         ));
         self.client.add_lease(&held, grant.handed_over);
         let lease = LeaseGuard::new(held, self.client.clone(), self.probe.holder_trace());
-        // A closing client releases only the leases that were in its registry. If this lease came
-        // too late for that, dropping it here releases it.
+        // `close` releases only the leases that it finds in the registry, so it may have missed
+        // this one. If the client is closed, dropping `lease` here releases it.
         self.client.check_usable().map(|()| lease)
     }
 
-    /// Returns the withdrawal that this owner id needs, but only once.
+    /// Returns the withdrawal for this owner id. Returns `None` if none is needed or it was already
+    /// taken.
     fn take_withdrawal(&mut self) -> Option<Withdrawal> {
         if std::mem::replace(&mut self.is_settled, true) {
             return None;

@@ -11,7 +11,7 @@ use crate::runtime::fork::PerProcess;
 
 /// The part of a client that survives a fork. All clones and locks of the client share it.
 ///
-/// Each process has its own [`ClientInner`]. In a forked child, the first use connects again (G9).
+/// Each process has its own [`ClientInner`]. A forked child reconnects on first use (guarantee G9).
 pub(crate) struct ClientHandle {
     url: BackendUrl,
     settings: Settings,
@@ -49,7 +49,8 @@ impl ClientHandle {
         })
     }
 
-    /// Returns the client's state in this process, or `None` if it wasn't used here.
+    /// Returns the client's state in this process, or `None` if this process hasn't used the client
+    /// yet.
     pub(crate) fn existing(&self) -> Option<&ClientRef> {
         self.inner.existing()
     }

@@ -29,19 +29,19 @@ use crate::runtime::clock::{Alarm, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 
-/// The longest time that closing waits for releases.
+/// The maximum time that `close` waits for pending releases.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
-/// The longest time that closing then waits for the connections.
+/// The maximum time that `close` waits for the backend to disconnect.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The state of a client in one process, which its locks and leases share.
 pub(crate) struct ClientInner {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) settings: Settings,
-    /// The metadata of locks that have none of their own.
+    /// The default metadata, for locks without a `metadata` option.
     pub(crate) metadata: Arc<str>,
     pub(crate) registry: Arc<Registry>,
-    /// The counters for the statistics.
+    /// The statistics counters, by lock group.
     pub(crate) groups: GroupCounters,
     pub(super) inspections: SingleFlight<Name, LockInfo>,
     /// The deadlock searches in progress.
@@ -50,12 +50,12 @@ pub(crate) struct ClientInner {
     /// The releases, withdrawals and waits in progress.
     tasks: TaskTracker,
     closed: AtomicBool,
-    /// Cancelled when closing is done.
+    /// Signals that `close` has finished.
     shutdown_done: CancellationToken,
     /// The process that created this state.
     ///
-    /// A forked child has none of the parent's threads. So it must not touch anything that those
-    /// threads may have locked (G9).
+    /// A forked child has none of the parent's threads, so a mutex that one of them held stays
+    /// locked forever. The child must therefore not use this state (guarantee G9).
     pub(crate) pid: u32,
 }
 
@@ -81,7 +81,7 @@ impl ClientInner {
         Self::new(engine, settings, registry, backend)
     }
 
-    /// Creates the state in a forked child of the process that connected.
+    /// Creates the client's state in a forked child. The backend connects on first use.
     pub(super) fn after_fork(
         engine: &'static Engine,
         url: &BackendUrl,
@@ -123,8 +123,8 @@ impl ClientInner {
         }))
     }
 
-    /// Returns the engine. Fails in a forked child, which could wait forever for the engine's
-    /// threads.
+    /// Returns the engine. Fails in a forked child, where the engine's thread doesn't exist and a
+    /// call would hang.
     pub(crate) fn engine(&self) -> Result<&'static Engine> {
         self.check_fork()?;
         Ok(self.engine)
@@ -147,15 +147,15 @@ impl ClientInner {
         if self.is_closed() { Err(Error::closed()) } else { Ok(()) }
     }
 
-    /// Runs the work of a public call in the caller's task; see [`Engine::call`].
+    /// Awaits `work` in the caller's task, with the engine's timers and I/O; see [`Engine::call`].
     pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
         self.engine.call(work).await
     }
 
-    /// Returns the state of a name, for the error of a waiter that gives up. Returns `None` if the
-    /// reply takes longer than a withdrawal may.
+    /// Fetches a lock's state for a timeout message. Returns `None` if the request fails or exceeds
+    /// [`WITHDRAWAL_TIMEOUT`](release::WITHDRAWAL_TIMEOUT).
     ///
-    /// Waiters that give up at the same moment share one request.
+    /// Concurrent calls for the same name share one request.
     pub(crate) async fn inspect_briefly(&self, name: &Name) -> Option<Arc<LockInfo>> {
         let reply = self.inspections.join_or_send(name.clone(), || self.backend.inspect(name));
         with_timeout(release::WITHDRAWAL_TIMEOUT, reply).await.flatten()
@@ -182,7 +182,7 @@ impl ClientInner {
     ) {
         let work = async {
             match work.await {
-                // A closed client can't clean up any more, so that needs no warning.
+                // Don't warn about `Closed`, which is expected while the client shuts down.
                 Err(error) if error.kind() != ErrorKind::Closed => {
                     tracing::warn!(
                         %error,
@@ -195,7 +195,7 @@ impl ClientInner {
         drop(self.engine.spawn_release(self.tasks.track_future(work)));
     }
 
-    /// Returns a guard. Closing the client waits until you drop that guard.
+    /// Returns a guard that makes `close` wait until the guard is dropped.
     pub(crate) fn track(&self) -> TaskTrackerToken {
         self.tasks.token()
     }
@@ -217,7 +217,8 @@ impl ClientInner {
     pub(crate) async fn close(self: &Arc<Self>) {
         if !self.closed.swap(true, Ordering::AcqRel) {
             let client = self.clone();
-            // The guard is dropped with the task, even if the task panics.
+            // The guard signals `shutdown_done` when it is dropped, so `close` returns even if the
+            // task panics.
             let done = self.shutdown_done.clone().drop_guard();
             self.engine.spawn(async move {
                 client.shut_down().await;
@@ -253,11 +254,10 @@ impl Drop for ClientInner {
     }
 }
 
-/// A counted reference to the shared state of a client.
+/// A reference to a [`ClientInner`] that is leaked instead of dropped in a forked child.
 ///
-/// A forked child never drops it. Dropping the last reference would close connections that the
-/// parent still uses. It could also wait forever for a lock that a thread of the parent held at the
-/// fork.
+/// Dropping the last reference there would close connections that the parent still uses. It could
+/// also hang on a mutex that was locked during the fork.
 #[derive(Clone)]
 pub(crate) struct ClientRef(Arc<ClientInner>);
 

@@ -1,7 +1,7 @@
 //! Counts the waits and leases of one client, for its statistics.
 //!
-//! A wait updates three counters, and a lease two. Everything else is calculated when you read the
-//! statistics.
+//! To keep locking cheap, a wait updates only three counters and a lease two. The other values are
+//! derived when the statistics are read.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,8 @@ use crate::diagnostics::stats::{BUCKET_BOUNDS_MS, Bucket, Histogram, Stats};
 use crate::error::{Error, ErrorKind};
 use crate::runtime::clock::Instant;
 
-/// The most groups that get their own counters. All further groups count as [`OVERFLOW_GROUP`].
+/// The maximum number of groups with their own counters. Any further groups share
+/// [`OVERFLOW_GROUP`].
 const MAX_GROUPS: usize = 1_000;
 const OVERFLOW_GROUP: &str = "(others)";
 
@@ -37,7 +38,7 @@ impl From<&Error> for WaitOutcome {
     }
 }
 
-/// The reason for the loss of a lease.
+/// The reason why a lease was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LossReason {
     Expired,
@@ -57,13 +58,13 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Counts a wait. It ends when the returned value is dropped.
+    /// Records the start of a wait. Dropping the returned timer records its end.
     pub(crate) fn start_wait(&self, now: Instant) -> WaitTimer<'_> {
         add(&self.started_waits, 1);
         WaitTimer { counters: self, since: now, ended: None }
     }
 
-    /// Counts a lease that has ended after this hold time.
+    /// Records how long a lease was held.
     pub(crate) fn record_hold(&self, duration: Duration) {
         self.hold_times.add(duration);
     }
@@ -78,8 +79,8 @@ impl Counters {
 
     fn read(&self, group: &str) -> Stats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        // Read the counts of ended leases and waits before the counts of started ones, so that no
-        // difference is negative.
+        // `waiting` and `held` are computed as started minus ended. Read the ended counts first, so
+        // that a concurrent update can't make them negative.
         let use_time = self.hold_times.read();
         let wait_time: BTreeMap<_, _> =
             OUTCOME_LABELS.into_iter().zip(self.waits.iter().map(AtomicHistogram::read)).collect();
@@ -97,8 +98,7 @@ impl Counters {
     }
 }
 
-/// Records the duration of a wait when it is dropped. Without `finish`, the wait counts as
-/// cancelled.
+/// Records a wait's duration on drop. The outcome is `Cancelled` unless `finish` was called.
 pub(crate) struct WaitTimer<'a> {
     counters: &'a Counters,
     since: Instant,
@@ -151,12 +151,12 @@ fn add(counter: &AtomicU64, amount: u64) {
     counter.fetch_add(amount, Ordering::Relaxed);
 }
 
-/// The counters of all groups of a client.
+/// A client's counters, by group name.
 #[derive(Debug, Default)]
 pub(crate) struct GroupCounters(Mutex<BTreeMap<String, Arc<Counters>>>);
 
 impl GroupCounters {
-    /// Returns the counters of this group, or else of the group that the name belongs to.
+    /// Returns the counters for `group`, which defaults to `name` up to its last `/`.
     pub(crate) fn counters_for(&self, group: Option<&str>, name: &str) -> Arc<Counters> {
         let group = group.unwrap_or_else(|| name.rsplit_once('/').map_or("", |(group, _)| group));
         let mut groups = self.groups();

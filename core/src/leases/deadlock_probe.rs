@@ -10,20 +10,21 @@ use crate::error::Result;
 use crate::protocol::messages::LockRequest;
 use crate::runtime::clock::{Instant, with_timeout};
 
-/// The delay before the first search. The delay doubles after each search.
+/// The delay before a waiter's first deadlock search. It doubles after each search.
 const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
-/// An acquire with a shorter timeout makes no search, because it may be one of many in a loop.
+/// Acquires with a shorter timeout skip the deadlock search. They are often retried in a loop, and
+/// each search lists all locks.
 const MIN_TIMEOUT_FOR_SEARCH: Duration = Duration::from_secs(1);
 const MAX_SEARCH_DELAY: Duration = Duration::from_secs(60);
-/// The longest wait for the trace of the holder.
+/// The timeout for fetching the holder's trace.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The searches that a waiter makes while it waits.
+/// Collects diagnostics for a blocked waiter: its deadlock, if any, and the holder's trace.
 ///
 /// A waiter searches for deadlocks only if its task holds another lock. Otherwise it can't be part
 /// of a deadlock.
 ///
-/// It asks for the holder's trace only if it has a trace itself.
+/// The holder's trace is fetched only if the waiter has a trace itself.
 pub(crate) struct DeadlockProbe {
     /// The instant at which the next search is due.
     pub(crate) next_search: Instant,
@@ -36,7 +37,8 @@ impl DeadlockProbe {
     pub(crate) fn new(timeout: Option<Duration>, now: Instant) -> Self {
         let delay = match timeout {
             Some(timeout) if timeout < MIN_TIMEOUT_FOR_SEARCH => Duration::MAX,
-            // Search early enough for the timeout's message to name the deadlock.
+            // Search by half the timeout at the latest, so that the timeout error can name the
+            // deadlock.
             Some(timeout) => FIRST_SEARCH_DELAY.min(timeout / 2),
             None => FIRST_SEARCH_DELAY,
         };
@@ -48,13 +50,13 @@ impl DeadlockProbe {
         self.deadlock.as_ref()?.get()
     }
 
-    /// Returns the trace of the holder at the start of the wait. The value may arrive a moment
-    /// later.
+    /// Returns the cell for the holder's trace. It stays empty until the background request
+    /// completes.
     pub(crate) fn holder_trace(&self) -> Option<Arc<OnceLock<String>>> {
         self.holder_trace.clone()
     }
 
-    /// Fetches the trace of the holder in the background, but only once.
+    /// Starts fetching the holder's trace in the background. Later calls do nothing.
     pub(crate) fn fetch_holder_trace(&mut self, client: &Arc<ClientInner>, waiter: &LockRequest) {
         if self.holder_trace.is_some() || waiter.metadata.trace.is_none() {
             return;
@@ -72,7 +74,8 @@ impl DeadlockProbe {
         }));
     }
 
-    /// Searches in the background. Logs a deadlock of this waiter.
+    /// Starts a deadlock search in the background, and logs a warning if this waiter is part of a
+    /// deadlock.
     pub(crate) fn search(
         &mut self,
         client: &Arc<ClientInner>,

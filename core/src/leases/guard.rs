@@ -15,7 +15,8 @@ use crate::options::LockOptions;
 use crate::protocol::messages::{ReleaseReply, RenewReply};
 use crate::runtime::clock::{Instant, with_timeout};
 
-/// The implementation of the public `Lease`, whose methods of the same names are documented.
+/// The implementation behind [`Lease`](crate::Lease). See that type for the documentation of each
+/// method.
 pub(crate) struct LeaseGuard {
     pub(crate) leases: LeaseSet,
     pub(crate) client: ClientRef,
@@ -42,7 +43,8 @@ impl LeaseGuard {
         self.leases.append(&mut other.leases);
     }
 
-    /// Applies the lock's options once all names are acquired. Their times count from now.
+    /// Applies the lock's real options after all names are acquired. `max_hold`, `min_hold` and a
+    /// fixed ttl start now.
     pub(super) fn apply_options(&mut self, options: &LockOptions) {
         let now = Instant::now();
         self.leases.replace(|held| {
@@ -73,8 +75,8 @@ impl LeaseGuard {
         let ttl = ttl.map_err(|e| e.of_lock(&self.leases.first().waiter.name))?;
         self.client.check_usable()?;
         self.check()?;
-        // Unlike the watchdog, this call doesn't retry. Its timeout is about a third of the ttl at
-        // most, which leaves the caller time to retry.
+        // Unlike the watchdog, this call doesn't retry. Cap its timeout at about a third of the
+        // ttl, so that the caller can retry before the lease expires.
         let first = self.leases.first();
         let timeout = self.client.settings.request_timeout.min(first.waiter.ttl / 3);
         let timeout = timeout.max(first.request_timeout);
@@ -128,7 +130,7 @@ impl LeaseGuard {
         self.leases.iter().for_each(|held| release_in_background(&self.client, held));
     }
 
-    /// Releases the leases of an acquire that failed at a later name.
+    /// Releases the leases acquired so far, after a multi-name acquire has failed.
     pub(super) async fn release_unused(&self) {
         let _ = self.release_within(WITHDRAWAL_TIMEOUT).await;
     }

@@ -1,5 +1,4 @@
-//! The state of a held lease, which its holder, the watchdog and the backend's notifications
-//! update.
+//! The state of a held lease, shared by its holder, the watchdog and the backend's notifications.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -17,7 +16,7 @@ use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 use crate::token::Token;
 
-/// The way in which a lease ended.
+/// The reason why a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseEnd {
     /// The lease was lost.
@@ -36,7 +35,7 @@ pub(crate) enum LeaseState {
     Released,
 }
 
-/// The lease of one name.
+/// A lease on one name.
 pub(crate) struct HeldLease {
     pub(crate) waiter: Arc<LockRequest>,
     pub(crate) token: Token,
@@ -44,26 +43,26 @@ pub(crate) struct HeldLease {
     pub(crate) request_timeout: Duration,
     /// True if the watchdog renews the lease.
     pub(crate) renews: bool,
-    /// True if an unanswered request could still enqueue this owner id. The release then leaves a
-    /// tombstone.
+    /// True if an unanswered acquire request with this owner id could still reach the server. The
+    /// release then leaves a tombstone, so that the server rejects that request.
     pub(crate) needs_tombstone: bool,
-    /// The deadline in nanoseconds of [`Instant`]. It never moves back.
+    /// The deadline, as [`Instant`] nanoseconds. It only increases.
     deadline: AtomicU64,
-    /// The end of `max_hold`. No deadline goes beyond it.
+    /// The instant at which `max_hold` expires. The deadline never exceeds it.
     max_hold_end: Instant,
-    /// The end of `min_hold`, in nanoseconds of [`Instant`]. If the lease is released earlier, the
-    /// name is in cooldown until then.
+    /// The instant at which `min_hold` expires, in nanoseconds. An earlier release starts a
+    /// cooldown that lasts until then.
     min_hold_end: AtomicU64,
-    /// The end of a lease without automatic renewal, in nanoseconds of [`Instant`].
+    /// The instant at which a lease without automatic renewal expires, in nanoseconds.
     ///
-    /// The session of the lease may last longer, but no deadline goes beyond this end. Only
-    /// renewing the lease moves it.
+    /// It caps the deadline even if the backend's session lasts longer. Only a renewal moves it.
     fixed_end: AtomicU64,
     state: AtomicU8,
     since: Instant,
     counters: Arc<Counters>,
     changed: Notify,
-    /// Allows one release at a time. A second one would find no lease and report it as lost.
+    /// Serializes releases. Otherwise a concurrent second release would find no lease on the server
+    /// and report it as lost.
     pub(super) release_mutex: Mutex<()>,
 }
 
@@ -117,12 +116,13 @@ impl HeldLease {
         now.until(Instant::from_nanos(self.min_hold_end.load(Ordering::Acquire)))
     }
 
-    /// Makes a release free the name at once.
+    /// Disables `min_hold`, so that a release starts no cooldown.
     pub(crate) fn skip_min_hold(&self) {
         self.min_hold_end.store(0, Ordering::Release);
     }
 
-    /// Returns the same lease with other options. Their times count from now.
+    /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and a fixed ttl start
+    /// at `now`.
     pub(crate) fn with_options(&self, options: &LockOptions, now: Instant) -> Self {
         let deadline = self.deadline();
         let grant = Grant { token: self.token, sent: now, deadline, handed_over: true };
@@ -139,7 +139,7 @@ impl HeldLease {
         )
     }
 
-    /// Returns true if a renewal can still move the deadline.
+    /// Returns true if the deadline hasn't reached the `max_hold` limit yet.
     pub(crate) fn can_extend(&self) -> bool {
         self.deadline() < self.max_hold_end
     }
@@ -149,30 +149,31 @@ impl HeldLease {
     pub(crate) fn renewal(&self, ttl: Duration, now: Instant) -> Renewal {
         let mut renewal = Renewal::new(self.waiter.clone(), self.token);
         let ttl_until = |end| now.until(end) + 2 * margin(now.until(end));
-        // No later request can shorten the lease, so don't ask for time beyond `max_hold`.
+        // Don't ask for time beyond `max_hold`. The server never shortens a lease, so the excess
+        // would block other waiters.
         let ttl = ttl.min(ttl_until(self.max_hold_end).max(self.waiter.ttl));
-        // The request must reach the current deadline, because a new primary may have missed a
-        // longer renewal.
+        // Ask for at least the time until the current deadline. After a failover, the new primary
+        // may have missed the earlier renewal that set it.
         let is_deadline_later = deadline(now, ttl) < self.deadline();
         renewal.ttl = if is_deadline_later { ttl_until(self.deadline()) } else { ttl };
         renewal
     }
 
-    /// Moves the deadline after a successful renewal that was sent at `sent`. A lease that has
-    /// ended stays ended.
+    /// Extends the deadline after a successful renewal that was sent at `sent`. Does nothing if the
+    /// lease has ended.
     pub(crate) fn extend(&self, ttl: Duration, sent: Instant, validity: Validity, now: Instant) {
         let wanted = deadline(sent, ttl);
         self.fixed_end.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
-        // The request may have asked for more. If that extra time counted, each renewal would add a
-        // margin to the deadline.
+        // Cap the deadline at `ttl`, although the request may have asked the server for more.
+        // Otherwise each renewal would push the deadline out by another margin.
         self.extend_to(validity.deadline(sent, ttl).min(wanted), now);
     }
 
-    /// Moves the deadline to `until`, or as close to it as the options allow.
+    /// Extends the deadline to `until`, capped by `max_hold` and by a fixed ttl.
     pub(crate) fn extend_to(&self, until: Instant, now: Instant) {
         let fixed_end = Instant::from_nanos(self.fixed_end.load(Ordering::Acquire));
         let deadline = until.min(self.max_hold_end).min(fixed_end);
-        // A lease past its deadline is lost permanently, even if the backend still knows it.
+        // A lease that has passed its deadline stays lost, even if the backend still stores it.
         if self.state_at(now) == LeaseState::Held {
             self.deadline.fetch_max(deadline.as_nanos(), Ordering::AcqRel);
         }
@@ -211,7 +212,8 @@ impl HeldLease {
     pub(crate) async fn ended(&self) -> LeaseEnd {
         match Engine::current() {
             Ok(engine) => engine.call(self.wait_for_end()).await,
-            // Only a forked child can lack an engine here, and it never holds the lease.
+            // Only a forked child can fail to get an engine here, and a child never holds its
+            // parent's lease.
             Err(_) => LeaseEnd::Lost,
         }
     }
@@ -233,8 +235,8 @@ impl HeldLease {
 
     /// Marks the lease as lost, unless it was released.
     ///
-    /// Only the watchdog logs the loss. A caller of this function may hold a mutex that the user's
-    /// log handler needs.
+    /// The watchdog logs the loss later. Logging here could deadlock, because the caller may hold a
+    /// mutex that the user's log handler needs.
     pub(crate) fn lose(&self, reason: LossReason) {
         if self.transition(LeaseState::Held, LeaseState::Lost) {
             self.counters.record_loss(reason);
@@ -257,7 +259,7 @@ impl HeldLease {
         state
     }
 
-    /// Ends a release with the backend's reply.
+    /// Marks a releasing lease as released or lost, according to the backend's reply.
     pub(super) fn finish_release(&self, reply: ReleaseReply) {
         let end =
             if reply == ReleaseReply::Released { LeaseState::Released } else { LeaseState::Lost };

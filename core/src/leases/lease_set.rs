@@ -26,12 +26,12 @@ impl LeaseSet {
         self.0.iter()
     }
 
-    /// Replaces each lease.
+    /// Replaces each lease with the result of `replacement`.
     pub(crate) fn replace(&mut self, replacement: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
         self.0.iter_mut().for_each(|held| *held = replacement(held));
     }
 
-    /// Moves all leases of `other` into this value.
+    /// Moves all leases from `other` into this set.
     pub(crate) fn append(&mut self, other: &mut LeaseSet) {
         self.0.append(&mut other.0);
     }
@@ -45,7 +45,7 @@ impl LeaseSet {
         self.0.iter().all(|held| held.is_held())
     }
 
-    /// Returns the common state. One lost lease makes it [`LeaseState::Lost`].
+    /// Returns the state of the whole set, which is [`LeaseState::Lost`] if any lease is lost.
     pub(crate) fn state(&self) -> LeaseState {
         match self.lost() {
             Some(_) => LeaseState::Lost,

@@ -1,6 +1,6 @@
 //! Acquires, renews and releases leases, in the same way for all backends.
 //!
-//! The protocol makes the decisions. This module sends the requests and keeps the timers.
+//! The `protocol` module makes the decisions. This module sends the requests and runs the timers.
 
 pub(crate) mod acquire;
 pub(crate) mod client_handle;

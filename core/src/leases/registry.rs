@@ -1,4 +1,4 @@
-//! The waiters and leases of one client, and the schedule of its watchdog.
+//! Tracks a client's waiters and leases, and schedules their renewals.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
@@ -22,20 +22,19 @@ use crate::runtime::clock::Instant;
 
 /// The shortest delay between two renewals of a lease.
 const MIN_RENEWAL_DELAY: Duration = Duration::from_millis(5);
-/// The longest delay after a failed renewal.
+/// The maximum delay before a failed renewal is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The waiters and leases of one client, by owner id.
 ///
-/// An owner id that isn't here has ended. The backend may still report events for it, and the
-/// registry ignores them.
+/// The registry ignores backend events for owner ids that it no longer contains.
 ///
-/// That is safe: each ended waiter or lease sends a withdrawal or release, which also ends a
-/// late grant.
+/// Ignoring a late grant is safe. Every removed waiter or lease sends a withdrawal or release,
+/// which frees that grant too.
 #[derive(Default)]
 pub(crate) struct Registry {
     entries: Mutex<Entries>,
-    /// Wakes the watchdog when a lease is due before its alarm, or when it must stop.
+    /// Wakes the watchdog early, to stop it or because a new lease is due before its next wake-up.
     pub(super) wake_watchdog: Notify,
 }
 
@@ -47,7 +46,7 @@ impl Registry {
         inbox
     }
 
-    /// Turns a waiter into a holder.
+    /// Replaces a waiter's entry with its lease, and schedules the first renewal.
     pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, policy: RenewPolicy, handed_over: bool) {
         let added = self.entries().add_lease(held, policy, handed_over, Instant::now());
         if added.is_before_alarm {
@@ -56,12 +55,12 @@ impl Registry {
     }
 
     pub(crate) fn forget(&self, owner: OwnerId) {
-        // The entry is dropped after the registry is unlocked. It may have the last reference to a
-        // caller's task.
+        // Drop the entry only after unlocking the registry. Its waker may hold the last reference
+        // to a caller's task, whose destructor could lock the registry again.
         let _entry = self.entries().remove(owner);
     }
 
-    /// Reschedules a lease that its holder has renewed by hand.
+    /// Reschedules a lease after its holder has renewed it manually.
     pub(crate) fn reschedule_renewed(&self, held: &Arc<HeldLease>) {
         self.entries().reschedule_renewed(held);
     }
@@ -82,7 +81,7 @@ impl Registry {
         self.entries().inboxes().for_each(|inbox| inbox.waker.wake());
     }
 
-    /// Ends the watchdog.
+    /// Tells the watchdog to exit.
     pub(crate) fn stop(&self) {
         self.entries().is_stopped = true;
         self.wake_watchdog.notify_one();
@@ -120,7 +119,8 @@ impl EventSink for Registry {
     }
 
     fn revoked(&self, owner: OwnerId) {
-        // If the waiter hasn't taken its grant yet, it finds out at its first renewal.
+        // A waiter that hasn't processed its grant yet has no lease here. It detects the loss at
+        // its first renewal.
         let held = self.entries().by_owner.get(&owner).and_then(|entry| entry.lease().cloned());
         if let Some(held) = held {
             held.lose(LossReason::Revoked);
@@ -132,11 +132,11 @@ impl EventSink for Registry {
     }
 }
 
-/// The backend's notifications to one waiter. The task that reads from the backend wakes the waiter
-/// directly.
+/// Holds the backend's pending notifications for one waiter, and wakes that waiter when one
+/// arrives.
 #[derive(Default)]
 pub(crate) struct Inbox {
-    /// The highest token of a grant, or 0 if there is none.
+    /// The highest token among the pending grants, or 0 if there is none.
     token: AtomicU64,
     changed: AtomicBool,
     waker: AtomicWaker,
@@ -169,17 +169,17 @@ impl Inbox {
     }
 }
 
-/// Says how often the watchdog renews a lease.
+/// Controls whether the watchdog renews a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewPolicy {
     Always,
-    /// One renewal after a handover. It extends the claim window to a full ttl.
+    /// Renews once after a handover, to extend the short claim window to a full ttl.
     Once,
     Never,
 }
 
-/// The entries of a [`Registry`], and the watchdog's decisions. This code does no I/O and reads no
-/// clock.
+/// The contents of a [`Registry`], with the renewal scheduling logic. Its methods do no I/O and
+/// take the time as an argument.
 #[derive(Default)]
 pub(super) struct Entries {
     by_owner: HashMap<OwnerId, Entry>,
@@ -214,7 +214,7 @@ impl Entry {
 
 /// The result of adding a lease.
 pub(super) struct AddedLease {
-    /// The replaced entry, to be dropped after the registry is unlocked.
+    /// The replaced entry. It is returned so that the caller drops it after unlocking the registry.
     _waiter: Option<Entry>,
     /// True if the lease is due before the watchdog's alarm.
     is_before_alarm: bool,
@@ -301,10 +301,10 @@ impl Entries {
         }
     }
 
-    /// Sets the watchdog's alarm and returns it.
+    /// Computes and stores the watchdog's next wake-up time, and returns it.
     ///
-    /// An alarm in the future stays, even if its lease has ended. Most leases are short, and moving
-    /// the alarm for each of them would wake the watchdog each time.
+    /// A pending wake-up is never postponed, even if its lease was released. Otherwise each new
+    /// short-lived lease would have to wake the watchdog to set an earlier one.
     pub(super) fn set_alarm(&mut self, now: Instant) -> Instant {
         let first = self.schedule.first().map_or(Instant::NEVER, |(next, _)| *next);
         self.alarm = if self.alarm > now { self.alarm.min(first) } else { first };
@@ -337,8 +337,8 @@ impl Entries {
                     lease.held.renewal(lease.held.waiter.ttl, now),
                     RenewalId { owner, number: lease.renewals_sent },
                 ));
-                // The next attempt follows even without a reply. So a server that stalls still gets
-                // a renewal shortly before the deadline.
+                // Schedule a retry now, in case no reply arrives. A stalled server then still gets
+                // another renewal before the deadline.
                 let timeout = lease.held.request_timeout.min(now.until(deadline) / 3);
                 self.reschedule(owner, now.plus(timeout.max(MIN_RENEWAL_DELAY)).min(deadline));
             }
@@ -348,8 +348,8 @@ impl Entries {
 
     /// Processes the replies to renewals and returns the failures.
     ///
-    /// The caller logs the failures after it has unlocked the registry, because the user's log
-    /// handler may need the registry.
+    /// The caller must unlock the registry before logging the failures, because the user's log
+    /// handler may call back into fencelock.
     pub(super) fn apply_replies(&mut self, reply: BatchReply, now: Instant) -> Vec<RenewalFailure> {
         let BatchReply { sent, renewal_ids, results } = reply;
         let mut results = results.map(Vec::into_iter);
@@ -392,7 +392,7 @@ impl Entries {
                 held.lose(LossReason::Revoked);
                 now
             }
-            // A later renewal is in flight.
+            // Ignore the error, because a newer renewal has already been sent.
             Err(_) if lease.renewals_sent != id.number => return None,
             Err(error) => {
                 let left = now.until(held.deadline());
@@ -420,19 +420,19 @@ impl Entries {
     }
 }
 
-/// Returns the time from one renewal to the next: a third of the ttl, minus up to a tenth.
+/// Returns the interval between renewals: `ttl / 3`, minus up to 10% jitter.
 ///
-/// The jitter keeps leases that began together from being renewed together forever.
+/// The jitter spreads out the renewals of leases that were acquired at the same time.
 fn renewal_interval(held: &HeldLease) -> Duration {
     let ttl = held.waiter.ttl;
     ttl / 3 - held.waiter.owner.jitter(ttl / 30)
 }
 
-/// Returns the delay between a handover and the renewal that extends the claim window to a full
-/// ttl.
+/// Returns the delay between a handover and the first renewal, which extends the claim window to a
+/// full ttl.
 ///
-/// A lease that is released within the delay needs no renewal. With little of the window left,
-/// there is no delay, because a short stall of the server would lose the lease.
+/// The delay saves a request if the lease is released quickly. It is zero if less than two thirds
+/// of the window remain, because a short server stall could then lose the lease.
 fn delay_after_handover(ttl: Duration, left: Duration) -> Duration {
     let window = claim_window(ttl);
     if left < window * 2 / 3 { Duration::ZERO } else { window / 10 }

@@ -16,17 +16,17 @@ use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
 use crate::runtime::clock::{Instant, with_timeout};
 
-/// The delay after a failed request. Each further failure doubles it.
+/// The delay before the first retry of a release. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// The longest time that a caller waits for its withdrawal.
+/// The maximum time that a failed acquire waits for its withdrawal.
 ///
-/// The caller must return within 50 ms of its timeout. Timers count whole milliseconds, and waking
-/// the caller's thread takes time too.
+/// An acquire must return within 50 ms of its timeout. The remaining 15 ms cover timer rounding and
+/// waking the caller's thread.
 pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
 
-/// Releases a lease and waits for the reply, but at most `timeout`.
+/// Releases a lease and waits up to `timeout` for the reply.
 ///
-/// After that, the release continues in the background until the lease ends by itself.
+/// After the timeout, the release continues in the background until the lease expires.
 pub(crate) async fn release(
     client: &Arc<ClientInner>,
     held: &Arc<HeldLease>,
@@ -57,7 +57,7 @@ pub(crate) fn release_in_background(client: &Arc<ClientInner>, held: &Arc<HeldLe
 /// Changes a held lease to [`LeaseState::Releasing`] and returns its previous state.
 fn begin_release(client: &ClientInner, held: &HeldLease) -> LeaseState {
     let state = held.begin_release();
-    // The watchdog cleans up after a lost lease.
+    // Keep a lost lease in the registry, so that the watchdog logs it and cleans it up.
     if state != LeaseState::Lost {
         client.registry.forget(held.waiter.owner);
     }
@@ -78,8 +78,8 @@ fn release_with_retries(
             LeaseState::Lost => return Ok(ReleaseReply::Lost),
             LeaseState::Held | LeaseState::Releasing => {}
         }
-        // Even right before the deadline there is time for one request. Its reply tells if the
-        // release came in time.
+        // Allow at least one full request, even right before the deadline. Only the reply shows
+        // whether the lease was still held.
         let after_one_request = Instant::now().plus(client.settings.request_timeout);
         let release_loop = ReleaseLoop {
             waiter: &held.waiter,
@@ -94,19 +94,20 @@ fn release_with_retries(
     }
 }
 
-/// The withdrawal of a waiter that gives up.
+/// A request to remove a cancelled or timed-out waiter from the backend.
 pub(crate) struct Withdrawal {
     pub(crate) waiter: Arc<LockRequest>,
     /// The acquire request whose reply is pending.
     pub(crate) in_flight: Option<ReplyFuture<AcquireReply>>,
-    /// True if the withdrawal must leave a tombstone, because a request may still arrive.
+    /// True if the withdrawal must leave a tombstone, because an unanswered acquire request may
+    /// still reach the server.
     pub(crate) tombstone: bool,
     pub(crate) request_timeout: Duration,
 }
 
 impl Withdrawal {
-    /// Withdraws and waits a moment for the reply. After that, the withdrawal continues in the
-    /// background.
+    /// Withdraws the waiter and waits up to [`WITHDRAWAL_TIMEOUT`] for the reply. After that, the
+    /// withdrawal continues in the background.
     pub(crate) async fn run(self, client: &Arc<ClientInner>) {
         let work = SpawnOnDrop::new(client, self.into_future(client));
         let _ = with_timeout(WITHDRAWAL_TIMEOUT, work).await;
@@ -201,7 +202,7 @@ impl ReleaseLoop<'_> {
     }
 }
 
-/// A release that the caller polls. If it is dropped early, it continues in the background.
+/// Wraps a release future, and spawns it in the background if it is dropped before it completes.
 struct SpawnOnDrop<'a, F: Future<Output = Result<ReleaseReply>> + Send + 'static> {
     client: &'a Arc<ClientInner>,
     work: Option<Pin<Box<F>>>,
@@ -228,8 +229,8 @@ impl<F: Future<Output = Result<ReleaseReply>> + Send + 'static> Drop for SpawnOn
     fn drop(&mut self) {
         let Some(work) = self.work.take() else { return };
         if self.client.is_forked() {
-            // The work belongs to the parent process. Dropping it could wait forever for one of the
-            // parent's threads.
+            // Leak the future, which belongs to the parent process. Its destructor could hang on a
+            // mutex that was locked during the fork.
             std::mem::forget(work);
         } else {
             self.client.spawn_cleanup(work);

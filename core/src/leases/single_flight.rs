@@ -23,7 +23,7 @@ impl<K, T> Default for SingleFlight<K, T> {
 }
 
 impl<K: Eq + Hash, T: Send + Sync + 'static> SingleFlight<K, T> {
-    /// Returns the reply to the request in flight, or sends a new one.
+    /// Joins the request in flight for `key`, or calls `request` to send a new one.
     pub(crate) fn join_or_send(
         &self,
         key: K,

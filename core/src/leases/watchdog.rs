@@ -15,10 +15,10 @@ use crate::error::Error;
 use crate::protocol::messages::Renewal;
 use crate::runtime::clock::{Alarm, Instant, with_timeout};
 
-/// The most renewals in one request: enough to amortize the round trip, and few enough for the
-/// server to reply in time.
+/// The maximum number of renewals per request. Larger batches save round trips, but take the server
+/// longer to process.
 const MAX_BATCH_SIZE: usize = 2_000;
-/// The delay after a failure of the alarm, which keeps the watchdog from spinning.
+/// The delay after a timer error, which keeps the watchdog from spinning.
 const TIMER_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 type PendingRequest = Pin<Box<dyn Future<Output = Option<BatchReply>> + Send>>;
@@ -61,10 +61,10 @@ pub(super) async fn run(
     }
 }
 
-/// Ends the watchdog of a client that closes.
+/// Logs the lost leases that haven't been reported yet, and stops the watchdog.
 ///
-/// It logs the latest losses first, because the process may be about to exit. Call it on the
-/// engine's thread, where the watchdog runs.
+/// The process may exit right after `close`, before the watchdog could log them. Call this function
+/// on the engine's thread, where the watchdog runs.
 pub(super) fn finish(registry: &Registry) {
     let due = registry.entries().take_due(Instant::now());
     due.lost.iter().for_each(|held| log_loss(held));
@@ -86,8 +86,8 @@ fn log_failure(failure: &RenewalFailure) {
 
 /// Splits renewals into batches, each for one shard.
 ///
-/// The backend replies to a batch as a whole. With separate batches, a silent shard doesn't delay
-/// the leases of the others.
+/// The backend replies to a batch as a whole. With separate batches, an unresponsive shard doesn't
+/// delay renewals on the other shards.
 fn batches_by_shard(
     backend: &dyn Backend,
     due: Vec<(Renewal, RenewalId)>,
@@ -120,7 +120,7 @@ fn renew(
     })
 }
 
-/// Releases a lost lease once, so that waiters needn't wait for its ttl.
+/// Makes one attempt to release a lost lease, so that waiters don't have to wait for it to expire.
 fn clean_up(backend: &dyn Backend, held: &HeldLease, timeout: Duration) -> PendingRequest {
     let request = backend.release(&held.waiter, Some(held.token), held.needs_tombstone);
     Box::pin(async move {

@@ -17,7 +17,7 @@ impl Instant {
         self.0
     }
 
-    /// Adds a duration. A result beyond the range is [`NEVER`](Instant::NEVER).
+    /// Adds a duration, saturating at [`NEVER`](Instant::NEVER).
     pub(crate) fn plus(self, duration: Duration) -> Self {
         Instant(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
@@ -28,6 +28,6 @@ impl Instant {
     }
 }
 
-/// A timer that fires this late shows that the process was stalled. The process then gets the same
-/// time again to read the replies that arrived meanwhile.
+/// A timer that fires at least this late indicates that the process was stalled. The timeout is
+/// then extended by the same amount, to read the replies that arrived during the stall.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(50);

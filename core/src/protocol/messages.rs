@@ -16,14 +16,14 @@ pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
     (limit != NO_LIMIT).then_some(limit)
 }
 
-/// The lock that one waiter asks for. The waiter's lease keeps the same owner id.
+/// One waiter's request for a lock. Once granted, the lease keeps the same owner id.
 #[derive(Debug)]
 pub(crate) struct LockRequest {
     pub(crate) owner: OwnerId,
     pub(crate) name: Name,
     pub(crate) ttl: Duration,
-    /// The number of leases of the name that this waiter allows at the same time. 1 is an
-    /// exclusive lock, [`NO_LIMIT`] a shared one.
+    /// The maximum number of concurrent holders that this waiter allows: 1 for an exclusive lock,
+    /// [`NO_LIMIT`] for a shared one.
     pub(crate) limit: u32,
     pub(crate) metadata: OwnerMetadata,
 }
@@ -48,13 +48,13 @@ pub(crate) enum AcquireReply {
     Queued(Queued),
     /// The lock isn't free (only for [`AcquireMode::Try`]).
     Busy,
-    /// The owner id has ended permanently. The waiter starts again with a new one.
+    /// The backend no longer accepts this owner id, so the waiter must restart with a new one.
     Gone,
     /// The queue is full for now.
     Full,
 }
 
-/// The reply to a waiter that has to wait.
+/// The details of an [`AcquireReply::Queued`] reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
     /// The time until the lease that blocks this waiter may expire. `None` if that lease never ends
@@ -73,7 +73,7 @@ pub(crate) struct Queued {
 pub(crate) enum ReleaseReply {
     /// The lease was released, by this request or an earlier one.
     Released,
-    /// The lease had ended before.
+    /// The lease had already expired or been revoked.
     Lost,
     /// The backend can no longer tell if the lease was released or lost.
     Unknown,
@@ -84,12 +84,12 @@ pub(crate) enum ReleaseReply {
 pub(crate) struct Renewal {
     pub(crate) waiter: Arc<LockRequest>,
     pub(crate) token: Token,
-    /// The new ttl, counted from now. It never makes a lease shorter.
+    /// The new ttl, counted from now. The backend keeps the current expiry if that is later.
     pub(crate) ttl: Duration,
 }
 
 impl Renewal {
-    /// Renews the lease for its own ttl.
+    /// Creates a renewal with the lease's original ttl.
     pub(crate) fn new(waiter: Arc<LockRequest>, token: Token) -> Self {
         Renewal { ttl: waiter.ttl, waiter, token }
     }

@@ -1,4 +1,4 @@
-//! The rules of locking, as functions of their arguments: no I/O, no clock and no tokio.
+//! The locking rules as pure logic, without I/O, clocks or tokio.
 
 pub(crate) mod instant;
 pub(crate) mod messages;

@@ -14,8 +14,8 @@ impl OwnerId {
         OwnerId(random_bits)
     }
 
-    /// Returns an id that begins with a ticket: a time in microseconds, by which waiters are
-    /// ordered.
+    /// Returns an id whose high bits are `ticket`, a timestamp in microseconds. Such ids sort in
+    /// order of arrival.
     pub(crate) fn from_ticket(ticket: u64, random_bits: u128) -> Self {
         OwnerId(
             u128::from(ticket) << Self::TICKET_SHIFT | random_bits >> (128 - Self::TICKET_SHIFT),
@@ -27,10 +27,11 @@ impl OwnerId {
         (self.0 >> Self::TICKET_SHIFT) as u64
     }
 
-    /// The number of bits after the 13 hexadecimal digits of the ticket.
+    /// The ticket's bit position. It fills the first 13 of the id's 32 hexadecimal digits.
     const TICKET_SHIFT: u32 = 19 * 4;
 
-    /// Returns a fraction of `max` that differs between owner ids.
+    /// Returns a pseudo-random duration between zero and `max`, which is constant for each owner
+    /// id.
     ///
     /// It reuses the random bits of the id, which saves a system call.
     pub(crate) fn jitter(self, max: Duration) -> Duration {
@@ -104,8 +105,8 @@ impl fmt::Display for TaskId {
 
 /// The description of a waiter that `inspect` shows.
 ///
-/// Backends store it as one text: `text`, a line break, the task id and the trace. The `text` of a
-/// user never contains a line break.
+/// Backends store it as one string: `text`, a newline, the task id and the trace. This is
+/// unambiguous, because `text` can't contain a newline.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnerMetadata {
     pub(crate) text: Arc<str>,

@@ -2,8 +2,8 @@
 //!
 //! They work even if the lock expires too early.
 //!
-//! Create the table once. Then begin each transaction under a lock with the statement, and read
-//! nothing before it:
+//! Create the table once. Then run the fence statement first in each transaction under a lock,
+//! before any read:
 //!
 //! ```
 //! use fencelock::fence::Dialect;
@@ -15,8 +15,9 @@
 //!
 //! The statement keeps the lock's row locked until the commit, so a newer holder waits.
 //!
-//! It fails if a newer holder came first. The message then contains [`CONSTRAINT_NAME`]. Roll back,
-//! release the lock and start again: your transaction has done nothing yet.
+//! The statement fails if a newer holder has already run it. The error message then contains
+//! [`CONSTRAINT_NAME`]. Roll back, release the lock and start again: your transaction has done
+//! nothing yet.
 //!
 //! The bindings do all of that with one call.
 //!
@@ -31,7 +32,7 @@ use crate::name::Name;
 
 /// The name of the constraint that rejects a stale holder.
 ///
-/// All drivers include this name in their message, while their error codes differ.
+/// Match on this name in the error message, because error codes differ between database drivers.
 pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
 
 /// The SQL dialect of a database.
@@ -75,10 +76,12 @@ impl Dialect {
   CONSTRAINT fencelock_lock_lost CHECK (token > 0)
 )"
             }
-            // A text column would treat names as equal that differ only in case or accents.
+            // The name is `varbinary`, because a text column would ignore differences in case and
+            // accents.
             //
-            // MySQL 5.7 ignores a CHECK. The word ENFORCED makes it reject the table instead, and
-            // MariaDB doesn't know that word.
+            // MySQL 5.7 silently ignores CHECK constraints, so ENFORCED is added to make it reject
+            // the table. The versioned comment hides that keyword from MariaDB, which doesn't
+            // support it.
             Dialect::Mysql => {
                 "CREATE TABLE fencelock_fence (
   name varbinary(1024) PRIMARY KEY,
@@ -93,8 +96,8 @@ impl Dialect {
     ///
     /// Its parameters are `:name` and `:token`. On MySQL and MariaDB, pass the name as bytes.
     ///
-    /// The statement waits for an earlier holder's transaction, but at most for `limit`. Without a
-    /// limit, the connection's own settings decide. On MySQL and SQLite they always do.
+    /// The statement waits up to `limit` for an earlier holder's transaction. Without a limit, the
+    /// connection's lock timeout applies. MySQL and SQLite ignore `limit`.
     pub fn fence_sql(self, limit: Option<Duration>) -> String {
         let table = "INSERT INTO fencelock_fence";
         let on_conflict = "ON CONFLICT (name) DO UPDATE SET token = \
@@ -105,7 +108,7 @@ impl Dialect {
                  (SELECT set_config('fencelock.was', current_setting('lock_timeout'), true), \
                  set_config('lock_timeout', '{}', true)) AS wait {on_conflict} \
                  RETURNING set_config('lock_timeout', current_setting('fencelock.was'), true)",
-                // 0 would mean no limit.
+                // Use at least 1 ms, because PostgreSQL treats 0 as no timeout.
                 limit.as_millis().clamp(1, i32::MAX as u128)
             ),
             (Dialect::Postgresql | Dialect::Sqlite, _) => {
@@ -113,7 +116,7 @@ impl Dialect {
             }
             (Dialect::Mysql, limit) => {
                 let seconds = limit.map(|limit| limit.as_secs_f64().ceil());
-                // Only MariaDB runs this part. MySQL treats it as a comment.
+                // Only MariaDB executes `/*M! … */`. MySQL treats it as a comment.
                 let wait = seconds.map_or_else(String::new, |seconds| {
                     format!("/*M! SET STATEMENT innodb_lock_wait_timeout={seconds} FOR */ ")
                 });
@@ -128,8 +131,8 @@ impl Dialect {
 
 /// Checks that a lock can protect a transaction.
 ///
-/// The database accepts only the newest holder of a name. Holders that exist at the same time would
-/// reject each other.
+/// The lock must be exclusive and have one name. The database accepts only the highest token, so it
+/// would reject all concurrent holders but the newest.
 pub(crate) fn check_transaction(names: &[Name], limit: u32) -> Result<()> {
     match names {
         [_] if limit == 1 => Ok(()),

@@ -1,6 +1,7 @@
-//! The operations of a lock, on a plain data structure.
+//! The lock operations, implemented on a plain data structure.
 //!
-//! The backends without a server use them, and tests compare the Redis scripts with them.
+//! The `memory:` and `file:` backends use them. Tests also use them as the reference for the Redis
+//! scripts.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(crate) struct LockRecord {
 pub(crate) struct Owner {
     pub(crate) id: OwnerId,
     pub(crate) client: ClientId,
-    /// Zero once the lease was released and its name is in cooldown.
+    /// The lease's ttl. Zero marks a released lease that is in cooldown.
     pub(crate) ttl: Duration,
     pub(crate) limit: u32,
     pub(crate) metadata: OwnerMetadata,
@@ -83,7 +84,8 @@ impl Holder {
         self.owner.ttl.is_zero()
     }
 
-    /// Returns true if the lease still occupies the name. A cooldown outlasts its client.
+    /// Returns true if the lease still occupies the name. A cooldown continues even if its client
+    /// has died.
     fn is_active(&self, env: &mut impl TableEnv) -> bool {
         env.now() < self.until && (self.is_in_cooldown() || env.is_alive(self.owner.client))
     }
@@ -142,7 +144,8 @@ impl LockRecord {
     /// Releases a lease or withdraws a waiter. A released lease keeps the name taken for
     /// `cooldown`.
     ///
-    /// No reply gets lost here, so no caller repeats a release to learn its result.
+    /// Unlike on a server, a repeated release returns `Lost`. Callers never need to repeat one,
+    /// because local replies can't get lost.
     pub(crate) fn release(
         &mut self,
         owner: OwnerId,
@@ -233,7 +236,7 @@ impl LockRecord {
         self.holders.retain(|holder| holder.is_active(env));
     }
 
-    /// Returns the smallest limit among all current leases and a new one with this limit.
+    /// Returns the smallest of `limit` and the current holders' limits.
     fn lowest_limit(&self, limit: u32) -> usize {
         self.holders.iter().map(|h| h.owner.limit).fold(limit, u32::min) as usize
     }
@@ -242,8 +245,8 @@ impl LockRecord {
         self.holders.len() < self.lowest_limit(limit)
     }
 
-    /// Returns the instant at which enough leases expire for a waiter with this limit, unless they
-    /// are renewed.
+    /// Returns the earliest instant at which a waiter with this limit can be admitted, if no lease
+    /// is renewed or released.
     fn earliest_room(&self, limit: u32) -> Option<Instant> {
         let mut ends: Vec<_> = self.holders.iter().map(|holder| holder.until).collect();
         ends.sort_unstable();
@@ -252,10 +255,10 @@ impl LockRecord {
 
     /// Grants the lock to the first waiters while the limits allow it, and removes dead waiters.
     ///
-    /// `requester` is certainly alive, because it sent this request. If it gets the lock, the
-    /// function returns its token.
+    /// `requester` is the waiter that sent the current request, so it is known to be alive. If it
+    /// gets the lock, it gets a full ttl and its token is returned.
     ///
-    /// The others get only the claim window. So a dead waiter doesn't block the lock for its
+    /// Other waiters get only the claim window, so that a dead one doesn't block the lock for a
     /// whole ttl.
     fn grant_to_waiters(
         &mut self,

@@ -6,21 +6,22 @@ use std::time::Duration;
 
 use crate::protocol::instant::Instant;
 
-/// Returns the time to subtract from a period, because clocks run at different rates.
+/// Returns the safety margin for clock drift between client and server: 1% of `period` plus 2 ms.
 pub(crate) fn margin(period: Duration) -> Duration {
     period / 100 + Duration::from_millis(2)
 }
 
-/// Returns the instant until which a grant of `period` certainly lasts.
+/// Returns the local deadline for a grant of `period`, with the drift margin subtracted.
 ///
-/// `sent` must be taken before the request is sent.
+/// Read `sent` from the clock before sending the request, so that the deadline precedes the
+/// server's expiry.
 pub(crate) fn deadline(sent: Instant, period: Duration) -> Instant {
     sent.plus(period.saturating_sub(margin(period)))
 }
 
-/// Returns the claim window: the time that a handover grants at first.
+/// Returns the claim window: the initial lifetime of a lease that is handed over to a waiter.
 ///
-/// It is short, so that a dead waiter doesn't block the lock for long.
+/// It is at most 5 s, so that a dead waiter doesn't block the lock for a whole ttl.
 pub(crate) fn claim_window(ttl: Duration) -> Duration {
     ttl.min(Duration::from_secs(5))
 }
@@ -37,7 +38,7 @@ pub(crate) enum Validity {
 }
 
 impl Validity {
-    /// Returns the instant until which a lease of this ttl certainly lasts.
+    /// Returns the local deadline for a lease whose request was sent at `sent`.
     pub(crate) fn deadline(self, sent: Instant, ttl: Duration) -> Instant {
         match self {
             Validity::FullTtl => deadline(sent, ttl),
@@ -46,7 +47,8 @@ impl Validity {
     }
 }
 
-/// The poll interval and the waiter ttl. Both depend on the cost of a poll in the backend.
+/// Limits how often waiters poll the backend, and how long their queue entries survive without a
+/// poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PollSchedule {
     max_poll_interval: Duration,
@@ -62,7 +64,8 @@ impl PollSchedule {
     /// The schedule for backends where each poll is a write that a majority of servers must
     /// confirm.
     ///
-    /// The waiter ttl is long enough to survive an election between two polls.
+    /// The waiter ttl exceeds the poll interval by 15 s, so that queue entries survive a leader
+    /// election.
     pub(crate) const SLOW: PollSchedule = PollSchedule {
         max_poll_interval: Duration::from_secs(10),
         max_waiter_ttl: Duration::from_secs(25),
@@ -73,13 +76,14 @@ impl PollSchedule {
         (ttl / 3).min(self.max_poll_interval)
     }
 
-    /// Returns how long a heartbeat is valid. It outlasts two polls, so one poll may get lost.
+    /// Returns how long a queue entry survives without a poll. That is more than two poll
+    /// intervals, so one lost poll is harmless.
     pub(crate) fn waiter_ttl(self, ttl: Duration) -> Duration {
         ttl.min(self.max_waiter_ttl)
     }
 
-    /// Returns the timeout of one request for a lock of this ttl. Two attempts fit into the waiter
-    /// ttl.
+    /// Returns the timeout for one request. It is at most one poll interval, so that a retry still
+    /// fits within the waiter ttl.
     pub(crate) fn request_timeout(self, ttl: Duration, max: Duration) -> Duration {
         self.poll_interval(ttl).min(max)
     }

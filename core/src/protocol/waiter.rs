@@ -1,7 +1,7 @@
 //! The state machine of a waiter: events go in, actions come out.
 //!
-//! This code does no I/O and reads no clock. It contains the rules for exclusion, deadlines and
-//! order (G1, G2, G5). Tests check them with plain numbers.
+//! This code implements the guarantees for exclusion, deadlines and order (G1, G2, G5). It does no
+//! I/O and reads no clock, so its tests are deterministic.
 
 use std::time::Duration;
 
@@ -14,21 +14,22 @@ use crate::token::Token;
 
 /// The first poll interval while a client of another library holds the lock.
 ///
-/// Such a client wakes no waiter. So the first waiter polls often, and doubles the interval each
-/// time.
+/// Such a client sends no notification when it releases the lock. So the first waiter polls the
+/// backend, starting at this interval and doubling it each time.
 const MIN_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before a waiter tries again to join a full queue.
 const FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
-/// The longest outage that a waiter tolerates from a backend that has replied before.
+/// The time that a waiter keeps retrying during an outage, if the backend has replied at least
+/// once.
 const RETRY_BUDGET: Duration = Duration::from_secs(30);
-/// A shorter wait without any reply fails with `Timeout` instead of `Unavailable`, because the
-/// backend may just be slow.
+/// The minimum wait before a backend that never replied is reported as `Unavailable`. Shorter waits
+/// fail with `Timeout`, because the backend may just be slow.
 const MIN_UNAVAILABLE_WAIT: Duration = Duration::from_millis(250);
 /// The delay after an error. Each further error doubles it, up to the poll interval.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The lock's name, and the timing of one acquire and its requests.
+/// The lock name and the timeouts for one acquire.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitConfig {
     pub(crate) name: Name,
@@ -45,8 +46,8 @@ pub(crate) struct WaitConfig {
 impl WaitConfig {
     /// Returns the timeout of the first request.
     ///
-    /// A try has only one request, so it waits as long as possible. A grant that takes longer than
-    /// the ttl doesn't count.
+    /// [`AcquireMode::Try`] is never retried, so it gets the maximum timeout. That maximum is
+    /// capped at the ttl, because a later grant would already have expired.
     fn initial_request_timeout(&self, first_mode: AcquireMode) -> Duration {
         match first_mode {
             AcquireMode::Try => self.max_request_timeout(),
@@ -83,15 +84,16 @@ pub(crate) enum Notification {
     Granted(u64),
     /// The lock may have changed, so the waiter should poll.
     Changed,
-    /// The waiter was woken without news, for example because its client is closing.
+    /// The waiter was woken without a change to its lock, for example because its client is
+    /// closing.
     Woken,
 }
 
 /// The next step of a waiter.
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Sends a request in this mode, if there is one. It replaces the request in flight. Then waits
-    /// for an event until this instant.
+    /// Sends a request if a mode is given, replacing any request in flight. Then waits for the next
+    /// event, up to the given instant.
     Wait(Option<AcquireMode>, Instant),
     /// Takes the granted lease.
     Hold(Grant),
@@ -107,7 +109,7 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Grant {
     pub(crate) token: Token,
-    /// The instant before the waiter sent the request from which the grant counts.
+    /// The send time of the request that the deadline is measured from.
     pub(crate) sent: Instant,
     pub(crate) deadline: Instant,
     /// True if the grant came by a handover, so it lasts only for a claim window.
@@ -126,21 +128,22 @@ pub(crate) struct WaitMachine {
     request_timeout: Duration,
     /// True once the backend has replied to any request of this acquire.
     has_reply: bool,
-    /// The start of the current outage: the first failed request since the last reply.
+    /// The time of the first failed request since the last reply.
     ///
-    /// The outage doesn't count from that last reply, because this machine may have been suspended
-    /// since.
+    /// Measuring the outage from the last reply would wrongly include any time that this machine
+    /// was suspended.
     outage_start: Option<Instant>,
     last_error: Option<Error>,
     owner: OwnerState,
 }
 
-/// The state that starts afresh with each owner id.
+/// The part of a waiter's state that is reset for each new owner id.
 struct OwnerState {
     /// The request in flight, and the instant before it was sent.
     in_flight: Option<(AcquireMode, Instant)>,
     next_attempt: Instant,
-    /// True if the waiter must poll right after the request in flight, whose reply may be stale.
+    /// True if the waiter must poll the backend as soon as no request is in flight. A pending reply
+    /// may predate the latest change.
     must_poll: bool,
     jitter: Duration,
     backoff: Duration,
@@ -154,15 +157,16 @@ struct OwnerState {
     leftover: Leftover,
 }
 
-/// The records that the backend may still have of an owner id. A withdrawal removes them.
+/// The state that the backend may still store for an owner id. It determines the kind of
+/// withdrawal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leftover {
     /// No records, so the waiter needs no withdrawal.
     None,
     /// A queue entry or a grant.
     Entry,
-    /// Like `Entry`, and an unanswered request can still arrive. So the withdrawal leaves a
-    /// tombstone.
+    /// A queue entry or a grant, which an unanswered request may still create later. The withdrawal
+    /// must leave a tombstone.
     Unanswered,
 }
 
@@ -251,7 +255,8 @@ impl WaitMachine {
                 let deadline = validity.deadline(sent, self.config.ttl);
                 let left = now.until(deadline);
                 Some(if !left.is_zero() {
-                    // The backend may have granted the lock by a handover, before this request.
+                    // With less than half the ttl left, treat the grant as a handover, so that it
+                    // is renewed early.
                     let handed_over = left < self.config.ttl / 2;
                     Action::Hold(Grant { token, sent, deadline, handed_over })
                 } else if self.first_mode == AcquireMode::Try {
@@ -288,8 +293,8 @@ impl WaitMachine {
         Some(Action::Fail(error.of_lock(&self.config.name)))
     }
 
-    /// Handles a request whose outcome is unknown. Schedules a retry after `delay`, except for a
-    /// try.
+    /// Handles a request whose outcome is unknown. Fails in [`AcquireMode::Try`], and otherwise
+    /// schedules a retry after `delay`.
     fn on_unanswered(
         &mut self,
         mode: AcquireMode,
@@ -311,14 +316,15 @@ impl WaitMachine {
         None
     }
 
-    /// Takes a pushed grant if it is valid. If too little of its time is left, the waiter polls
-    /// instead.
+    /// Accepts a valid grant that the backend pushed. If less than a third of the claim window
+    /// remains, polls the backend instead.
     ///
-    /// A push is valid only after a `Queued` reply, and only if its token reaches that reply's
-    /// `min_token`. An older grant may have expired, and another waiter may hold the lock.
+    /// A push is valid only after a `Queued` reply, and only if its token is at least that reply's
+    /// `min_token`. A lower token belongs to an older grant, which may have expired.
     ///
-    /// The deadline counts from the request that got this reply, because the grant came later. It
-    /// can't count from the arrival of the push, which may have been delayed for any time.
+    /// The deadline is measured from the request that got the `Queued` reply, which is known to
+    /// precede the grant. The push's arrival time is unsafe, because the push may have been
+    /// delayed.
     fn claim_pushed_grant(&mut self, now: Instant) -> Option<Action> {
         let (sent, queued) = self.owner.queued?;
         let token =
@@ -387,9 +393,10 @@ impl WaitMachine {
         }
     }
 
-    /// Returns the error of a wait that has reached a timeout.
+    /// Returns the error to fail with if a timeout has expired.
     ///
-    /// A backend that never replied counts as unavailable, even if the caller's timeout came first.
+    /// If the backend never replied, the error is `Unavailable` even when the caller's timeout
+    /// expired first. See [`MIN_UNAVAILABLE_WAIT`] for the exception.
     fn timeout_error(&mut self, now: Instant) -> Option<Error> {
         let waited = self.started.until(now);
         let timed_out = now >= self.times_out_at();
@@ -423,9 +430,11 @@ impl WaitMachine {
             return poll.min(interval);
         }
         match queued.remaining {
-            // Poll when the holder's lease expires, because a dead holder wakes no waiter.
+            // Poll right after the holder's lease expires, because a crashed holder sends no
+            // notification.
             Some(left) if queued.first && left < interval => left + Duration::from_millis(1),
-            // The server has removed only some of many dead waiters. The next poll removes more.
+            // The server removes only a limited number of dead waiters per request. Poll again soon
+            // to remove the rest.
             Some(Duration::ZERO) => MIN_FOREIGN_POLL_INTERVAL.min(interval),
             _ => interval + self.owner.jitter,
         }

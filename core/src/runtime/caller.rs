@@ -12,7 +12,8 @@ use crate::runtime::fork::PerProcess;
 /// A caller waits for one lock at a time. Two callers that wait for each other are a deadlock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
-    /// An even number for a thread, and an odd one for a task.
+    /// Identifies the caller within its process. Threads get even numbers and tasks odd ones, so
+    /// they never collide.
     task_number: Option<u64>,
     trace: Option<Arc<str>>,
 }
@@ -28,7 +29,7 @@ thread_local! {
 }
 
 impl Caller {
-    /// Returns the task that runs on this thread, or the thread itself if there is none.
+    /// Returns the current tokio task, or the current thread outside a task.
     pub fn here() -> Self {
         match tokio::task::try_id() {
             Some(task) => Self::task(number_of(task)),
@@ -39,7 +40,7 @@ impl Caller {
         }
     }
 
-    /// Returns the task with this number in the runtime of a binding's language.
+    /// Returns the caller for a host-language task that the binding identifies by `number`.
     pub fn task(number: u64) -> Self {
         Caller { task_number: Some(number.wrapping_mul(2) | 1), trace: None }
     }
@@ -54,7 +55,7 @@ impl Caller {
         self
     }
 
-    /// Returns the metadata of a waiter of this caller.
+    /// Combines `text` with this caller's task id and trace.
     pub(crate) fn metadata(&self, text: Arc<str>) -> OwnerMetadata {
         OwnerMetadata { text, task_id: self.task_id(), trace: self.trace.clone() }
     }

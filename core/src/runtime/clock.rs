@@ -1,4 +1,5 @@
-//! The clock of all deadlines. It also counts while the machine is suspended, and can't be set.
+//! The monotonic clock that deadlines are measured on. It keeps running while the machine is
+//! suspended.
 
 use std::future::Future;
 use std::pin::pin;
@@ -17,9 +18,10 @@ impl Instant {
     }
 }
 
-/// Waits for `work`, but at most `duration`.
+/// Waits up to `duration` for `work`. Returns `None` on timeout.
 ///
-/// If the whole process was stalled, a reply that arrived meanwhile still counts.
+/// If the process was stalled past the timeout, `work` gets another [`STALL_THRESHOLD`] to read a
+/// reply that has already arrived.
 pub(crate) async fn with_timeout<F: Future>(duration: Duration, work: F) -> Option<F::Output> {
     let end = Instant::now().plus(duration);
     let mut work = pin!(work);
@@ -32,8 +34,8 @@ pub(crate) async fn with_timeout<F: Future>(duration: Duration, work: F) -> Opti
     }
 }
 
-/// Returns the microseconds since 1970. Backends without a server make tokens from them. Never use
-/// them for a deadline.
+/// Returns the Unix time in microseconds, which local backends derive tokens from. Never use it for
+/// a deadline, because the wall clock can jump.
 pub(crate) fn unix_micros() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |d| u64::try_from(d.as_micros()).unwrap_or(u64::MAX))

@@ -25,9 +25,10 @@ static ENGINE: PerProcess<Engine> = PerProcess::new();
 /// The engine of one process. A forked child starts its own.
 #[derive(Debug)]
 pub struct Engine {
-    /// `None` only while the engine is dropped.
+    /// The tokio runtime. It is `None` only during `drop`.
     runtime: Option<Runtime>,
-    /// True if a binding started the engine. A binding closes all clients when the process exits.
+    /// True if a binding started the engine. Bindings close all clients at exit, so threads don't
+    /// need to wait for their own releases.
     is_for_binding: bool,
 }
 
@@ -36,7 +37,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// `Internal` when the system can't start a thread.
+    /// Returns `Internal` if the system can't start a thread.
     pub fn current() -> Result<&'static Engine> {
         ENGINE.get_or_try_make(|| Engine::start(None))
     }
@@ -48,8 +49,9 @@ impl Engine {
     }
 
     fn start(on_thread_start: Option<fn()>) -> Result<Engine> {
-        // One thread moves bytes between sockets and callers. With a second one, an uncontended
-        // acquire and release from Python took 9.3 context switches instead of 6.1.
+        // One worker is enough, because it only moves bytes between sockets and callers. A second
+        // one raised the context switches per uncontended acquire and release from 6.1 to 9.3 in
+        // Python.
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("fencelock")
@@ -67,7 +69,7 @@ impl Engine {
         self.wait(pin!(work), None).expect("the wait has no limit")
     }
 
-    /// Runs `work` on the calling thread for at most this long.
+    /// Runs `work` on the calling thread for up to `timeout`.
     ///
     /// Returns `None` after the timeout. You can continue the work later, even on another thread.
     pub fn block_on_for<F: Future + ?Sized>(
@@ -85,8 +87,8 @@ impl Engine {
     ) -> Option<F::Output> {
         let _cached_pid = CachedPid::enter();
         let _entered = RuntimeGuard::for_blocked_thread(self.runtime());
-        // In async code, a blocking call inherits the cooperative budget of its tokio task. The
-        // blocked thread never resets that budget, so the work must run without one.
+        // Disable tokio's cooperative budget. A blocking call from async code inherits its task's
+        // budget and never yields to refill it, so `work` would stall.
         blocked::wait_for(pin!(unconstrained(work)), timeout)
     }
 
@@ -98,9 +100,11 @@ impl Engine {
         self.runtime().spawn(work)
     }
 
-    /// Starts `work` on the calling thread, so its first request leaves at once.
+    /// Polls `work` once on the calling thread, so that its first request is sent without a thread
+    /// switch.
     ///
-    /// The engine's thread continues the work. Returns `None` if the work is already done.
+    /// Then spawns the rest on the engine's thread. Returns `None` if the first poll completed the
+    /// work.
     pub fn begin<F>(&self, work: F) -> Option<JoinHandle<()>>
     where
         F: Future<Output = ()> + Send + 'static,
@@ -108,7 +112,7 @@ impl Engine {
         let mut work = Box::pin(work);
         let first = {
             let _entered = RuntimeGuard::for_blocked_thread(self.runtime());
-            // This poll needs no waker, because the engine polls the work again.
+            // A no-op waker is enough, because spawning polls the future again with a real one.
             pin!(unconstrained(work.as_mut())).poll(&mut Context::from_waker(Waker::noop()))
         };
         first.is_pending().then(|| self.spawn(work))
@@ -116,8 +120,8 @@ impl Engine {
 
     /// Spawns a release or a withdrawal.
     ///
-    /// If the calling thread exits first, it waits for the reply. Otherwise the process would exit
-    /// at the end of `main` before the release is done.
+    /// Outside bindings, the calling thread waits for this task when it exits. Otherwise returning
+    /// from `main` would end the process before the release is done.
     pub(crate) fn spawn_release<F>(&self, work: F) -> JoinHandle<()>
     where
         F: Future<Output = ()> + Send + 'static,
@@ -138,7 +142,7 @@ impl Engine {
         InRuntime { runtime: self.runtime(), work }.await
     }
 
-    /// Runs `work` inside the engine's runtime. For work that doesn't wait; see
+    /// Runs a synchronous closure inside the engine's runtime. For futures, use
     /// [`call`](Engine::call).
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = RuntimeGuard::new(self.runtime());
@@ -151,7 +155,8 @@ impl Engine {
 }
 
 impl Drop for Engine {
-    /// Stops the engine. That happens only if two threads started one at the same time.
+    /// Stops the engine. An engine is dropped only if it lost the race against another thread that
+    /// started one.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -159,7 +164,7 @@ impl Drop for Engine {
     }
 }
 
-/// The tokio runtime or the event loop that polls a call. It also reads the replies to that call.
+/// The tokio runtime or event loop that polls a call's future and reads the call's replies.
 #[derive(Clone)]
 pub(crate) enum Executor {
     Runtime(Handle),
@@ -212,13 +217,13 @@ impl<'a> RuntimeGuard<'a> {
         RuntimeGuard { _entered: runtime.enter(), previous_caller }
     }
 
-    /// Enters the runtime for a blocked thread. The caller's own runtime can't read the replies,
-    /// because it may need the blocked thread to run.
+    /// Enters the engine's runtime for a blocking call, and clears the caller's executor. That
+    /// executor can't be used to read replies, because this call may be blocking its only thread.
     fn for_blocked_thread(runtime: &'a Runtime) -> Self {
         RuntimeGuard { _entered: runtime.enter(), previous_caller: CALLER_EXECUTOR.take() }
     }
 
-    /// Enters the runtime for calls that this executor polls.
+    /// Enters the engine's runtime, and records `executor` as the caller's executor.
     pub(super) fn for_executor(runtime: &'a Runtime, executor: Executor) -> Self {
         RuntimeGuard {
             _entered: runtime.enter(),

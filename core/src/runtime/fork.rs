@@ -1,8 +1,8 @@
 //! Process-wide values that a forked child can use.
 //!
-//! The child has none of the parent's threads. If one of them was filling a `LazyLock` at the fork,
-//! the child's copy is never filled. A `Mutex` that the thread held stays locked. The first use in
-//! the child would then hang forever.
+//! A forked child has none of the parent's threads. A `LazyLock` that one of them was initializing
+//! stays uninitialized, and a `Mutex` that it held stays locked. Using either in the child would
+//! hang forever.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The id of this process if a binding reports each fork, or 0.
+/// The process id stored by [`report`], or 0 if no binding has called it.
 static REPORTED_PID: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
@@ -20,7 +20,7 @@ thread_local! {
 
 /// Returns the id of this process.
 pub fn id() -> u32 {
-    // The system call takes 0.7 µs, and an acquire and its release need the id 18 times.
+    // Prefer a cached id. `getpid` takes 0.7 µs, and one acquire and release need the id 18 times.
     match REPORTED_PID.load(Ordering::Relaxed) {
         0 => match CACHED_PID.get() {
             0 => std::process::id(),
@@ -30,9 +30,10 @@ pub fn id() -> u32 {
     }
 }
 
-/// Stores the id of a new process. [`id`] then makes no system call.
+/// Caches the current process id for all threads, so that [`id`] needs no system call.
 ///
-/// A binding may use this function if it calls it in every forked child before any other function.
+/// A binding that calls this function must call it again in every forked child, before any other
+/// fencelock function.
 pub fn report() {
     REPORTED_PID.store(std::process::id(), Ordering::Relaxed);
 }
@@ -56,8 +57,8 @@ impl Drop for CachedPid {
 
 /// A lazily created value like `LazyLock`, but a fork during its creation can't hang the child.
 ///
-/// It is created before it is stored, so no thread ever waits for another one to create it. Two
-/// threads may create it at the same time.
+/// Initialization runs outside any lock, so no thread waits for another one. If two threads race,
+/// one result is dropped.
 pub(crate) struct ForkSafeLazy<T> {
     value: OnceLock<T>,
     make: fn() -> T,
@@ -83,8 +84,8 @@ impl<T> Deref for ForkSafeLazy<T> {
     }
 }
 
-/// A value that each process has separately. A forked child gets a new one and never touches its
-/// parent's.
+/// A value with a separate instance in each process. A forked child creates its own and never
+/// touches its parent's.
 pub struct PerProcess<T>(OnceLock<Box<Slot<T>>>);
 
 struct Slot<T> {

@@ -1,4 +1,4 @@
-//! The releases that a thread started by dropping leases. The thread waits for them when it exits.
+//! Makes an exiting thread wait for the background releases of the leases that it dropped.
 
 use std::future::Future;
 use std::thread::JoinHandle;
@@ -22,7 +22,7 @@ struct PendingReleases(PerProcess<TaskTracker>);
 
 /// Counts `work` as a pending release of the calling thread until it is done.
 pub(super) fn tracked<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    // A thread that is already exiting can't track more work.
+    // `try_with` fails if the thread is already exiting. The release then runs untracked.
     let token = PENDING.try_with(|pending| pending.0.get().token()).ok();
     async move {
         let _token = token;
@@ -36,12 +36,12 @@ impl Drop for PendingReleases {
         let Ok(engine) = Engine::current() else { return };
         tasks.close();
         let released = tasks.clone();
-        // tokio can no longer block this thread, because its thread-locals are being destroyed. So
-        // another thread waits for the releases.
+        // `block_on` needs thread-locals that may already be destroyed on this exiting thread. So
+        // run it on a helper thread and join that.
         let waiting = std::thread::Builder::new().spawn(move || {
             let _ = engine.block_on(async { timeout(EXIT_TIMEOUT, released.wait()).await });
         });
-        // A panic here would abort the process.
+        // Ignore errors, because a panic in a thread-local destructor would abort the process.
         let _ = waiting.map(JoinHandle::join);
     }
 }

@@ -309,7 +309,7 @@ def _handle_release_error(error: FencelockError, body: BaseException | None) -> 
     if isinstance(error, (Forked, Closed)):
         return  # the parent owns the lease, or closing the client has released it
     if isinstance(error, Unavailable):
-        _log.warning("%s; the release goes on in the background", error)
+        _log.warning("%s; the release continues in the background", error)
         return
     if body is None:
         raise error

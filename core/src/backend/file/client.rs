@@ -1,5 +1,5 @@
-//! The presence of one client in a directory: a named pipe. The pipe has a reader for as long as
-//! the client's process lives.
+//! Each client's named pipe, which delivers its notifications and shows that it is alive. The pipe
+//! has a reader for as long as the client's process runs.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -48,8 +48,8 @@ impl ClientPipe {
             Err(Errno::NOENT) => make_pipe(files.directory(), &file, PRIVATE_FILE)?,
             Err(error) => return Err(error.into()),
         }
-        // This process also opens the pipe for writing. Otherwise the reader would see the end of
-        // the file when a writer closes it.
+        // Open the pipe for writing too. Otherwise the reader would get EOF as soon as the last
+        // writer closes it.
         let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let pipe = openat(files.directory(), &file, flags, Mode::empty())?;
         let pipe = pipe::Receiver::from_file_unchecked(File::from(pipe))?;
@@ -72,9 +72,11 @@ impl ClientPipe {
     }
 }
 
-/// Returns false if the client's process has ended, and true if that is uncertain.
+/// Returns false if the client's process has exited. Returns true if it is running or its state is
+/// unknown.
 ///
-/// A forked child keeps the pipe open, so the locks of its dead parent last until their ttl.
+/// A forked child keeps its parent's pipe open. If that parent dies, it still looks alive, and its
+/// locks stay until their ttl expires.
 pub(super) fn is_alive(files: &Files, id: ClientId) -> bool {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let pipe = openat(files.directory(), pipe_name(id), flags, Mode::empty());
@@ -106,12 +108,13 @@ pub(super) fn revocation_notification(owner: OwnerId) -> String {
     format!("{owner} lost\n")
 }
 
-/// Sends a notification to a client. If that fails, the client finds out at its next poll.
+/// Sends a notification to a client. Errors are ignored, because that client also sees the change
+/// in its next request.
 pub(super) fn notify(files: &Files, id: ClientId, notification: &str) {
-    // Opened for reading too. Otherwise a SIGPIPE would end this process if the reader dies right
-    // now.
+    // Open the pipe for reading too. A write to a pipe whose last reader has just exited would kill
+    // this process with SIGPIPE.
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    // The notification is short, so the pipe takes all of it or nothing.
+    // The notification is shorter than `PIPE_BUF`, so the write is atomic.
     if let Ok(pipe) = openat(files.directory(), pipe_name(id), flags, Mode::empty()) {
         let _ = File::from(pipe).write_all(notification.as_bytes());
     }

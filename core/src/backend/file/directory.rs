@@ -17,19 +17,21 @@ use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
-/// A long line is written to this file first, which is then renamed.
+/// The temporary file for lines longer than [`MAX_ATOMIC_WRITE`]. It is renamed over the target
+/// file.
 const TEMP_FILE: &str = "draft";
 /// The largest write that is atomic, even if the process is killed in the middle.
 const MAX_ATOMIC_WRITE: usize = 4096;
 pub(super) const PRIVATE_FILE: Mode = Mode::RUSR.union(Mode::WUSR);
-/// The delay between two attempts to lock the directory. Other clients hold it for one operation
-/// only.
+/// The delay between two attempts to lock the directory. It is short, because other clients hold
+/// the lock for only one operation.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// A directory of locks.
 pub(super) struct Directory {
     path: String,
-    /// The kernel's lock excludes other clients. The mutex excludes other threads of this client.
+    /// The open directory. `flock` excludes other clients, and this mutex excludes other threads of
+    /// this client.
     files: Mutex<Files>,
 }
 
@@ -46,13 +48,14 @@ impl Directory {
         &self.path
     }
 
-    /// Locks the directory and runs one operation. Cancel-safe: the operation runs to its end or
+    /// Locks the directory and runs one operation. Cancel-safe: the operation runs completely or
     /// not at all.
     ///
-    /// The future holds no lock while it waits, because its caller may stop polling it.
+    /// No lock is held across an `await`, so a future that is no longer polled can't block other
+    /// clients.
     ///
-    /// A child that is forked during an operation holds the lock too, but only until the parent's
-    /// operation ends.
+    /// A child that is forked during an operation inherits the lock. The parent's unlock releases
+    /// it for both processes.
     pub(super) async fn with_lock<T>(
         &self,
         operation: impl FnOnce(&Files) -> io::Result<T>,
@@ -66,8 +69,8 @@ impl Directory {
                         return operation(&files).map_err(|error| self.to_error(error));
                     }
                     Ok(()) => {
-                        // The directory was removed. Other clients lock the new one at the same
-                        // path.
+                        // The open directory was deleted. Reopen the path to lock the same
+                        // directory as other clients.
                         *files = Files::open(&self.path)?;
                         continue;
                     }
@@ -109,7 +112,8 @@ impl Files {
         &self.0
     }
 
-    /// Returns the line that was written last.
+    /// Returns the first line of the file, or `None` if the file is missing or has no complete
+    /// line.
     pub(super) fn read(&self, file: &str) -> io::Result<Option<String>> {
         let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         let fd = match openat(&self.0, file, flags, Mode::empty()) {
@@ -124,8 +128,8 @@ impl Files {
         String::from_utf8(bytes).map(Some).map_err(io::Error::other)
     }
 
-    /// Writes one line. If the process dies in the middle, the file has the old line or the new
-    /// one.
+    /// Replaces the file's line atomically. After a crash, the file has either the old line or the
+    /// new one.
     pub(super) fn write(&self, file: &str, line: &str) -> io::Result<()> {
         let mut text = line.to_owned();
         text.push('\n');
@@ -135,8 +139,8 @@ impl Files {
             File::from(fd).write_all(text.as_bytes())?;
             return Ok(renameat(&self.0, TEMP_FILE, &self.0, file)?);
         }
-        // Written in place, because some file systems wait for the disk after a rename. The
-        // remainder of a longer old line can stay: `read` stops at the first line break.
+        // Overwrite in place, because a rename makes some file systems flush to disk. Truncating is
+        // unnecessary, because `read` stops at the first line break.
         let fd = openat(&self.0, file, flags, PRIVATE_FILE)?;
         File::from(fd).write_all(text.as_bytes())
     }
@@ -166,8 +170,8 @@ impl Files {
     }
 }
 
-/// Opens the directory. It must not be a link. It must belong to this user and be closed to other
-/// users. The administrator is responsible for the folders above it.
+/// Opens the directory, and creates it if needed. Fails if it is a symbolic link, belongs to
+/// another user, or is accessible to other users. Parent directories aren't checked.
 fn open_checked(path: &str) -> rustix::io::Result<OwnedFd> {
     create_directory(Path::new(path))?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;

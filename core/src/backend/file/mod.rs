@@ -6,14 +6,14 @@
 //! | `wake-<id>` | a named pipe through which one client gets notifications |
 //! | `<hash>` | the state of one name, in the layout of [`text`] |
 //!
-//! Each operation locks the directory (flock), reads the file of a name and changes its
-//! [`LockRecord`]. Then it writes the file back.
+//! Each operation locks the directory with `flock`, reads the lock's file, updates its
+//! [`LockRecord`] and writes the file back.
 //!
-//! When a process dies for any reason, the pipes of its clients lose their reader. That ends the
-//! locks of these clients.
+//! When a process dies, its clients' pipes lose their reader. Other clients detect that and treat
+//! its locks as released.
 //!
 //! All processes share one clock, CLOCK_BOOTTIME, so a deadline means the same instant to each of
-//! them. A reboot starts that clock again; see [`stamp`].
+//! them. A reboot resets that clock; see [`stamp`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -50,7 +50,7 @@ mod text;
 
 const TOKEN_FILE: &str = "token";
 
-/// A client of one directory.
+/// The `file:` backend: one client of a lock directory.
 pub(super) struct FileLocks {
     inner: Arc<FileLocksInner>,
 }
@@ -74,7 +74,8 @@ impl FileLocks {
         Ok(locks)
     }
 
-    /// Releases or withdraws. A cancelled operation never runs later, so it needs no tombstone.
+    /// Releases a lease or withdraws a waiter. No tombstone is needed, because a cancelled file
+    /// operation never runs later.
     fn release_owner(
         &self,
         waiter: &Arc<LockRequest>,
@@ -122,11 +123,11 @@ fn directory_of(url: &BackendUrl) -> Result<String> {
     if path.contains(['?', '#']) {
         return Err(invalid("has options of its own"));
     }
-    // Ignore a line break at the end, which a URL that was read from a file often has.
+    // Ignore a trailing newline, which is common in URLs that were read from a file.
     let path = percent_decode_str(path.trim_ascii_end());
     let path = path.decode_utf8().map_err(|_| invalid("is not UTF-8"))?;
-    // The path must not end with a slash, or the system would follow a symbolic link there. `..`
-    // removes the element before it, as in every URL.
+    // Normalize the path. A trailing slash would make the kernel follow a symbolic link despite
+    // `O_NOFOLLOW`. `..` removes the preceding segment, as in any URL.
     let mut directory = PathBuf::new();
     for component in Path::new(&*path).components() {
         match component {
@@ -186,7 +187,7 @@ impl Backend for FileLocks {
         self.run(|locked| {
             let mut infos = BTreeMap::new();
             for file in locked.files.lock_files()? {
-                // Other files in the directory aren't locks.
+                // Skip files that don't contain a valid lock record.
                 let Ok(Some((name, _))) = locked.read(&file, locked.clock.now()) else { continue };
                 let Ok(name) = Name::new(&name) else { continue };
                 let info = locked.update(&name, |record, env| record.info(&name, env))?;
@@ -248,8 +249,8 @@ impl LockedDirectory<'_> {
         };
         let result = operation(&mut record, &mut env);
         let FileEnv { has_new_token, last_token, notifications, .. } = env;
-        // The token is written first. If the process dies in between, a token is skipped but never
-        // given twice.
+        // Write the token before the record. A crash between the two writes then skips a token, but
+        // never issues one twice.
         if has_new_token {
             files.write(TOKEN_FILE, &last_token.to_string())?;
         }
@@ -276,7 +277,8 @@ impl LockedDirectory<'_> {
     }
 }
 
-/// Returns the file name: 128 bits of the name's SHA-256. Any lock name gives a valid file name.
+/// Returns the name of a lock's file: the first 128 bits of the lock name's SHA-256, in hex.
+/// Hashing makes any lock name a valid file name.
 fn file_name_of(name: &Name) -> String {
     let hash = Hash::hash(name.as_str().as_bytes());
     hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
@@ -319,7 +321,7 @@ impl TableEnv for FileEnv<'_> {
 }
 
 impl Directory {
-    /// Converts an I/O error into the error that the caller of the lock gets.
+    /// Converts an I/O error into a fencelock error that names the directory.
     fn to_error(&self, error: io::Error) -> Error {
         let path = self.path();
         match error.kind() {

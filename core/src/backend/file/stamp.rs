@@ -1,9 +1,9 @@
-//! The clock for the times in lock files. It is the same in all time namespaces, and `min_hold`
-//! survives a reboot.
+//! The clock for timestamps in lock files. It is independent of time namespaces, and lets a
+//! `min_hold` cooldown survive a reboot.
 //!
-//! Files store times since boot, which mean nothing after the next boot. Leases and waiters end
-//! with their processes, but a released lease stays until its `min_hold` is over. So its file has a
-//! [`Stamp`]. After a reboot, the wall clock tells how much time has passed since that stamp.
+//! Files store times since boot, which are meaningless after a reboot. That is harmless for leases
+//! and waiters, which end with their processes. A cooldown must outlast the reboot, so its file
+//! also stores a [`Stamp`]. The stamp's wall-clock time shows how much of the cooldown has passed.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::protocol::table::LockRecord;
 use crate::runtime::clock::{Instant, unix_micros};
 use crate::runtime::unix::{boot_id, time_namespace_offsets};
 
-/// Identifies a boot. Zero stands for an unknown one.
+/// Identifies one boot of the machine. Zero means unknown.
 type BootId = u64;
 
 /// The machine's clock since boot, which all its processes share.
 #[derive(Clone, Copy)]
 pub(super) struct BootClock {
     boot: BootId,
-    /// The nanoseconds that a time namespace adds to the clock of this process.
+    /// The offset of this process's time namespace from the machine's clock, in nanoseconds.
     offset: i64,
 }
 
@@ -61,13 +61,14 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    /// Converts the times of released leases from the clock of `written` to this stamp's clock.
+    /// Rebases the record's cooldowns onto the current boot's clock. `written` is the stamp that
+    /// was saved with the record.
     pub(super) fn convert(self, record: &mut LockRecord, written: Stamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
             return;
         }
-        // If the wall clock was set back, assume that no time has passed. So the remaining time
-        // never grows.
+        // If the wall clock was set back, assume that no time has passed, so that a cooldown never
+        // gets longer.
         let passed = Duration::from_micros(self.unix_micros.saturating_sub(written.unix_micros));
         let old_now = written.uptime.plus(passed);
         for holder in record.holders.iter_mut().filter(|holder| holder.is_in_cooldown()) {

@@ -1,9 +1,9 @@
-//! The content of the file of one name: one line of text with fields separated by spaces.
+//! The format of a lock file: one line of space-separated fields.
 //!
 //! The line begins with `fencelock 1 <name>`. Eight fields follow for each holder and each
 //! waiter: token (0 for a waiter), since, until, owner id, client id, ttl, limit, metadata.
 //!
-//! A line with a released lease ends with a [`Stamp`]:
+//! If the lock has a cooldown, the line ends with a [`Stamp`]:
 //! `<boot id>/<uptime>/<microseconds since 1970>`.
 //!
 //! Other times are in nanoseconds. Spaces, percent signs and control characters in the name and
@@ -18,7 +18,7 @@ use crate::protocol::table::{Holder, LockRecord, Owner, QueueEntry};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
-/// The version of the layout. A file with a newer one is rejected, not misread.
+/// The file format version. Files with a newer version are rejected.
 const LAYOUT_VERSION: &str = "1";
 const FIELDS_PER_OWNER: usize = 8;
 const ESCAPED_BYTES: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
@@ -48,7 +48,8 @@ pub(super) fn write(name: &str, record: &LockRecord, now: Stamp) -> String {
     line
 }
 
-/// Parses a line. The times of the result belong to the clock of `now`.
+/// Parses the line of a lock file. Cooldowns from an earlier boot are rebased onto the clock of
+/// `now`.
 pub(super) fn read(line: &str, now: Stamp) -> FileContent {
     let fields: Vec<&str> = line.split(' ').collect();
     match fields.as_slice() {
@@ -82,7 +83,7 @@ fn parse_record(fields: &[&str], now: Stamp) -> Option<LockRecord> {
     }
     let written = match owners.remainder() {
         [field] => parse_stamp(field)?,
-        // A line without a stamp was written no earlier than its last grant.
+        // The line has no stamp. Treat it as written now, or at its latest grant if that is later.
         [] => {
             let grants = record.holders.iter().map(|holder| holder.since);
             Stamp { uptime: grants.fold(now.uptime, Instant::max), ..now }

@@ -1,4 +1,4 @@
-//! The clock and named pipes of macOS. rustix lacks both, so they come from nix.
+//! The macOS clock and named pipes. They use nix, because rustix supports neither on macOS.
 
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -8,20 +8,21 @@ use nix::time::ClockId;
 
 pub(crate) use super::polling_alarm::Alarm;
 
-/// Reads a clock that never steps back, and that counts while the machine is suspended.
+/// Reads a monotonic clock that keeps running while the machine is suspended.
 pub(crate) fn nanos_since_boot() -> u64 {
-    // Apple derives CLOCK_MONOTONIC from the wall clock, so that clock can step back.
+    // Use the raw clock. Apple derives CLOCK_MONOTONIC from the wall clock, so it can jump
+    // backwards.
     let now = ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW).now();
     Duration::from(now.expect("macOS has this clock since 10.12")).as_nanos() as u64
 }
 
-/// Returns an empty text, which stands for an unknown boot.
+/// Returns an empty string, which means that the boot id is unknown.
 #[cfg(feature = "file")]
 pub(crate) fn boot_id() -> String {
     String::new()
 }
 
-/// Returns an empty text, because macOS has no time namespaces.
+/// Returns an empty string, because macOS has no time namespaces.
 #[cfg(feature = "file")]
 pub(crate) fn time_namespace_offsets() -> String {
     String::new()
@@ -34,12 +35,12 @@ pub(crate) fn make_pipe(
     name: &str,
     mode: rustix::fs::Mode,
 ) -> io::Result<()> {
-    // `mkfifoat` would need macOS 13.
+    // Build the full path for `mkfifo`, because `mkfifoat` requires macOS 13.
     let path = [rustix::fs::getpath(directory)?.as_bytes(), b"/", name.as_bytes()].concat();
     Ok(nix::unistd::mkfifo(&path[..], nix::sys::stat::Mode::from_bits_truncate(mode.bits()))?)
 }
 
-/// Does nothing, because macOS lacks the option.
+/// Does nothing, because macOS has no `TCP_USER_TIMEOUT`.
 #[cfg(feature = "redis")]
 pub(crate) fn set_tcp_user_timeout(
     _: &redis::io::tcp::socket2::Socket,
@@ -48,8 +49,8 @@ pub(crate) fn set_tcp_user_timeout(
     Ok(())
 }
 
-/// A placeholder, because macOS lacks `eventfd`. So the engine reads the replies for blocked
-/// threads.
+/// A placeholder, because macOS has no `eventfd`. Without one, blocked threads don't read their own
+/// replies, and the engine does it for them.
 pub(crate) enum WakeupFd {}
 
 impl WakeupFd {
@@ -70,7 +71,8 @@ impl WakeupFd {
     }
 }
 
-/// A placeholder, because macOS lacks `epoll`. So the engine reads the replies for event loops.
+/// A placeholder, because macOS has no `epoll`. Without it, event loops don't read their own
+/// replies, and the engine does it for them.
 pub(crate) enum Poller {}
 
 impl Poller {

@@ -20,7 +20,7 @@ use crate::runtime::unix::WakeupFd;
 pub(crate) trait ReadSource: Send + Sync {
     fn socket(&self) -> BorrowedFd<'_>;
 
-    /// Reads the data that has arrived, for every caller that waits for it.
+    /// Reads the available replies and delivers each one to its caller.
     fn read(self: Arc<Self>);
 }
 
@@ -52,7 +52,8 @@ pub(in crate::runtime) fn wait_for<F: Future>(
     }
 }
 
-// The states of a blocked thread. It sleeps in `park` if `PARKED`, and in `poll` if `READING`.
+// The states of a blocked thread. It sleeps in `thread::park` if `PARKED`, and in `poll(2)` if
+// `READING`.
 const AWAKE: u8 = 0;
 const WOKEN: u8 = 1;
 const PARKED: u8 = 2;
@@ -62,7 +63,7 @@ const READING: u8 = 3;
 struct BlockedThread {
     thread: Thread,
     state: AtomicU8,
-    /// Wakes the thread while it reads a source.
+    /// Interrupts the thread's `poll(2)` call. `None` if no `eventfd` is available.
     wakeup: Option<WakeupFd>,
     source: Mutex<Option<Arc<dyn ReadSource>>>,
 }
@@ -110,10 +111,10 @@ impl BlockedThread {
         let (socket, wakeup_fd) = (source.socket(), wakeup.as_fd());
         let mut ready =
             [PollFd::new(&socket, PollFlags::IN), PollFd::new(&wakeup_fd, PollFlags::IN)];
-        // A signal or an error ends the sleep too. The caller then polls the work again.
+        // Treat a signal or an error as a spurious wake-up. The caller polls its future again.
         let _ = poll(&mut ready, timeout.as_ref());
-        // Reading the reply calls this thread's waker. In the state `AWAKE`, the waker makes no
-        // system call.
+        // Set `AWAKE` before reading. Delivering the reply calls this thread's own waker, which
+        // then skips its system call.
         self.state.store(AWAKE, Ordering::SeqCst);
         let [is_readable, is_woken] = ready.map(|fd| !fd.revents().is_empty());
         if is_woken {
@@ -158,7 +159,8 @@ impl BlockingGuard {
 impl Drop for BlockingGuard {
     fn drop(&mut self) {
         if let Some(outer) = &self.outer {
-            // The outer call may have been woken meanwhile, so it must poll again.
+            // This nested call may have consumed a wake-up meant for the outer call, so make the
+            // outer call poll its future again.
             outer.state.store(WOKEN, Ordering::SeqCst);
         }
         BLOCKED_THREAD.set(self.outer.take());
@@ -185,7 +187,7 @@ impl DirectRead {
         None
     }
 
-    /// Returns true if the current thread reads the source.
+    /// Returns true if the current thread is the blocked thread that reads this source.
     pub(crate) fn is_here(&self) -> bool {
         BLOCKED_THREAD
             .with_borrow(|thread| thread.as_ref().is_some_and(|it| Arc::ptr_eq(it, &self.0)))

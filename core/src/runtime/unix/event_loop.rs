@@ -1,6 +1,7 @@
-//! Lets the event loop of a host, such as Node's, read the replies to its own calls.
+//! Lets a host language's event loop, such as Node's, read the replies to its own calls.
 //!
-//! If the engine's thread read a reply, it would then have to wake the event loop.
+//! That saves a thread switch, because the engine's thread doesn't have to read each reply and then
+//! wake the event loop.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -20,22 +21,22 @@ use crate::runtime::engine::{Engine, Executor, RuntimeGuard, process_id};
 use crate::runtime::fork::CachedPid;
 use crate::runtime::unix::Poller;
 
-/// The engine takes over a call that its event loop hasn't finished within one to two of these
-/// intervals. Otherwise a busy event loop could delay the call until its lease expires.
+/// The interval at which the engine checks for unfinished calls. It takes over those older than one
+/// interval, so that a busy event loop can't delay a call until its lease expires.
 const TAKEOVER_INTERVAL: Duration = Duration::from_millis(5);
 /// The engine stops supervising an event loop after this many intervals without a call.
 const MAX_IDLE_INTERVALS: u32 = 20;
 
-/// An event loop of a host, such as Node's. It runs its own calls and reads the replies to them.
+/// A host language's event loop, such as Node's. It runs its own calls and reads their replies.
 pub struct EventLoop {
     engine: &'static Engine,
     poller: Poller,
     sources: Mutex<Sources>,
     calls: Mutex<Calls>,
-    /// The id of this event loop. No other event loop of the process ever has the same id.
+    /// An id that is unique within the process and never reused.
     pub(in crate::runtime) id: u64,
-    /// The process that the event loop belongs to. A forked child has a copy that it must not use,
-    /// because both share the poller and the connections.
+    /// The id of the process that created the event loop. A forked child must not use its copy,
+    /// which shares the poller and the connections with the parent.
     process: u32,
 }
 
@@ -45,10 +46,11 @@ struct Sources {
     last_id: u64,
 }
 
-/// Reads a source. Returns false if no call needs the source any more.
+/// A callback for a readable descriptor. It returns false to unregister the descriptor.
 pub(crate) type ReadFn = dyn Fn() -> bool + Send + Sync;
 
-/// The calls that the engine may have to take over: those of this interval and of the previous one.
+/// The calls that started in the current and the previous [`TAKEOVER_INTERVAL`]. The engine may
+/// have to take them over.
 #[derive(Default)]
 struct Calls {
     new: Vec<Arc<Call>>,
@@ -58,11 +60,13 @@ struct Calls {
 }
 
 impl EventLoop {
-    /// Creates a poller, whose descriptor the host adds to its own event loop.
+    /// Creates a poller. The binding must add its [`descriptor`](EventLoop::descriptor) to the host
+    /// language's event loop.
     ///
     /// # Errors
     ///
-    /// The system has no free descriptor or no `epoll`. The engine then reads the replies instead.
+    /// Fails if the system has no free file descriptor or no `epoll`. The engine then reads the
+    /// replies instead.
     pub fn new(engine: &'static Engine) -> io::Result<Arc<Self>> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let poller = Poller::new()?;
@@ -76,7 +80,7 @@ impl EventLoop {
         }))
     }
 
-    /// Returns false in a forked child of the process that the event loop belongs to.
+    /// Returns true in the process that created the event loop, and false in a forked child.
     pub fn is_here(&self) -> bool {
         self.process == process_id()
     }
@@ -96,7 +100,7 @@ impl EventLoop {
             for id in self.poller.ready() {
                 let source = self.sources().by_id.get(&id).map(|(_, read)| read.clone());
                 let Some(read) = source else { continue };
-                // The host may be written in C, which a panic must not reach.
+                // Catch panics, because they must not unwind into a caller written in C.
                 if !catch_unwind(AssertUnwindSafe(|| read())).unwrap_or(false) {
                     self.unregister(id);
                 }
@@ -104,12 +108,12 @@ impl EventLoop {
         });
     }
 
-    /// Makes the descriptor readable whenever the host's `wakeup` descriptor is.
-    /// [`turn`](EventLoop::turn) then calls `reset`.
+    /// Adds the binding's `wakeup` descriptor to the poller. When it is readable,
+    /// [`turn`](EventLoop::turn) calls `reset`.
     ///
     /// # Errors
     ///
-    /// The system has no free descriptor.
+    /// Fails if the system has no free file descriptor.
     pub fn add_wakeup(
         self: &Arc<Self>,
         wakeup: BorrowedFd<'_>,
@@ -122,7 +126,8 @@ impl EventLoop {
         self.add(wakeup, Arc::new(read)).map(drop)
     }
 
-    /// Starts `work` on the thread of the event loop, so its first request leaves at once.
+    /// Starts `work` on the event loop's thread, so that its first request is sent without a thread
+    /// switch.
     pub fn begin(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         if !self.is_here() {
             drop(Engine::current().map(|engine| engine.begin(work)));
@@ -149,7 +154,7 @@ impl EventLoop {
         }
     }
 
-    /// Runs `first`, and then the calls that it wakes.
+    /// Runs `first`, then polls every call that was woken on this thread in the meantime.
     fn run(self: &Arc<Self>, first: impl FnOnce()) {
         let _entered =
             RuntimeGuard::for_executor(self.engine.runtime(), Executor::Loop(self.clone()));
@@ -204,7 +209,8 @@ impl EventLoop {
 }
 
 impl Drop for EventLoop {
-    /// Lets the engine finish the calls, such as a release that the program doesn't wait for.
+    /// Moves unfinished calls to the engine, so that a release that was never awaited still
+    /// completes.
     fn drop(&mut self) {
         let calls = self.calls.get_mut().unwrap_or_else(PoisonError::into_inner);
         let Calls { new, old, .. } = std::mem::take(calls);
@@ -213,14 +219,14 @@ impl Drop for EventLoop {
                 call.move_to_engine();
             }
         } else {
-            // The calls belong to the parent process. Dropping them could wait forever for one of
-            // the parent's threads.
+            // Leak the calls, which belong to the parent process. Their destructors could hang on a
+            // mutex that was locked during the fork.
             std::mem::forget((new, old));
         }
     }
 }
 
-/// Moves a call to the engine if its event loop doesn't finish it soon.
+/// Moves calls to the engine once they have been pending for a full [`TAKEOVER_INTERVAL`].
 async fn supervise(event_loop: Weak<EventLoop>) {
     let mut idle_intervals = 0;
     while idle_intervals < MAX_IDLE_INTERVALS {
@@ -255,7 +261,8 @@ impl SocketRegistration {
 
 impl Drop for SocketRegistration {
     fn drop(&mut self) {
-        // A forked child shares the poller with its parent, which still needs the source.
+        // Don't unregister in a forked child. It shares the poller with its parent, which still
+        // needs the socket.
         if self.process == process_id()
             && let Some(event_loop) = self.event_loop.upgrade()
         {
@@ -265,20 +272,20 @@ impl Drop for SocketRegistration {
 }
 
 thread_local! {
-    /// The calls that were woken on this thread, while it runs calls of its event loop.
+    /// The queue of calls to poll next. It is `Some` only while this thread runs an event loop's
+    /// calls.
     static WOKEN_CALLS: RefCell<Option<VecDeque<Arc<Call>>>> = const { RefCell::new(None) };
 }
 
-/// A call that an event loop runs, until it is woken on another thread.
+/// A future that runs on an event loop. It moves to the engine if another thread wakes it.
 struct Call {
-    /// `None` once the call is done or runs on the engine.
+    /// The future, or `None` once it has completed or moved to the engine.
     work: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
     is_woken: AtomicBool,
     engine: &'static Engine,
 }
 
 impl Call {
-    /// Polls the call once.
     fn poll_once(self: &Arc<Self>) {
         self.is_woken.store(false, Ordering::SeqCst);
         let waker = Waker::from(self.clone());
@@ -288,7 +295,8 @@ impl Call {
             *work = None;
         }
         drop(work);
-        // Another thread may have woken the call during the poll. That thread could not move it.
+        // A thread that woke the call during the poll couldn't move it to the engine, because
+        // `work` was locked. Schedule it on that thread's behalf.
         if self.is_woken.load(Ordering::SeqCst) {
             self.schedule();
         }
@@ -297,7 +305,7 @@ impl Call {
     /// Queues a woken call if this thread is running its event loop. Otherwise moves the call to
     /// the engine.
     fn schedule(self: &Arc<Self>) {
-        // A thread that is exiting has already destroyed this list.
+        // Use `try_with`, because an exiting thread may already have destroyed its thread-locals.
         let is_here = WOKEN_CALLS.try_with(|woken| match &mut *woken.borrow_mut() {
             Some(woken) => {
                 woken.push_back(self.clone());
@@ -310,7 +318,8 @@ impl Call {
         }
     }
 
-    /// Lets the engine continue the call. Returns false if the event loop polls it at this moment.
+    /// Moves the call to the engine's thread. Returns false if the event loop is polling it right
+    /// now.
     fn move_to_engine(&self) -> bool {
         let Ok(mut work) = self.work.try_lock() else { return false };
         if let Some(work) = work.take() {

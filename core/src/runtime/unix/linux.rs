@@ -1,4 +1,4 @@
-//! The clock, alarm and poller of Linux.
+//! The Linux implementations of the clock, the alarm and the poller.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -9,13 +9,13 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::runtime::clock::Instant;
 
-/// Reads a clock that never steps back, and that counts while the machine is suspended.
+/// Reads a monotonic clock that keeps running while the machine is suspended.
 pub(crate) fn nanos_since_boot() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// Returns a text that changes with each boot, or an empty text if it can't be read.
+/// Returns the kernel's boot id, or an empty string if it can't be read.
 #[cfg(feature = "file")]
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
@@ -23,11 +23,12 @@ pub(crate) fn boot_id() -> String {
 
 /// Returns the clock offsets of this process, in the format of time_namespaces(7).
 ///
-/// The text is empty if the offsets are unknown.
+/// The string is empty if the offsets are unknown.
 #[cfg(feature = "file")]
 pub(crate) fn time_namespace_offsets() -> String {
     let namespace = |name| std::fs::read_link(format!("/proc/self/ns/{name}")).ok();
-    // The offsets describe the namespace of this process's children, which may be another one.
+    // `timens_offsets` describes the namespace for child processes. It applies to this process only
+    // if both namespaces are the same.
     if namespace("time") != namespace("time_for_children") {
         return String::new();
     }
@@ -55,7 +56,7 @@ pub(crate) fn set_tcp_user_timeout(
 
 /// Wakes one task at an [`Instant`], even if the machine was suspended meanwhile.
 ///
-/// tokio's own timers stop during that time, so a lost lease would be reported too late.
+/// tokio's timers don't advance during a suspend, so they would report a lost lease too late.
 pub(crate) struct Alarm {
     timer: tokio::io::unix::AsyncFd<OwnedFd>,
     armed: Instant,
@@ -67,14 +68,15 @@ impl Alarm {
         use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let fd = timerfd_create(TimerfdClockId::Boottime, flags)?;
-        // The call is deprecated for types whose descriptor can change under the reactor. An
-        // OwnedFd can't change, and the replacement needs unsafe code, which this crate forbids.
+        // `AsyncFd::new` is deprecated because some types can swap their descriptor after
+        // registration. `OwnedFd` can't, and the replacement needs unsafe code, which this crate
+        // forbids.
         #[expect(deprecated)]
         let timer = tokio::io::unix::AsyncFd::new(fd)?;
         Ok(Alarm { timer, armed: Instant::NEVER })
     }
 
-    /// Waits until `when`; [`Instant::NEVER`] never comes. Cancel-safe.
+    /// Waits until `when`, or forever if it is [`Instant::NEVER`]. Cancel-safe.
     pub(crate) async fn until(&mut self, when: Instant) -> io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, timerfd_settime};
         if self.armed != when {
@@ -99,7 +101,7 @@ impl Alarm {
     }
 }
 
-/// A descriptor that another thread makes readable, to wake a thread that sleeps in `poll`.
+/// An `eventfd` that wakes a thread that is blocked in `poll(2)`.
 pub(crate) struct WakeupFd(OwnedFd);
 
 impl WakeupFd {
@@ -120,10 +122,10 @@ impl WakeupFd {
     }
 }
 
-/// The most sources that one call of [`Poller::ready`] returns. The next call returns the others.
+/// The maximum number of events per call to [`Poller::ready`]. The next call returns the rest.
 const MAX_EVENTS: usize = 16;
 
-/// A descriptor that is readable when one of its sockets is.
+/// An `epoll` instance. Its descriptor is readable when any registered socket is.
 pub(crate) struct Poller(OwnedFd);
 
 impl Poller {

@@ -1,4 +1,4 @@
-//! The system calls of Unix. The modules for Linux and macOS have the same items.
+//! Platform-specific code. The Linux and macOS modules export the same items.
 
 pub(crate) mod blocked;
 pub(crate) mod event_loop;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::runtime::clock::Instant;
 
-/// The longest delay of a wake-up after a suspension.
+/// The interval between clock checks. It limits how late the alarm fires after the machine resumes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Wakes one task at an [`Instant`], by reading the clock between short sleeps.
@@ -16,7 +16,7 @@ impl Alarm {
         Ok(Alarm)
     }
 
-    /// Waits until `when`; [`Instant::NEVER`] never comes. Cancel-safe.
+    /// Waits until `when`, or forever if it is [`Instant::NEVER`]. Cancel-safe.
     pub(crate) async fn until(&mut self, when: Instant) -> io::Result<()> {
         if when == Instant::NEVER {
             return std::future::pending().await;
