@@ -11,7 +11,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Stats;
 use crate::error::{Error, Result};
 use crate::leases::client_handle::ClientHandle;
-use crate::leases::deadlock_probe::find_deadlocks;
+use crate::leases::wait_diagnostics::find_deadlocks;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
@@ -127,7 +127,7 @@ impl Client {
         let name = Name::new(name)?;
         self.send_admin_request(|backend| backend.inspect(&name))
             .await
-            .map_err(|e| e.of_lock(&name))
+            .map_err(|e| e.for_lock(&name))
     }
 
     /// Returns all locks under this client's prefix that have a holder or a waiter. Cancel-safe.
@@ -165,7 +165,7 @@ impl Client {
 
     /// Returns the statistics of this client in this process, by group. No I/O.
     pub fn stats(&self) -> Vec<Stats> {
-        self.handle.existing().map(|inner| inner.groups.read()).unwrap_or_default()
+        self.handle.existing().map(|inner| inner.group_counters.snapshot()).unwrap_or_default()
     }
 
     /// Ends all current leases of `name`, including those of other clients. The next waiter then
@@ -177,7 +177,7 @@ impl Client {
         let name = Name::new(name)?;
         self.send_admin_request(|backend| backend.force_release(&name))
             .await
-            .map_err(|e| e.of_lock(&name))
+            .map_err(|e| e.for_lock(&name))
     }
 
     /// Releases all leases, fails pending acquires with `Closed` and closes the connections. Takes

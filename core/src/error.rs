@@ -183,20 +183,20 @@ impl Error {
     }
 
     /// Prefixes the message with the lock's name.
-    pub(crate) fn of_lock(mut self, name: &Name) -> Self {
+    pub(crate) fn for_lock(mut self, name: &Name) -> Self {
         self.message = format!("lock {name}: {}", self.message);
         self
     }
 
     /// Marks the error as permanent, so that the request isn't retried.
-    pub(crate) fn permanent(mut self) -> Self {
+    pub(crate) fn mark_permanent(mut self) -> Self {
         self.is_permanent = true;
         self
     }
 
     /// Records that the failed request still took effect on the server. The caller must undo that
     /// effect.
-    pub(crate) fn applied(mut self) -> Self {
+    pub(crate) fn mark_applied(mut self) -> Self {
         self.is_permanent = true;
         self.was_applied = true;
         self
@@ -236,7 +236,7 @@ impl Error {
             ErrorKind::Lost,
             "the lease is lost; others may hold the lock now, so stop what it protects",
         )
-        .of_lock(name)
+        .for_lock(name)
     }
 
     /// Returns the error for an acquire that timed out after `waited`. Zero means a single attempt.
@@ -245,11 +245,11 @@ impl Error {
             Duration::ZERO => "not free".to_owned(),
             waited => format!("not acquired within {}", HumanDuration(waited)),
         };
-        Error::new(ErrorKind::Timeout, message).of_lock(name)
+        Error::new(ErrorKind::Timeout, message).for_lock(name)
     }
 
     pub(crate) fn cancelled(name: &Name) -> Self {
-        Error::new(ErrorKind::Cancelled, "the wait was cancelled").of_lock(name)
+        Error::new(ErrorKind::Cancelled, "the wait was cancelled").for_lock(name)
     }
 
     pub(crate) fn no_reply(timeout: Duration) -> Self {

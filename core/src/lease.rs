@@ -90,7 +90,7 @@ impl Lease {
 
     /// Returns true if the lease was lost. After a successful release, it returns false.
     pub fn is_lost(&self) -> bool {
-        !self.0.client.is_forked() && self.0.leases.lost().is_some()
+        !self.0.client.is_forked() && self.0.leases.find_lost().is_some()
     }
 
     /// Returns how long the lock is guaranteed to stay yours, even if renewals fail.
@@ -239,7 +239,7 @@ pub struct LeaseWatcher {
 impl LeaseWatcher {
     /// As [`Lease::is_lost`].
     pub fn is_lost(&self) -> bool {
-        self.pid == fork::id() && self.leases.lost().is_some()
+        self.pid == fork::id() && self.leases.find_lost().is_some()
     }
 
     /// As [`Lease::check_process`].

@@ -155,7 +155,7 @@ impl LockOptions {
     }
 
     /// Checks the options for a client with these settings.
-    pub(crate) fn validated(mut self, settings: &Settings) -> Result<Self> {
+    pub(crate) fn validate(mut self, settings: &Settings) -> Result<Self> {
         check_timeout(self.timeout)?;
         self.ttl = settings.check_ttl(self.ttl)?;
         if let Some(max_hold) = self.max_hold
@@ -177,7 +177,7 @@ impl LockOptions {
             _ => {}
         }
         if self.holder_limit() > 1 {
-            settings.check_multiple_holders()?;
+            settings.check_multiple_holders_supported()?;
         }
         for (option, text) in [("metadata", &self.metadata), ("group", &self.group)] {
             if let Some(text) = text {
@@ -515,16 +515,16 @@ mod tests {
             (Duration::from_millis(1 << 53), "INVALID_ARGUMENT"),
             (Duration::MAX, "INVALID_ARGUMENT"),
         ] {
-            assert_eq!(code(LockOptions::new().ttl(ttl).validated(&settings)), expected, "{ttl:?}");
+            assert_eq!(code(LockOptions::new().ttl(ttl).validate(&settings)), expected, "{ttl:?}");
         }
         let truncated =
-            LockOptions::new().ttl(Duration::from_micros(1_500_900)).validated(&settings).unwrap();
+            LockOptions::new().ttl(Duration::from_micros(1_500_900)).validate(&settings).unwrap();
         assert_eq!(truncated.ttl, ms(1500));
         let lock = LockOptions::new().ttl(ms(200));
-        assert_eq!(code(lock.clone().max_hold(ms(200)).validated(&settings)), "INVALID_ARGUMENT");
-        assert_eq!(code(lock.clone().max_hold(ms(201)).validated(&settings)), "ok");
-        assert_eq!(code(lock.clone().metadata("a\nb").validated(&settings)), "INVALID_ARGUMENT");
-        assert_eq!(code(lock.metadata("x".repeat(257)).validated(&settings)), "INVALID_ARGUMENT");
+        assert_eq!(code(lock.clone().max_hold(ms(200)).validate(&settings)), "INVALID_ARGUMENT");
+        assert_eq!(code(lock.clone().max_hold(ms(201)).validate(&settings)), "ok");
+        assert_eq!(code(lock.clone().metadata("a\nb").validate(&settings)), "INVALID_ARGUMENT");
+        assert_eq!(code(lock.metadata("x".repeat(257)).validate(&settings)), "INVALID_ARGUMENT");
     }
 
     #[test]
@@ -546,13 +546,13 @@ mod tests {
         ] {
             for &kind in kinds {
                 let settings = ClientOptions::new().into_settings(kind).unwrap();
-                let validated = options.clone().validated(&settings);
+                let validated = options.clone().validate(&settings);
                 assert_eq!(code(validated), expected, "{kind}: {options:?}");
             }
         }
         let plain = ClientOptions::new().node_layout(NodeLayout::Plain);
         let plain = plain.into_settings(ZooKeeper).unwrap();
-        assert_eq!(code(lock().shared().validated(&plain)), "UNSUPPORTED");
+        assert_eq!(code(lock().shared().validate(&plain)), "UNSUPPORTED");
     }
 
     #[test]

@@ -333,7 +333,7 @@ pub fn start_in<T: Send + 'static>(
         let _ = work.await;
     };
     match event_loop {
-        Some(event_loop) => event_loop.begin(work),
+        Some(event_loop) => event_loop.start_call(work),
         None => runtime.spawn(work),
     }
     Ok(TaskHandle { abort, process: process_id() })

@@ -24,7 +24,7 @@ use crate::runtime::clock::with_timeout;
 use crate::token::Token;
 
 /// A backend that connects at its first request.
-pub(super) struct Lazy(Arc<Connector>);
+pub(super) struct LazyBackend(Arc<Connector>);
 
 struct Connector {
     url: BackendUrl,
@@ -33,12 +33,12 @@ struct Connector {
     connected: OnceCell<Arc<dyn Backend>>,
 }
 
-impl Lazy {
+impl LazyBackend {
     pub(super) fn new(url: BackendUrl, settings: Settings, events: Arc<dyn EventSink>) -> Self {
-        Lazy(Arc::new(Connector { url, settings, events, connected: OnceCell::new() }))
+        LazyBackend(Arc::new(Connector { url, settings, events, connected: OnceCell::new() }))
     }
 
-    fn send<T: 'static>(
+    fn connect_and_send<T: 'static>(
         &self,
         request: impl FnOnce(&dyn Backend) -> ReplyFuture<T> + Send + 'static,
     ) -> ReplyFuture<T> {
@@ -71,14 +71,14 @@ impl Connector {
     }
 }
 
-impl Backend for Lazy {
+impl Backend for LazyBackend {
     fn new_owner_id(&self) -> OwnerId {
         self.0.connected.get().map_or_else(OwnerId::random, |backend| backend.new_owner_id())
     }
 
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
-        self.send(move |backend| backend.acquire(&waiter, mode))
+        self.connect_and_send(move |backend| backend.acquire(&waiter, mode))
     }
 
     fn release(
@@ -102,11 +102,13 @@ impl Backend for Lazy {
         cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
-        self.send(move |backend| backend.release_after(&waiter, token, tombstone, cooldown))
+        self.connect_and_send(move |backend| {
+            backend.release_after(&waiter, token, tombstone, cooldown)
+        })
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        self.send(move |backend| backend.renew(leases))
+        self.connect_and_send(move |backend| backend.renew(leases))
     }
 
     fn shard(&self, name: &Name) -> usize {
@@ -115,24 +117,24 @@ impl Backend for Lazy {
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
-        self.send(move |backend| backend.inspect(&name))
+        self.connect_and_send(move |backend| backend.inspect(&name))
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        self.send(|backend| backend.list())
+        self.connect_and_send(|backend| backend.list())
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
-        self.send(|backend| backend.guarantees())
+        self.connect_and_send(|backend| backend.guarantees())
     }
 
-    fn can_list_often(&self) -> ReplyFuture<bool> {
-        self.send(|backend| backend.can_list_often())
+    fn is_listing_cheap(&self) -> ReplyFuture<bool> {
+        self.connect_and_send(|backend| backend.is_listing_cheap())
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let name = name.clone();
-        self.send(move |backend| backend.force_release(&name))
+        self.connect_and_send(move |backend| backend.force_release(&name))
     }
 
     fn close(&self) -> ReplyFuture<()> {

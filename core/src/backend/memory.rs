@@ -55,8 +55,9 @@ impl Memory {
     ) -> ReplyFuture<ReleaseReply> {
         let owner = waiter.owner;
         ready_reply(
-            self.namespace()
-                .update(&waiter.name, |record, env| record.release(owner, token, cooldown, env)),
+            self.namespace().update_record(&waiter.name, |record, env| {
+                record.release(owner, token, cooldown, env)
+            }),
         )
     }
 
@@ -91,7 +92,8 @@ impl Backend for Memory {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let owner = Owner::new(waiter, self.client);
         ready_reply(
-            self.namespace().update(&waiter.name, |record, env| record.acquire(owner, mode, env)),
+            self.namespace()
+                .update_record(&waiter.name, |record, env| record.acquire(owner, mode, env)),
         )
     }
 
@@ -117,13 +119,14 @@ impl Backend for Memory {
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let mut namespace = self.namespace();
         let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
-            Ok(namespace.update(&waiter.name, |record, env| record.renew(waiter.owner, *ttl, env)))
+            Ok(namespace
+                .update_record(&waiter.name, |record, env| record.renew(waiter.owner, *ttl, env)))
         });
         ready_reply(renewed.collect())
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        ready_reply(self.namespace().update(name, |record, env| record.info(name, env)))
+        ready_reply(self.namespace().update_record(name, |record, env| record.info(name, env)))
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
@@ -131,7 +134,7 @@ impl Backend for Memory {
         let names: Vec<_> = namespace.locks.keys().cloned().collect();
         let mut infos: Vec<_> = names
             .iter()
-            .map(|name| namespace.update(name, |record, env| record.info(name, env)))
+            .map(|name| namespace.update_record(name, |record, env| record.info(name, env)))
             .filter(LockInfo::is_in_use)
             .collect();
         infos.sort_by(|a, b| a.name.cmp(&b.name));
@@ -139,7 +142,7 @@ impl Backend for Memory {
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        ready_reply(self.namespace().update(name, |record, env| record.force_release(env)))
+        ready_reply(self.namespace().update_record(name, |record, env| record.force_release(env)))
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
@@ -170,7 +173,7 @@ struct MemoryEnv {
 
 impl Namespace {
     /// Runs one operation on the record of a name.
-    fn update<T>(
+    fn update_record<T>(
         &mut self,
         name: &Name,
         operation: impl FnOnce(&mut LockRecord, &mut MemoryEnv) -> T,
@@ -211,11 +214,11 @@ impl TableEnv for MemoryEnv {
         true
     }
 
-    fn granted(&mut self, to: &Owner, token: Token) {
-        self.notify(to.client, |events| events.granted(to.id, token.get()));
+    fn on_granted(&mut self, to: &Owner, token: Token) {
+        self.notify(to.client, |events| events.on_granted(to.id, token.get()));
     }
 
-    fn revoked(&mut self, from: &Owner) {
-        self.notify(from.client, |events| events.revoked(from.id));
+    fn on_revoked(&mut self, from: &Owner) {
+        self.notify(from.client, |events| events.on_revoked(from.id));
     }
 }

@@ -48,20 +48,20 @@ pub(crate) type ReplyFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send +
 /// Receives the events that a backend pushes, such as a grant.
 pub(crate) trait EventSink: Send + Sync {
     /// Called when the backend has granted the lock to this waiter.
-    fn granted(&self, owner: OwnerId, token: u64);
+    fn on_granted(&self, owner: OwnerId, token: u64);
 
     /// Called when this waiter's lock may have changed. The waiter then polls the backend.
-    fn changed(&self, owner: OwnerId);
+    fn on_changed(&self, owner: OwnerId);
 
     /// Called when notifications may have been missed, for example after a reconnect. Every waiter
     /// then polls the backend.
-    fn all_changed(&self);
+    fn on_all_changed(&self);
 
     /// Called when this lease's session is known to last at least until `until`.
-    fn extended(&self, owner: OwnerId, until: Instant);
+    fn on_extended(&self, owner: OwnerId, until: Instant);
 
     /// Called when a lease was force-released or its session has ended.
-    fn revoked(&self, owner: OwnerId);
+    fn on_revoked(&self, owner: OwnerId);
 
     /// Returns true if this owner id belongs to an active waiter.
     fn is_waiting(&self, owner: OwnerId) -> bool;
@@ -134,7 +134,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
 
     /// Returns true if [`list`](Backend::list) is cheap enough for the waiters' automatic deadlock
     /// searches.
-    fn can_list_often(&self) -> ReplyFuture<bool> {
+    fn is_listing_cheap(&self) -> ReplyFuture<bool> {
         Box::pin(std::future::ready(Ok(true)))
     }
 

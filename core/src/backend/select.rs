@@ -18,17 +18,17 @@ use crate::config::url::BackendUrl;
 use crate::error::{Error, ErrorKind, Result};
 
 /// Returns a backend that connects at its first request.
-pub(crate) fn lazy(
+pub(crate) fn lazy_backend(
     url: &BackendUrl,
     settings: &Settings,
     events: Arc<dyn EventSink>,
 ) -> Arc<dyn Backend> {
-    Arc::new(lazy::Lazy::new(url.clone(), settings.clone(), events))
+    Arc::new(lazy::LazyBackend::new(url.clone(), settings.clone(), events))
 }
 
 /// Checks the URL and the settings without I/O.
 #[allow(unused_variables, reason = "used with the features of the servers")]
-pub(crate) fn check(
+pub(crate) fn validate_config(
     url: &BackendUrl,
     settings: &Settings,
     events: Arc<dyn EventSink>,

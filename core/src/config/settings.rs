@@ -37,7 +37,7 @@ impl BackendKind {
     /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
     /// The watchdog doesn't renew such leases. The backend extends them through
-    /// [`EventSink::extended`](crate::backend::EventSink::extended).
+    /// [`EventSink::on_extended`](crate::backend::EventSink::on_extended).
     pub(crate) fn uses_sessions(self) -> bool {
         self == BackendKind::ZooKeeper
     }
@@ -230,7 +230,7 @@ impl Settings {
     }
 
     /// Checks that the backend supports several leases of a name at the same time.
-    pub(crate) fn check_multiple_holders(&self) -> Result<()> {
+    pub(crate) fn check_multiple_holders_supported(&self) -> Result<()> {
         let reason = match self.backend_kind {
             BackendKind::Quorum => {
                 "a majority of the servers can only tell one holder from all others"

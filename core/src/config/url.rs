@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::options::ClientOptions;
 
 /// The supported URLs, for error messages.
-pub(crate) const SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS), mongodb://, mongodb+srv:// and zookeeper://";
+pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS), mongodb://, mongodb+srv:// and zookeeper://";
 
 /// The URL of a backend, without the client options. Its `Debug` output shows no password.
 #[derive(Clone)]
@@ -21,7 +21,9 @@ pub(crate) struct BackendUrl {
 impl BackendUrl {
     pub(crate) fn parse(url: &str) -> Result<(BackendUrl, ClientOptions)> {
         let Some((scheme, _)) = url.split_once(':') else {
-            return Err(Error::invalid(format!("the URL has no scheme; expected {SCHEMES}")));
+            return Err(Error::invalid(format!(
+                "the URL has no scheme; expected {SUPPORTED_SCHEMES}"
+            )));
         };
         let mut options = ClientOptions::new();
         let url = match url.split_once('?') {
@@ -30,9 +32,11 @@ impl BackendUrl {
                 let mut rest = Vec::new();
                 for pair in query.split('&') {
                     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-                    let key = decode(key);
+                    let key = decode_query_component(key);
                     match key.strip_prefix("fl.") {
-                        Some(name) => options = options.set(name, &decode(value))?,
+                        Some(name) => {
+                            options = options.set(name, &decode_query_component(value))?
+                        }
                         None => rest.push(pair),
                     }
                 }
@@ -54,7 +58,7 @@ impl BackendUrl {
             "zookeeper" => Ok(BackendKind::ZooKeeper),
             scheme => Err(Error::new(
                 ErrorKind::Unsupported,
-                format!("unknown URL scheme {scheme:?}; expected {SCHEMES}"),
+                format!("unknown URL scheme {scheme:?}; expected {SUPPORTED_SCHEMES}"),
             )),
         }
     }
@@ -65,7 +69,7 @@ impl BackendUrl {
         let query = query.split('#').next().unwrap_or_default();
         query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode(name), decode(value))
+            (decode_query_component(name), decode_query_component(value))
         })
     }
 
@@ -82,7 +86,7 @@ impl std::fmt::Debug for BackendUrl {
 }
 
 /// Percent-decodes a query key or value, and turns `+` into a space.
-fn decode(text: &str) -> String {
+fn decode_query_component(text: &str) -> String {
     percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 

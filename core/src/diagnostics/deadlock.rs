@@ -47,7 +47,7 @@ impl Deadlock {
     /// A listing isn't atomic, so it can show a cycle whose edges never existed at the same time.
     /// Owner ids are never reused, so an edge in both listings existed throughout the time between
     /// them.
-    pub(crate) fn confirmed(candidates: Vec<Deadlock>, later: &[LockInfo]) -> Vec<Deadlock> {
+    pub(crate) fn retain_confirmed(candidates: Vec<Deadlock>, later: &[LockInfo]) -> Vec<Deadlock> {
         let still_exists = |WaitEdge { waiter, name, holder }: &WaitEdge| {
             later.iter().any(|info| {
                 info.name == *name
@@ -67,7 +67,7 @@ impl Deadlock {
     ///
     /// A waiter may still get its lock if any holder can make progress. So a waiter is stuck only
     /// if all holders of its lock are stuck.
-    pub(crate) fn find(infos: &[LockInfo]) -> Vec<Deadlock> {
+    pub(crate) fn find_cycles(infos: &[LockInfo]) -> Vec<Deadlock> {
         let mut waits: BTreeMap<&str, Vec<(&LockInfo, &WaiterInfo)>> = BTreeMap::new();
         for info in infos {
             for waiter in &info.queue {
@@ -155,7 +155,7 @@ mod tests {
             let names: Vec<_> = deadlock.cycle.iter().map(|s| s.name.as_str()).collect();
             names.join(" ")
         };
-        Deadlock::find(infos).iter().map(names).collect()
+        Deadlock::find_cycles(infos).iter().map(names).collect()
     }
 
     #[test]
@@ -205,13 +205,13 @@ mod tests {
     #[test]
     fn a_second_list_must_confirm_a_deadlock() {
         let first = [info("x", &["a"], &["b"]), info("y", &["b"], &["a"])];
-        let found = Deadlock::find(&first);
+        let found = Deadlock::find_cycles(&first);
         assert_eq!(
             found[0].to_string(),
             "\"a\" waits for \"y\", which \"b\" holds; \"b\" waits for \"x\", which \"a\" holds"
         );
-        assert_eq!(Deadlock::confirmed(found.clone(), &first), found);
+        assert_eq!(Deadlock::retain_confirmed(found.clone(), &first), found);
         let later = [info("x", &["a"], &[]), info("y", &["b"], &["a"])];
-        assert_eq!(Deadlock::confirmed(found, &later), []);
+        assert_eq!(Deadlock::retain_confirmed(found, &later), []);
     }
 }

@@ -51,13 +51,13 @@ impl Guarantee {
         Guarantee { subject, safety, text: text.into(), remedy: None }
     }
 
-    pub(crate) fn remedy(mut self, remedy: impl Into<String>) -> Self {
+    pub(crate) fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = Some(remedy.into());
         self
     }
 
     /// Merges the guarantees of several servers, keeping the worst one per subject.
-    pub(crate) fn worst(all: Vec<Guarantee>) -> Vec<Guarantee> {
+    pub(crate) fn worst_per_subject(all: Vec<Guarantee>) -> Vec<Guarantee> {
         let mut worst: Vec<Guarantee> = Vec::new();
         for guarantee in all {
             match worst.iter_mut().find(|known| known.subject == guarantee.subject) {

@@ -70,12 +70,12 @@ impl LockInfo {
         mut queue: Vec<WaiterInfo>,
     ) -> Self {
         for holder in &mut holders {
-            if let Some(caller) = split_caller(&mut holder.metadata) {
+            if let Some(caller) = take_task_id_and_trace(&mut holder.metadata) {
                 (holder.task_id, holder.trace) = caller;
             }
         }
         for waiter in &mut queue {
-            if let Some(caller) = split_caller(&mut waiter.metadata) {
+            if let Some(caller) = take_task_id_and_trace(&mut waiter.metadata) {
                 (waiter.task_id, waiter.trace) = caller;
             }
         }
@@ -103,7 +103,9 @@ impl LockInfo {
 /// Removes the task id and the trace from stored metadata, and returns them.
 ///
 /// They follow the user's text after a line break. Returns `None` if there is no line break.
-pub(crate) fn split_caller(text: &mut Option<String>) -> Option<(Option<String>, Option<String>)> {
+pub(crate) fn take_task_id_and_trace(
+    text: &mut Option<String>,
+) -> Option<(Option<String>, Option<String>)> {
     let text = text.as_mut()?;
     let caller = text.split_off(text.find('\n')?);
     let mut fields = caller[1..].split(' ').map(str::to_owned);

@@ -12,11 +12,11 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::client_handle::ClientHandle;
 use super::client_inner::ClientInner;
 use super::counters::{Counters, WaitOutcome};
-use super::deadlock_probe::DeadlockProbe;
 use super::guard::LeaseGuard;
 use super::held_lease::HeldLease;
 use super::registry::Inbox;
 use super::release::Withdrawal;
+use super::wait_diagnostics::WaitDiagnostics;
 use crate::backend::ReplyFuture;
 use crate::config::settings::Settings;
 use crate::error::{Error, ErrorKind, Result};
@@ -50,7 +50,7 @@ impl LockSpec {
         let Some(name) = names.first() else {
             return Err(Error::invalid("no name given; a lock has at least one"));
         };
-        let options = options.validated(settings).map_err(|e| e.of_lock(name))?;
+        let options = options.validate(settings).map_err(|e| e.for_lock(name))?;
         Ok(LockSpec { names, options, counters: OnceLock::new() })
     }
 
@@ -94,7 +94,7 @@ impl LockSpec {
                     Ok(Some(lease)) => lease,
                     result => {
                         if let Some(all) = all {
-                            all.release_unused().await;
+                            all.roll_back().await;
                         }
                         return result;
                     }
@@ -131,9 +131,9 @@ impl LockSpec {
         let counters = self.counters(client, args.name);
         let timer = counters.start_wait(now);
         let mut wait = WaitMachine::new(config, args.mode, now);
-        let mut probe = DeadlockProbe::new(args.timeout, now);
+        let mut diagnostics = WaitDiagnostics::new(args.timeout, now);
         let result = loop {
-            let acquire = Acquire::new(client, &args, &counters, &mut wait, &mut probe);
+            let acquire = Acquire::new(client, &args, &counters, &mut wait, &mut diagnostics);
             let result = match acquire {
                 Ok(acquire) => acquire.run(cancelled.as_mut()).await,
                 Err(error) => Err(error),
@@ -146,7 +146,7 @@ impl LockSpec {
             }
         };
         match &result {
-            Ok(Some(lease)) => timer.finish(lease.since(), WaitOutcome::Acquired),
+            Ok(Some(lease)) => timer.finish(lease.acquired_at(), WaitOutcome::Acquired),
             Ok(None) => timer.finish(Instant::now(), WaitOutcome::Timeout),
             Err(error) => timer.finish(Instant::now(), error.into()),
         }
@@ -159,7 +159,7 @@ impl LockSpec {
         let waited = Duration::ZERO;
         for name in &self.names {
             let Ok(client) = handle.inner() else { break };
-            let info = client.call(client.inspect_briefly(name)).await;
+            let info = client.call(client.inspect_for_error(name)).await;
             if let Some(info) = info.filter(|info| info.is_in_use()) {
                 return Error::timeout(name, waited).with_lock_info(info, None, waited);
             }
@@ -168,8 +168,9 @@ impl LockSpec {
     }
 
     fn counters(&self, client: &ClientInner, name: &Name) -> Arc<Counters> {
-        let look_up =
-            |name: &Name| client.groups.counters_for(self.options.group.as_deref(), name.as_str());
+        let look_up = |name: &Name| {
+            client.group_counters.counters_for(self.options.group.as_deref(), name.as_str())
+        };
         let Some((pid, counters)) = self.counters.get() else {
             // Cache the process id too, so that a forked child doesn't use its parent's counters.
             let counters = self.names.iter().map(look_up).collect();
@@ -201,7 +202,7 @@ struct Acquire<'a> {
     options: &'a LockOptions,
     counters: &'a Arc<Counters>,
     wait: &'a mut WaitMachine,
-    probe: &'a mut DeadlockProbe,
+    diagnostics: &'a mut WaitDiagnostics,
     waiter: Arc<LockRequest>,
     inbox: Arc<Inbox>,
     /// The acquire request whose reply is pending.
@@ -210,7 +211,7 @@ struct Acquire<'a> {
     /// up.
     is_settled: bool,
     /// Makes `Client::close` wait until this acquire has finished or started its withdrawal.
-    _tracked: TaskTrackerToken,
+    _delay_close_guard: TaskTrackerToken,
 }
 
 /// The result of an [`Acquire`] that didn't fail.
@@ -226,7 +227,7 @@ impl<'a> Acquire<'a> {
         args: &AcquireArgs<'a>,
         counters: &'a Arc<Counters>,
         wait: &'a mut WaitMachine,
-        probe: &'a mut DeadlockProbe,
+        diagnostics: &'a mut WaitDiagnostics,
     ) -> Result<Self> {
         client.check_usable()?;
         let options = args.options;
@@ -243,12 +244,12 @@ impl<'a> Acquire<'a> {
             options,
             counters,
             wait,
-            probe,
+            diagnostics,
             inbox: client.registry.add_waiter(waiter.owner),
             waiter,
             in_flight: None,
             is_settled: false,
-            _tracked: client.track(),
+            _delay_close_guard: client.delay_close_guard(),
         })
     }
 
@@ -268,7 +269,7 @@ impl<'a> Acquire<'a> {
                     }
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }
-                Action::Hold(grant) => return self.hold(grant).map(AcquireOutcome::Held),
+                Action::Hold(grant) => return self.into_lease(grant).map(AcquireOutcome::Held),
                 Action::Restart => return Ok(AcquireOutcome::Restart),
                 Action::Busy => return Ok(AcquireOutcome::Busy),
                 Action::Fail(error) => return Err(self.give_up(error).await),
@@ -291,13 +292,13 @@ impl<'a> Acquire<'a> {
         }
         // Send the inspect request before the withdrawal, so that its reply still shows this
         // waiter's queue position.
-        let (info, ()) = join(self.client.inspect_briefly(&self.waiter.name), withdrawing).await;
+        let (info, ()) = join(self.client.inspect_for_error(&self.waiter.name), withdrawing).await;
         let (owner, waited) = (self.waiter.owner.to_string(), self.wait.waited(Instant::now()));
         let error = match info {
             Some(info) => error.with_lock_info(info, Some(&owner), waited),
             None => error,
         };
-        match self.probe.deadlock() {
+        match self.diagnostics.deadlock() {
             Some(deadlock) => error.with_suffix(&format!("; deadlock: {deadlock}")),
             None => error,
         }
@@ -309,12 +310,12 @@ impl<'a> Acquire<'a> {
         cancelled: Pin<&mut impl Future<Output = ()>>,
     ) -> Event {
         let now = Instant::now();
-        if now >= self.probe.next_search {
-            self.probe.search(self.client, &self.waiter, now);
+        if now >= self.diagnostics.next_search {
+            self.diagnostics.start_deadlock_search(self.client, &self.waiter, now);
         }
         // Also wake up for the next deadlock search. The state machine ignores a timer that fires
         // early.
-        let delay = now.until(until.min(self.probe.next_search));
+        let delay = now.until(until.min(self.diagnostics.next_search));
         let next_reply = async {
             match &mut self.in_flight {
                 Some(reply) => reply.await,
@@ -326,7 +327,7 @@ impl<'a> Acquire<'a> {
             reply = next_reply => {
                 self.in_flight = None;
                 if matches!(reply, Ok(AcquireReply::Queued(_))) {
-                    self.probe.fetch_holder_trace(self.client, &self.waiter);
+                    self.diagnostics.fetch_holder_trace(self.client, &self.waiter);
                 }
                 Event::Reply(reply)
             }
@@ -336,7 +337,7 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    fn hold(mut self, grant: Grant) -> Result<LeaseGuard> {
+    fn into_lease(mut self, grant: Grant) -> Result<LeaseGuard> {
         self.is_settled = true;
         let held = Arc::new(HeldLease::new(
             self.waiter.clone(),
@@ -348,7 +349,7 @@ impl<'a> Acquire<'a> {
             self.counters.clone(),
         ));
         self.client.add_lease(&held, grant.handed_over);
-        let lease = LeaseGuard::new(held, self.client.clone(), self.probe.holder_trace());
+        let lease = LeaseGuard::new(held, self.client.clone(), self.diagnostics.holder_trace());
         // `close` releases only the leases that it finds in the registry, so it may have missed
         // this one. If the client is closed, dropping `lease` here releases it.
         self.client.check_usable().map(|()| lease)
@@ -361,7 +362,7 @@ impl<'a> Acquire<'a> {
             return None;
         }
         if self.wait.leftover() == Leftover::None {
-            self.client.registry.forget(self.waiter.owner);
+            self.client.registry.unregister(self.waiter.owner);
             return None;
         }
         Some(Withdrawal {

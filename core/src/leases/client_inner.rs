@@ -42,10 +42,10 @@ pub(crate) struct ClientInner {
     pub(crate) metadata: Arc<str>,
     pub(crate) registry: Arc<Registry>,
     /// The statistics counters, by lock group.
-    pub(crate) groups: GroupCounters,
+    pub(crate) group_counters: GroupCounters,
     pub(super) inspections: SingleFlight<Name, LockInfo>,
     /// The deadlock searches in progress.
-    pub(super) searches: SingleFlight<(), Vec<Deadlock>>,
+    pub(super) deadlock_searches: SingleFlight<(), Vec<Deadlock>>,
     pub(super) engine: &'static Engine,
     /// The releases, withdrawals and waits in progress.
     tasks: TaskTracker,
@@ -67,15 +67,15 @@ impl ClientInner {
     ) -> Result<Arc<Self>> {
         let registry = Arc::<Registry>::default();
         let backend = if settings.lazy {
-            backend::select::check(url, settings, registry.clone())?;
-            backend::select::lazy(url, settings, registry.clone())
+            backend::select::validate_config(url, settings, registry.clone())?;
+            backend::select::lazy_backend(url, settings, registry.clone())
         } else {
             let connect_timeout = settings.connect_timeout;
             let connecting = backend::select::connect(url, settings, registry.clone());
             let backend = with_timeout(connect_timeout, connecting)
                 .await
                 .unwrap_or_else(|| Err(Error::no_reply(connect_timeout)))?;
-            engine.spawn(warn_of_eviction(backend.eviction_risk()));
+            engine.spawn(warn_if_eviction_enabled(backend.eviction_risk()));
             backend
         };
         Self::new(engine, settings, registry, backend)
@@ -88,7 +88,7 @@ impl ClientInner {
         settings: &Settings,
     ) -> Result<Arc<Self>> {
         let registry = Arc::<Registry>::default();
-        let backend = backend::select::lazy(url, settings, registry.clone());
+        let backend = backend::select::lazy_backend(url, settings, registry.clone());
         Self::new(engine, settings, registry, backend)
     }
 
@@ -112,9 +112,9 @@ impl ClientInner {
             settings: settings.clone(),
             metadata: settings.default_metadata(),
             registry,
-            groups: GroupCounters::default(),
+            group_counters: GroupCounters::default(),
             inspections: SingleFlight::default(),
-            searches: SingleFlight::default(),
+            deadlock_searches: SingleFlight::default(),
             engine,
             tasks: TaskTracker::new(),
             closed: AtomicBool::new(false),
@@ -156,7 +156,7 @@ impl ClientInner {
     /// [`WITHDRAWAL_TIMEOUT`](release::WITHDRAWAL_TIMEOUT).
     ///
     /// Concurrent calls for the same name share one request.
-    pub(crate) async fn inspect_briefly(&self, name: &Name) -> Option<Arc<LockInfo>> {
+    pub(crate) async fn inspect_for_error(&self, name: &Name) -> Option<Arc<LockInfo>> {
         let reply = self.inspections.join_or_send(name.clone(), || self.backend.inspect(name));
         with_timeout(release::WITHDRAWAL_TIMEOUT, reply).await.flatten()
     }
@@ -165,7 +165,7 @@ impl ClientInner {
     pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, handed_over: bool) {
         let policy = if self.settings.backend_kind.uses_sessions() {
             RenewPolicy::Never
-        } else if held.renews {
+        } else if held.auto_renew {
             RenewPolicy::Always
         } else if handed_over {
             RenewPolicy::Once
@@ -196,7 +196,7 @@ impl ClientInner {
     }
 
     /// Returns a guard that makes `close` wait until the guard is dropped.
-    pub(crate) fn track(&self) -> TaskTrackerToken {
+    pub(crate) fn delay_close_guard(&self) -> TaskTrackerToken {
         self.tasks.token()
     }
 
@@ -235,14 +235,14 @@ impl ClientInner {
         }
         let _ = timeout(CLOSE_TIMEOUT, self.settled()).await;
         let _ = timeout(DISCONNECT_TIMEOUT, self.backend.close()).await;
-        watchdog::finish(&self.registry);
+        watchdog::log_losses_and_stop(&self.registry);
     }
 }
 
 /// Warns about a setting that makes the server evict held locks.
 ///
 /// There is no warning if the server rejects the query.
-async fn warn_of_eviction(eviction: ReplyFuture<Option<Guarantee>>) {
+async fn warn_if_eviction_enabled(eviction: ReplyFuture<Option<Guarantee>>) {
     if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
         tracing::warn!(detail = text, remedy, "the server can delete locks that are held");
     }
@@ -250,7 +250,7 @@ async fn warn_of_eviction(eviction: ReplyFuture<Option<Guarantee>>) {
 
 impl Drop for ClientInner {
     fn drop(&mut self) {
-        self.registry.stop();
+        self.registry.stop_watchdog();
     }
 }
 

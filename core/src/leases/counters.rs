@@ -60,30 +60,32 @@ pub(crate) struct Counters {
 impl Counters {
     /// Records the start of a wait. Dropping the returned timer records its end.
     pub(crate) fn start_wait(&self, now: Instant) -> WaitTimer<'_> {
-        add(&self.started_waits, 1);
-        WaitTimer { counters: self, since: now, ended: None }
+        add_relaxed(&self.started_waits, 1);
+        WaitTimer { counters: self, started_at: now, ended: None }
     }
 
     /// Records how long a lease was held.
     pub(crate) fn record_hold(&self, duration: Duration) {
-        self.hold_times.add(duration);
+        self.hold_times.record(duration);
     }
 
     pub(crate) fn record_loss(&self, reason: LossReason) {
-        add(&self.losses[reason as usize], 1);
+        add_relaxed(&self.losses[reason as usize], 1);
     }
 
-    pub(crate) fn renewal_failed(&self) {
-        add(&self.renewal_failures, 1);
+    pub(crate) fn record_renewal_failure(&self) {
+        add_relaxed(&self.renewal_failures, 1);
     }
 
-    fn read(&self, group: &str) -> Stats {
+    fn snapshot(&self, group: &str) -> Stats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         // `waiting` and `held` are computed as started minus ended. Read the ended counts first, so
         // that a concurrent update can't make them negative.
-        let use_time = self.hold_times.read();
-        let wait_time: BTreeMap<_, _> =
-            OUTCOME_LABELS.into_iter().zip(self.waits.iter().map(AtomicHistogram::read)).collect();
+        let use_time = self.hold_times.snapshot();
+        let wait_time: BTreeMap<_, _> = OUTCOME_LABELS
+            .into_iter()
+            .zip(self.waits.iter().map(AtomicHistogram::snapshot))
+            .collect();
         let ended: u64 = wait_time.values().map(Histogram::count).sum();
         Stats {
             group: group.to_owned(),
@@ -101,7 +103,7 @@ impl Counters {
 /// Records a wait's duration on drop. The outcome is `Cancelled` unless `finish` was called.
 pub(crate) struct WaitTimer<'a> {
     counters: &'a Counters,
-    since: Instant,
+    started_at: Instant,
     ended: Option<(Instant, WaitOutcome)>,
 }
 
@@ -114,7 +116,7 @@ impl WaitTimer<'_> {
 impl Drop for WaitTimer<'_> {
     fn drop(&mut self) {
         let (end, outcome) = self.ended.unwrap_or_else(|| (Instant::now(), WaitOutcome::Cancelled));
-        self.counters.waits[outcome as usize].add(self.since.until(end));
+        self.counters.waits[outcome as usize].record(self.started_at.until(end));
     }
 }
 
@@ -126,15 +128,15 @@ struct AtomicHistogram {
 }
 
 impl AtomicHistogram {
-    fn add(&self, duration: Duration) {
+    fn record(&self, duration: Duration) {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let bucket = BUCKET_BOUNDS_MS.iter().position(|bound| nanos <= bound * 1_000_000);
         let bucket = bucket.unwrap_or(BUCKET_BOUNDS_MS.len());
-        add(&self.nanos[bucket], nanos);
-        add(&self.counts[bucket], 1);
+        add_relaxed(&self.nanos[bucket], nanos);
+        add_relaxed(&self.counts[bucket], 1);
     }
 
-    fn read(&self) -> Histogram {
+    fn snapshot(&self) -> Histogram {
         let bounds =
             BUCKET_BOUNDS_MS.iter().map(|bound| Some(Duration::from_millis(*bound))).chain([None]);
         let counters = self.counts.iter().zip(&self.nanos);
@@ -147,7 +149,7 @@ impl AtomicHistogram {
     }
 }
 
-fn add(counter: &AtomicU64, amount: u64) {
+fn add_relaxed(counter: &AtomicU64, amount: u64) {
     counter.fetch_add(amount, Ordering::Relaxed);
 }
 
@@ -167,8 +169,8 @@ impl GroupCounters {
         groups.entry(group.to_owned()).or_default().clone()
     }
 
-    pub(crate) fn read(&self) -> Vec<Stats> {
-        self.groups().iter().map(|(group, counters)| counters.read(group)).collect()
+    pub(crate) fn snapshot(&self) -> Vec<Stats> {
+        self.groups().iter().map(|(group, counters)| counters.snapshot(group)).collect()
     }
 
     fn groups(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Arc<Counters>>> {
@@ -184,9 +186,9 @@ mod tests {
     fn each_duration_counts_in_one_bucket() {
         let histogram = AtomicHistogram::default();
         for millis in [0, 1, 2, 1_800_000, 1_800_001] {
-            histogram.add(Duration::from_millis(millis));
+            histogram.record(Duration::from_millis(millis));
         }
-        let read = histogram.read();
+        let read = histogram.snapshot();
         assert_eq!((read.count(), read.sum()), (5, Duration::from_millis(3_600_004)));
         let filled: Vec<_> = read.buckets.iter().filter(|bucket| bucket.count > 0).collect();
         let bounds: Vec<_> = filled.iter().map(|bucket| bucket.up_to).collect();
@@ -205,7 +207,7 @@ mod tests {
                 .finish(Instant::now(), WaitOutcome::Acquired);
         }
         let read: Vec<_> = groups
-            .read()
+            .snapshot()
             .into_iter()
             .map(|s| (s.group, s.wait_time["acquired"].count(), s.held))
             .collect();
@@ -213,6 +215,6 @@ mod tests {
         for number in 0..2 * MAX_GROUPS {
             groups.counters_for(None, &format!("{number}/a"));
         }
-        assert_eq!(groups.read().len(), MAX_GROUPS + 1);
+        assert_eq!(groups.snapshot().len(), MAX_GROUPS + 1);
     }
 }

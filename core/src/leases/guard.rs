@@ -34,8 +34,8 @@ impl LeaseGuard {
     }
 
     /// Returns the instant at which the holder got the lease.
-    pub(super) fn since(&self) -> Instant {
-        self.leases.first().since()
+    pub(super) fn acquired_at(&self) -> Instant {
+        self.leases.first().acquired_at()
     }
 
     /// Adds the leases of `other` to this one.
@@ -47,7 +47,7 @@ impl LeaseGuard {
     /// fixed ttl start now.
     pub(super) fn apply_options(&mut self, options: &LockOptions) {
         let now = Instant::now();
-        self.leases.replace(|held| {
+        self.leases.replace_each(|held| {
             let updated = Arc::new(held.with_options(options, now));
             self.client.add_lease(&updated, true);
             updated
@@ -72,7 +72,7 @@ impl LeaseGuard {
 
     pub(crate) async fn renew_for(&self, ttl: Duration) -> Result<()> {
         let ttl = self.client.settings.check_ttl(ttl);
-        let ttl = ttl.map_err(|e| e.of_lock(&self.leases.first().waiter.name))?;
+        let ttl = ttl.map_err(|e| e.for_lock(&self.leases.first().waiter.name))?;
         self.client.check_usable()?;
         self.check()?;
         // Unlike the watchdog, this call doesn't retry. Cap its timeout at about a third of the
@@ -81,20 +81,20 @@ impl LeaseGuard {
         let timeout = self.client.settings.request_timeout.min(first.waiter.ttl / 3);
         let timeout = timeout.max(first.request_timeout);
         let sent = Instant::now();
-        let renewals = self.leases.iter().map(|held| held.renewal(ttl, sent)).collect();
+        let renewals = self.leases.iter().map(|held| held.renewal_request(ttl, sent)).collect();
         let renewal = async { self.client.backend.renew(renewals).await };
         let results = match self.client.call(with_timeout(timeout, renewal)).await {
             Some(results) => results,
             None => Err(Error::no_reply(timeout)),
         };
-        let results = results.map_err(|e| e.of_lock(&self.leases.first().waiter.name))?;
+        let results = results.map_err(|e| e.for_lock(&self.leases.first().waiter.name))?;
         for (held, renewed) in self.leases.iter().zip(results) {
-            match renewed.map_err(|e| e.of_lock(&held.waiter.name))? {
+            match renewed.map_err(|e| e.for_lock(&held.waiter.name))? {
                 RenewReply::Renewed(validity) => {
                     held.extend(ttl, sent, validity, Instant::now());
-                    self.client.registry.reschedule_renewed(held);
+                    self.client.registry.reschedule_after_renewal(held);
                 }
-                RenewReply::Lost => held.lose(LossReason::Revoked),
+                RenewReply::Lost => held.mark_lost(LossReason::Revoked),
             }
         }
         self.check()
@@ -115,7 +115,7 @@ impl LeaseGuard {
     /// Releases all names and waits at most `timeout`. After that, the releases continue in the
     /// background.
     async fn release_within(&self, timeout: Duration) -> Result<ReleaseReply> {
-        if self.leases.lost().is_some() {
+        if self.leases.find_lost().is_some() {
             self.release_in_background();
             return Ok(ReleaseReply::Lost);
         }
@@ -131,16 +131,16 @@ impl LeaseGuard {
     }
 
     /// Releases the leases acquired so far, after a multi-name acquire has failed.
-    pub(super) async fn release_unused(&self) {
+    pub(super) async fn roll_back(&self) {
         let _ = self.release_within(WITHDRAWAL_TIMEOUT).await;
     }
 
     pub(crate) fn lost_error(&self) -> Error {
-        Error::lost(&self.leases.lost().unwrap_or(self.leases.first()).waiter.name)
+        Error::lost(&self.leases.find_lost().unwrap_or(self.leases.first()).waiter.name)
     }
 
     fn error(&self, kind: ErrorKind, message: &str) -> Error {
-        Error::new(kind, message).of_lock(&self.leases.first().waiter.name)
+        Error::new(kind, message).for_lock(&self.leases.first().waiter.name)
     }
 }
 

@@ -42,23 +42,23 @@ pub(crate) struct HeldLease {
     /// The timeout of one request for this lease.
     pub(crate) request_timeout: Duration,
     /// True if the watchdog renews the lease.
-    pub(crate) renews: bool,
+    pub(crate) auto_renew: bool,
     /// True if an unanswered acquire request with this owner id could still reach the server. The
     /// release then leaves a tombstone, so that the server rejects that request.
     pub(crate) needs_tombstone: bool,
     /// The deadline, as [`Instant`] nanoseconds. It only increases.
     deadline: AtomicU64,
     /// The instant at which `max_hold` expires. The deadline never exceeds it.
-    max_hold_end: Instant,
+    max_hold_expiry: Instant,
     /// The instant at which `min_hold` expires, in nanoseconds. An earlier release starts a
     /// cooldown that lasts until then.
-    min_hold_end: AtomicU64,
+    min_hold_expiry: AtomicU64,
     /// The instant at which a lease without automatic renewal expires, in nanoseconds.
     ///
     /// It caps the deadline even if the backend's session lasts longer. Only a renewal moves it.
-    fixed_end: AtomicU64,
+    fixed_expiry: AtomicU64,
     state: AtomicU8,
-    since: Instant,
+    acquired_at: Instant,
     counters: Arc<Counters>,
     changed: Notify,
     /// Serializes releases. Otherwise a concurrent second release would find no lease on the server
@@ -76,21 +76,23 @@ impl HeldLease {
         now: Instant,
         counters: Arc<Counters>,
     ) -> Self {
-        let max_hold_end = options.max_hold.map_or(Instant::NEVER, |max| now.plus(max));
-        let fixed_end =
+        let max_hold_expiry = options.max_hold.map_or(Instant::NEVER, |max| now.plus(max));
+        let fixed_expiry =
             if options.renew { Instant::NEVER } else { deadline(grant.sent, options.ttl) };
         HeldLease {
             waiter,
             token: grant.token,
             request_timeout,
-            renews: options.renew,
+            auto_renew: options.renew,
             needs_tombstone,
-            deadline: AtomicU64::new(grant.deadline.min(max_hold_end).min(fixed_end).as_nanos()),
-            max_hold_end,
-            min_hold_end: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
-            fixed_end: AtomicU64::new(fixed_end.as_nanos()),
+            deadline: AtomicU64::new(
+                grant.deadline.min(max_hold_expiry).min(fixed_expiry).as_nanos(),
+            ),
+            max_hold_expiry,
+            min_hold_expiry: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
+            fixed_expiry: AtomicU64::new(fixed_expiry.as_nanos()),
             state: AtomicU8::new(LeaseState::Held as u8),
-            since: now,
+            acquired_at: now,
             counters,
             changed: Notify::new(),
             release_mutex: Mutex::new(()),
@@ -98,13 +100,13 @@ impl HeldLease {
     }
 
     /// Returns the instant at which the holder got the lease.
-    pub(crate) fn since(&self) -> Instant {
-        self.since
+    pub(crate) fn acquired_at(&self) -> Instant {
+        self.acquired_at
     }
 
     /// Counts a renewal that failed.
-    pub(super) fn renewal_failed(&self) {
-        self.counters.renewal_failed();
+    pub(super) fn record_renewal_failure(&self) {
+        self.counters.record_renewal_failure();
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -112,13 +114,13 @@ impl HeldLease {
     }
 
     /// Returns the cooldown that a release at `now` would start.
-    pub(super) fn cooldown(&self, now: Instant) -> Duration {
-        now.until(Instant::from_nanos(self.min_hold_end.load(Ordering::Acquire)))
+    pub(super) fn remaining_cooldown(&self, now: Instant) -> Duration {
+        now.until(Instant::from_nanos(self.min_hold_expiry.load(Ordering::Acquire)))
     }
 
     /// Disables `min_hold`, so that a release starts no cooldown.
     pub(crate) fn skip_min_hold(&self) {
-        self.min_hold_end.store(0, Ordering::Release);
+        self.min_hold_expiry.store(0, Ordering::Release);
     }
 
     /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and a fixed ttl start
@@ -141,17 +143,17 @@ impl HeldLease {
 
     /// Returns true if the deadline hasn't reached the `max_hold` limit yet.
     pub(crate) fn can_extend(&self) -> bool {
-        self.deadline() < self.max_hold_end
+        self.deadline() < self.max_hold_expiry
     }
 
     /// Returns the request that makes the lease last for `ttl` from now. It never shortens the
     /// lease.
-    pub(crate) fn renewal(&self, ttl: Duration, now: Instant) -> Renewal {
+    pub(crate) fn renewal_request(&self, ttl: Duration, now: Instant) -> Renewal {
         let mut renewal = Renewal::new(self.waiter.clone(), self.token);
         let ttl_until = |end| now.until(end) + 2 * margin(now.until(end));
         // Don't ask for time beyond `max_hold`. The server never shortens a lease, so the excess
         // would block other waiters.
-        let ttl = ttl.min(ttl_until(self.max_hold_end).max(self.waiter.ttl));
+        let ttl = ttl.min(ttl_until(self.max_hold_expiry).max(self.waiter.ttl));
         // Ask for at least the time until the current deadline. After a failover, the new primary
         // may have missed the earlier renewal that set it.
         let is_deadline_later = deadline(now, ttl) < self.deadline();
@@ -163,7 +165,7 @@ impl HeldLease {
     /// lease has ended.
     pub(crate) fn extend(&self, ttl: Duration, sent: Instant, validity: Validity, now: Instant) {
         let wanted = deadline(sent, ttl);
-        self.fixed_end.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
+        self.fixed_expiry.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
         // Cap the deadline at `ttl`, although the request may have asked the server for more.
         // Otherwise each renewal would push the deadline out by another margin.
         self.extend_to(validity.deadline(sent, ttl).min(wanted), now);
@@ -171,8 +173,8 @@ impl HeldLease {
 
     /// Extends the deadline to `until`, capped by `max_hold` and by a fixed ttl.
     pub(crate) fn extend_to(&self, until: Instant, now: Instant) {
-        let fixed_end = Instant::from_nanos(self.fixed_end.load(Ordering::Acquire));
-        let deadline = until.min(self.max_hold_end).min(fixed_end);
+        let fixed_expiry = Instant::from_nanos(self.fixed_expiry.load(Ordering::Acquire));
+        let deadline = until.min(self.max_hold_expiry).min(fixed_expiry);
         // A lease that has passed its deadline stays lost, even if the backend still stores it.
         if self.state_at(now) == LeaseState::Held {
             self.deadline.fetch_max(deadline.as_nanos(), Ordering::AcqRel);
@@ -186,7 +188,7 @@ impl HeldLease {
     /// Returns the state at `now`, and marks a lease past its deadline as lost.
     pub(crate) fn state_at(&self, now: Instant) -> LeaseState {
         if self.stored_state() == LeaseState::Held && now >= self.deadline() {
-            self.lose(LossReason::Expired);
+            self.mark_lost(LossReason::Expired);
         }
         self.stored_state()
     }
@@ -237,10 +239,10 @@ impl HeldLease {
     ///
     /// The watchdog logs the loss later. Logging here could deadlock, because the caller may hold a
     /// mutex that the user's log handler needs.
-    pub(crate) fn lose(&self, reason: LossReason) {
+    pub(crate) fn mark_lost(&self, reason: LossReason) {
         if self.transition(LeaseState::Held, LeaseState::Lost) {
             self.counters.record_loss(reason);
-            self.counters.record_hold(self.since.until(Instant::now()));
+            self.counters.record_hold(self.acquired_at.until(Instant::now()));
             self.changed.notify_waiters();
         }
     }
@@ -253,7 +255,7 @@ impl HeldLease {
             if !self.transition(LeaseState::Held, LeaseState::Releasing) {
                 return self.begin_release();
             }
-            self.counters.record_hold(self.since.until(now));
+            self.counters.record_hold(self.acquired_at.until(now));
             self.changed.notify_waiters();
         }
         state

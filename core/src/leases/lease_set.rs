@@ -27,7 +27,7 @@ impl LeaseSet {
     }
 
     /// Replaces each lease with the result of `replacement`.
-    pub(crate) fn replace(&mut self, replacement: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
+    pub(crate) fn replace_each(&mut self, replacement: impl Fn(&Arc<HeldLease>) -> Arc<HeldLease>) {
         self.0.iter_mut().for_each(|held| *held = replacement(held));
     }
 
@@ -37,7 +37,7 @@ impl LeaseSet {
     }
 
     /// Returns a lease that was lost, if there is one.
-    pub(crate) fn lost(&self) -> Option<&HeldLease> {
+    pub(crate) fn find_lost(&self) -> Option<&HeldLease> {
         self.0.iter().find(|held| held.is_lost()).map(|held| &**held)
     }
 
@@ -47,7 +47,7 @@ impl LeaseSet {
 
     /// Returns the state of the whole set, which is [`LeaseState::Lost`] if any lease is lost.
     pub(crate) fn state(&self) -> LeaseState {
-        match self.lost() {
+        match self.find_lost() {
             Some(_) => LeaseState::Lost,
             None => self.first().state(),
         }
@@ -63,7 +63,7 @@ impl LeaseSet {
             return held.ended().await;
         }
         select_all(self.0.iter().map(|held| Box::pin(held.ended()))).await;
-        if self.lost().is_some() { LeaseEnd::Lost } else { LeaseEnd::Released }
+        if self.find_lost().is_some() { LeaseEnd::Lost } else { LeaseEnd::Released }
     }
 
     /// Releases all leases as soon as one of them is lost.

@@ -54,15 +54,15 @@ impl Registry {
         }
     }
 
-    pub(crate) fn forget(&self, owner: OwnerId) {
+    pub(crate) fn unregister(&self, owner: OwnerId) {
         // Drop the entry only after unlocking the registry. Its waker may hold the last reference
         // to a caller's task, whose destructor could lock the registry again.
         let _entry = self.entries().remove(owner);
     }
 
     /// Reschedules a lease after its holder has renewed it manually.
-    pub(crate) fn reschedule_renewed(&self, held: &Arc<HeldLease>) {
-        self.entries().reschedule_renewed(held);
+    pub(crate) fn reschedule_after_renewal(&self, held: &Arc<HeldLease>) {
+        self.entries().reschedule_after_renewal(held);
     }
 
     pub(crate) fn leases(&self) -> Vec<Arc<HeldLease>> {
@@ -71,7 +71,7 @@ impl Registry {
     }
 
     /// Returns true if this task holds a lease.
-    pub(crate) fn has_lease_of(&self, task_id: TaskId) -> bool {
+    pub(crate) fn has_lease_for_task(&self, task_id: TaskId) -> bool {
         let is_theirs = |held: &Arc<HeldLease>| held.waiter.metadata.task_id == Some(task_id);
         self.entries().by_owner.values().filter_map(Entry::lease).any(is_theirs)
     }
@@ -82,7 +82,7 @@ impl Registry {
     }
 
     /// Tells the watchdog to exit.
-    pub(crate) fn stop(&self) {
+    pub(crate) fn stop_watchdog(&self) {
         self.entries().is_stopped = true;
         self.wake_watchdog.notify_one();
     }
@@ -95,35 +95,35 @@ impl Registry {
 }
 
 impl EventSink for Registry {
-    fn granted(&self, owner: OwnerId, token: u64) {
+    fn on_granted(&self, owner: OwnerId, token: u64) {
         if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
             inbox.token.fetch_max(token, Ordering::AcqRel);
             inbox.waker.wake();
         }
     }
 
-    fn changed(&self, owner: OwnerId) {
+    fn on_changed(&self, owner: OwnerId) {
         if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
             inbox.mark_changed();
         }
     }
 
-    fn all_changed(&self) {
+    fn on_all_changed(&self) {
         self.entries().inboxes().for_each(Inbox::mark_changed);
     }
 
-    fn extended(&self, owner: OwnerId, until: Instant) {
+    fn on_extended(&self, owner: OwnerId, until: Instant) {
         if let Some(Entry::Lease(lease)) = self.entries().by_owner.get(&owner) {
             lease.held.extend_to(until, Instant::now());
         }
     }
 
-    fn revoked(&self, owner: OwnerId) {
+    fn on_revoked(&self, owner: OwnerId) {
         // A waiter that hasn't processed its grant yet has no lease here. It detects the loss at
         // its first renewal.
         let held = self.entries().by_owner.get(&owner).and_then(|entry| entry.lease().cloned());
         if let Some(held) = held {
-            held.lose(LossReason::Revoked);
+            held.mark_lost(LossReason::Revoked);
         }
     }
 
@@ -215,7 +215,7 @@ impl Entry {
 /// The result of adding a lease.
 pub(super) struct AddedLease {
     /// The replaced entry. It is returned so that the caller drops it after unlocking the registry.
-    _waiter: Option<Entry>,
+    _replaced_entry: Option<Entry>,
     /// True if the lease is due before the watchdog's alarm.
     is_before_alarm: bool,
 }
@@ -244,7 +244,7 @@ pub(super) struct BatchReply {
 /// A renewal that failed.
 pub(super) struct RenewalFailure {
     pub(super) held: Arc<HeldLease>,
-    pub(super) left: Duration,
+    pub(super) time_left: Duration,
     pub(super) error: Error,
 }
 
@@ -266,7 +266,7 @@ impl Entries {
         let deadline = held.deadline();
         let ttl = held.waiter.ttl;
         let delay = if handed_over {
-            delay_after_handover(ttl, now.until(deadline))
+            first_renewal_delay(ttl, now.until(deadline))
         } else {
             renewal_interval(held)
         };
@@ -282,7 +282,7 @@ impl Entries {
         self.schedule.insert((next, owner));
         let is_before_alarm = next < self.alarm;
         self.alarm = self.alarm.min(next);
-        AddedLease { _waiter: waiter, is_before_alarm }
+        AddedLease { _replaced_entry: waiter, is_before_alarm }
     }
 
     fn remove(&mut self, owner: OwnerId) -> Option<Entry> {
@@ -293,7 +293,7 @@ impl Entries {
         entry
     }
 
-    fn reschedule_renewed(&mut self, held: &HeldLease) {
+    fn reschedule_after_renewal(&mut self, held: &HeldLease) {
         if let Some(lease) = self.lease(held.waiter.owner)
             && lease.policy == RenewPolicy::Never
         {
@@ -334,7 +334,7 @@ impl Entries {
             } else {
                 lease.renewals_sent += 1;
                 due.renew.push((
-                    lease.held.renewal(lease.held.waiter.ttl, now),
+                    lease.held.renewal_request(lease.held.waiter.ttl, now),
                     RenewalId { owner, number: lease.renewals_sent },
                 ));
                 // Schedule a retry now, in case no reply arrives. A stalled server then still gets
@@ -389,14 +389,14 @@ impl Entries {
                 }
             }
             Ok(RenewReply::Lost) => {
-                held.lose(LossReason::Revoked);
+                held.mark_lost(LossReason::Revoked);
                 now
             }
             // Ignore the error, because a newer renewal has already been sent.
             Err(_) if lease.renewals_sent != id.number => return None,
             Err(error) => {
-                let left = now.until(held.deadline());
-                failure = Some(RenewalFailure { held: held.clone(), left, error });
+                let time_left = now.until(held.deadline());
+                failure = Some(RenewalFailure { held: held.clone(), time_left, error });
                 now.plus((held.waiter.ttl / 30).clamp(MIN_RENEWAL_DELAY, MAX_RETRY_DELAY))
             }
         };
@@ -433,7 +433,7 @@ fn renewal_interval(held: &HeldLease) -> Duration {
 ///
 /// The delay saves a request if the lease is released quickly. It is zero if less than two thirds
 /// of the window remain, because a short server stall could then lose the lease.
-fn delay_after_handover(ttl: Duration, left: Duration) -> Duration {
+fn first_renewal_delay(ttl: Duration, left: Duration) -> Duration {
     let window = claim_window(ttl);
     if left < window * 2 / 3 { Duration::ZERO } else { window / 10 }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn release(
         Some(reply) => reply,
         None => Err(last_error
             .take()
-            .unwrap_or_else(|| Error::no_reply(timeout).of_lock(&held.waiter.name))),
+            .unwrap_or_else(|| Error::no_reply(timeout).for_lock(&held.waiter.name))),
     }
 }
 
@@ -59,7 +59,7 @@ fn begin_release(client: &ClientInner, held: &HeldLease) -> LeaseState {
     let state = held.begin_release();
     // Keep a lost lease in the registry, so that the watchdog logs it and cleans it up.
     if state != LeaseState::Lost {
-        client.registry.forget(held.waiter.owner);
+        client.registry.unregister(held.waiter.owner);
     }
     state
 }
@@ -134,7 +134,7 @@ impl Withdrawal {
             let release_loop =
                 ReleaseLoop { waiter: &waiter, lease: None, tombstone, timeout, until };
             let reply = release_loop.run(&client, &LastError::default()).await;
-            client.registry.forget(waiter.owner);
+            client.registry.unregister(waiter.owner);
             reply
         }
     }
@@ -172,7 +172,7 @@ impl ReleaseLoop<'_> {
         let ReleaseLoop { waiter, lease, tombstone, mut timeout, until } = self;
         let mut backoff = INITIAL_BACKOFF;
         loop {
-            let cooldown = lease.map(|held| (held.token, held.cooldown(Instant::now())));
+            let cooldown = lease.map(|held| (held.token, held.remaining_cooldown(Instant::now())));
             let request = match cooldown {
                 Some((token, left)) if !left.is_zero() => {
                     client.backend.release_after(waiter, token, tombstone, left)
@@ -182,7 +182,7 @@ impl ReleaseLoop<'_> {
             let error = match with_timeout(timeout, request).await {
                 Some(Ok(reply)) => return Ok(reply),
                 Some(Err(error)) if !error.is_transient() => {
-                    return Err(error.of_lock(&waiter.name));
+                    return Err(error.for_lock(&waiter.name));
                 }
                 Some(Err(error)) => error,
                 None => {
@@ -191,7 +191,7 @@ impl ReleaseLoop<'_> {
                     error
                 }
             };
-            let error = error.of_lock(&waiter.name);
+            let error = error.for_lock(&waiter.name);
             if Instant::now().plus(backoff) >= until {
                 return Err(error);
             }

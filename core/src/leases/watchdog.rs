@@ -23,7 +23,7 @@ const TIMER_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 type PendingRequest = Pin<Box<dyn Future<Output = Option<BatchReply>> + Send>>;
 
-/// Runs the watchdog until [`Registry::stop`] ends it.
+/// Runs the watchdog until [`Registry::stop_watchdog`] ends it.
 pub(super) async fn run(
     registry: Arc<Registry>,
     backend: Arc<dyn Backend>,
@@ -40,23 +40,23 @@ pub(super) async fn run(
             entries.set_alarm(Instant::now())
         };
         tokio::select! {
-            fired = alarm.until(next) => if let Err(error) = fired {
+            fired = alarm.sleep_until(next) => if let Err(error) = fired {
                 tracing::error!(%error, "the timer of the watchdog failed");
                 tokio::time::sleep(TIMER_RETRY_DELAY).await;
             },
             () = registry.wake_watchdog.notified() => {}
             Some(reply) = in_flight.next() => if let Some(reply) = reply {
                 let failures = registry.entries().apply_replies(reply, Instant::now());
-                failures.iter().for_each(log_failure);
+                failures.iter().for_each(log_renewal_failure);
             },
         }
         let due = registry.entries().take_due(Instant::now());
         for batch in batches_by_shard(&*backend, due.renew) {
-            in_flight.push(renew(&*backend, batch, request_timeout));
+            in_flight.push(send_renewals(&*backend, batch, request_timeout));
         }
         for held in due.lost {
             log_loss(&held);
-            in_flight.push(clean_up(&*backend, &held, request_timeout));
+            in_flight.push(release_lost_lease(&*backend, &held, request_timeout));
         }
     }
 }
@@ -65,21 +65,21 @@ pub(super) async fn run(
 ///
 /// The process may exit right after `close`, before the watchdog could log them. Call this function
 /// on the engine's thread, where the watchdog runs.
-pub(super) fn finish(registry: &Registry) {
+pub(super) fn log_losses_and_stop(registry: &Registry) {
     let due = registry.entries().take_due(Instant::now());
     due.lost.iter().for_each(|held| log_loss(held));
-    registry.stop();
+    registry.stop_watchdog();
 }
 
 fn log_loss(held: &HeldLease) {
     tracing::warn!(lock = %held.waiter.name, token = held.token.get(), "lease lost");
 }
 
-fn log_failure(failure: &RenewalFailure) {
-    let RenewalFailure { held, left, error } = failure;
-    held.renewal_failed();
+fn log_renewal_failure(failure: &RenewalFailure) {
+    let RenewalFailure { held, time_left, error } = failure;
+    held.record_renewal_failure();
     tracing::warn!(
-        lock = %held.waiter.name, left_ms = left.as_millis() as u64, %error,
+        lock = %held.waiter.name, left_ms = time_left.as_millis() as u64, %error,
         "renewal failed; it is tried again until the deadline"
     );
 }
@@ -105,7 +105,7 @@ fn batches_by_shard(
     shards.into_iter().map(|(_, batch)| batch).collect()
 }
 
-fn renew(
+fn send_renewals(
     backend: &dyn Backend,
     due: Vec<(Renewal, RenewalId)>,
     timeout: Duration,
@@ -121,7 +121,11 @@ fn renew(
 }
 
 /// Makes one attempt to release a lost lease, so that waiters don't have to wait for it to expire.
-fn clean_up(backend: &dyn Backend, held: &HeldLease, timeout: Duration) -> PendingRequest {
+fn release_lost_lease(
+    backend: &dyn Backend,
+    held: &HeldLease,
+    timeout: Duration,
+) -> PendingRequest {
     let request = backend.release(&held.waiter, Some(held.token), held.needs_tombstone);
     Box::pin(async move {
         let _ = with_timeout(timeout, request).await;

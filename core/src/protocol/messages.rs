@@ -12,7 +12,7 @@ use crate::token::Token;
 pub(crate) const NO_LIMIT: u32 = u32::MAX;
 
 /// Returns a limit as `inspect` shows it: `None` for a shared lease.
-pub(crate) fn shown_limit(limit: u32) -> Option<u32> {
+pub(crate) fn reported_limit(limit: u32) -> Option<u32> {
     (limit != NO_LIMIT).then_some(limit)
 }
 

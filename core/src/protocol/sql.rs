@@ -139,7 +139,7 @@ pub(crate) fn check_transaction(names: &[Name], limit: u32) -> Result<()> {
         [name, ..] => Err(Error::invalid(
             "a transaction needs an exclusive lock of one name; this lock is shared, has a limit above 1, or has several names",
         )
-        .of_lock(name)),
+        .for_lock(name)),
         [] => Ok(()),
     }
 }

@@ -10,7 +10,8 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, NO_LIMIT, Queued, ReleaseReply, RenewReply, shown_limit,
+    AcquireMode, AcquireReply, LockRequest, NO_LIMIT, Queued, ReleaseReply, RenewReply,
+    reported_limit,
 };
 use crate::protocol::owner::{ClientId, OwnerId, OwnerMetadata};
 use crate::protocol::timing::{PollSchedule, Validity, claim_window};
@@ -62,9 +63,9 @@ pub(crate) trait TableEnv {
     /// once.
     fn is_alive(&mut self, client: ClientId) -> bool;
     /// Notifies a waiter of a handover.
-    fn granted(&mut self, to: &Owner, token: Token);
+    fn on_granted(&mut self, to: &Owner, token: Token);
     /// Notifies a holder of a forced release.
-    fn revoked(&mut self, from: &Owner);
+    fn on_revoked(&mut self, from: &Owner);
 }
 
 impl Owner {
@@ -105,7 +106,7 @@ impl LockRecord {
     ) -> AcquireReply {
         let now = env.now();
         let alive_until = now.plus(PollSchedule::FAST.waiter_ttl(requester.ttl));
-        self.expire(env);
+        self.remove_expired(env);
         if let Some(holder) = self.holders.iter_mut().find(|h| h.owner.id == requester.id) {
             if holder.is_in_cooldown() {
                 return AcquireReply::Gone;
@@ -129,7 +130,7 @@ impl LockRecord {
         if mode == AcquireMode::Try {
             return AcquireReply::Busy;
         }
-        let remaining = self.earliest_room(requester.limit).map(|at| now.until(at));
+        let remaining = self.earliest_admission(requester.limit).map(|at| now.until(at));
         let position = match self.queue.iter().position(|entry| entry.owner.id == requester.id) {
             Some(position) => position,
             None => {
@@ -165,7 +166,7 @@ impl LockRecord {
             held.owner.ttl = Duration::ZERO;
             held.until = if is_valid { now.plus(cooldown) } else { now };
         }
-        self.expire(env);
+        self.remove_expired(env);
         self.grant_to_waiters(None, env);
         reply
     }
@@ -190,10 +191,10 @@ impl LockRecord {
 
     /// Ends all leases. Returns false if there were none.
     pub(crate) fn force_release(&mut self, env: &mut impl TableEnv) -> bool {
-        self.expire(env);
+        self.remove_expired(env);
         let revoked = std::mem::take(&mut self.holders);
         for holder in &revoked {
-            env.revoked(&holder.owner);
+            env.on_revoked(&holder.owner);
         }
         self.grant_to_waiters(None, env);
         !revoked.is_empty()
@@ -212,7 +213,7 @@ impl LockRecord {
                     token: Some(holder.token),
                     held: Some(holder.since.until(now)),
                     ttl_left: Some(now.until(holder.until)),
-                    limit: shown_limit(holder.owner.limit),
+                    limit: reported_limit(holder.owner.limit),
                     metadata: Some(holder.owner.metadata.to_string()),
                     ..HolderInfo::default()
                 });
@@ -232,7 +233,7 @@ impl LockRecord {
         LockInfo::new(name.as_str(), holders, queue)
     }
 
-    fn expire(&mut self, env: &mut impl TableEnv) {
+    fn remove_expired(&mut self, env: &mut impl TableEnv) {
         self.holders.retain(|holder| holder.is_active(env));
     }
 
@@ -247,7 +248,7 @@ impl LockRecord {
 
     /// Returns the earliest instant at which a waiter with this limit can be admitted, if no lease
     /// is renewed or released.
-    fn earliest_room(&self, limit: u32) -> Option<Instant> {
+    fn earliest_admission(&self, limit: u32) -> Option<Instant> {
         let mut ends: Vec<_> = self.holders.iter().map(|holder| holder.until).collect();
         ends.sort_unstable();
         ends.get(ends.len().saturating_sub(self.lowest_limit(limit))).copied()
@@ -281,7 +282,7 @@ impl LockRecord {
                 requester_token = Some(self.grant(owner, ttl, env));
             } else if is_alive {
                 let token = self.grant(owner.clone(), claim_window(owner.ttl), env);
-                env.granted(&owner, token);
+                env.on_granted(&owner, token);
             }
         }
         requester_token
@@ -316,8 +317,8 @@ mod tests {
         fn is_alive(&mut self, _: ClientId) -> bool {
             true
         }
-        fn granted(&mut self, _: &Owner, _: Token) {}
-        fn revoked(&mut self, _: &Owner) {}
+        fn on_granted(&mut self, _: &Owner, _: Token) {}
+        fn on_revoked(&mut self, _: &Owner) {}
     }
 
     #[test]

@@ -19,13 +19,13 @@ use crate::token::Token;
 const MIN_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before a waiter tries again to join a full queue.
-const FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
+const FULL_QUEUE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The time that a waiter keeps retrying during an outage, if the backend has replied at least
 /// once.
 const RETRY_BUDGET: Duration = Duration::from_secs(30);
 /// The minimum wait before a backend that never replied is reported as `Unavailable`. Shorter waits
 /// fail with `Timeout`, because the backend may just be slow.
-const MIN_UNAVAILABLE_WAIT: Duration = Duration::from_millis(250);
+const MIN_WAIT_FOR_UNAVAILABLE: Duration = Duration::from_millis(250);
 /// The delay after an error. Each further error doubles it, up to the poll interval.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -273,7 +273,7 @@ impl WaitMachine {
             AcquireReply::Busy => Some(Action::Busy),
             AcquireReply::Gone => Some(Action::Restart),
             AcquireReply::Full => {
-                self.owner.next_attempt = now.plus(FULL_QUEUE_DELAY + self.owner.jitter);
+                self.owner.next_attempt = now.plus(FULL_QUEUE_RETRY_DELAY + self.owner.jitter);
                 None
             }
         }
@@ -290,7 +290,7 @@ impl WaitMachine {
             // The backend rejected the request and wrote nothing.
             self.owner.leftover = Leftover::None;
         }
-        Some(Action::Fail(error.of_lock(&self.config.name)))
+        Some(Action::Fail(error.for_lock(&self.config.name)))
     }
 
     /// Handles a request whose outcome is unknown. Fails in [`AcquireMode::Try`], and otherwise
@@ -306,7 +306,7 @@ impl WaitMachine {
             self.owner.leftover = Leftover::Unanswered;
         }
         if mode == AcquireMode::Try {
-            return Some(Action::Fail(error.of_lock(&self.config.name)));
+            return Some(Action::Fail(error.for_lock(&self.config.name)));
         }
         self.outage_start.get_or_insert(now);
         self.last_error = Some(error);
@@ -377,15 +377,15 @@ impl WaitMachine {
             Some((_, sent)) => sent.plus(self.request_timeout),
             None => self.owner.next_attempt,
         };
-        self.owner.wake_at = due.min(self.times_out_at()).min(self.unavailable_at());
+        self.owner.wake_at = due.min(self.timeout_deadline()).min(self.unavailable_deadline());
         Action::Wait(to_send, self.owner.wake_at)
     }
 
-    fn times_out_at(&self) -> Instant {
+    fn timeout_deadline(&self) -> Instant {
         self.config.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
     }
 
-    fn unavailable_at(&self) -> Instant {
+    fn unavailable_deadline(&self) -> Instant {
         match self.outage_start {
             _ if !self.has_reply => self.started.plus(self.config.connect_timeout),
             Some(since) => since.plus(RETRY_BUDGET),
@@ -396,12 +396,12 @@ impl WaitMachine {
     /// Returns the error to fail with if a timeout has expired.
     ///
     /// If the backend never replied, the error is `Unavailable` even when the caller's timeout
-    /// expired first. See [`MIN_UNAVAILABLE_WAIT`] for the exception.
+    /// expired first. See [`MIN_WAIT_FOR_UNAVAILABLE`] for the exception.
     fn timeout_error(&mut self, now: Instant) -> Option<Error> {
         let waited = self.started.until(now);
-        let timed_out = now >= self.times_out_at();
+        let timed_out = now >= self.timeout_deadline();
         let is_short_wait =
-            self.config.timeout.is_some_and(|timeout| timeout < MIN_UNAVAILABLE_WAIT);
+            self.config.timeout.is_some_and(|timeout| timeout < MIN_WAIT_FOR_UNAVAILABLE);
         let may_be_slow = is_short_wait && self.last_error.is_none();
         if timed_out && (self.has_reply || may_be_slow) {
             let error = Error::timeout(&self.config.name, self.config.timeout.unwrap_or(waited));
@@ -410,9 +410,9 @@ impl WaitMachine {
                 None => error,
             });
         }
-        if timed_out || now >= self.unavailable_at() {
+        if timed_out || now >= self.unavailable_deadline() {
             let error = self.last_error.take().unwrap_or_else(|| Error::no_reply(waited));
-            return Some(error.of_lock(&self.config.name));
+            return Some(error.for_lock(&self.config.name));
         }
         None
     }

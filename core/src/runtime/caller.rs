@@ -32,7 +32,7 @@ impl Caller {
     /// Returns the current tokio task, or the current thread outside a task.
     pub fn here() -> Self {
         match tokio::task::try_id() {
-            Some(task) => Self::task(number_of(task)),
+            Some(task) => Self::task(tokio_task_number(task)),
             None => Caller {
                 task_number: THREAD_NUMBER.try_with(|thread| thread * 2).ok(),
                 trace: None,
@@ -68,7 +68,7 @@ impl Caller {
 }
 
 /// Returns the number inside a task id. tokio exposes it only through `Hash`.
-fn number_of(task: tokio::task::Id) -> u64 {
+fn tokio_task_number(task: tokio::task::Id) -> u64 {
     struct IdentityHasher(u64);
     impl Hasher for IdentityHasher {
         fn finish(&self) -> u64 {
@@ -87,7 +87,7 @@ fn number_of(task: tokio::task::Id) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnostics::info::split_caller;
+    use crate::diagnostics::info::take_task_id_and_trace;
 
     const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
@@ -102,7 +102,7 @@ mod tests {
             (Caller::default().in_trace(Some("00-x")), (None, None)),
         ] {
             let mut text = Some(caller.metadata("host=a pid=1".into()).to_string());
-            assert_eq!(split_caller(&mut text).unwrap_or_default(), expected);
+            assert_eq!(take_task_id_and_trace(&mut text).unwrap_or_default(), expected);
             assert_eq!(text.as_deref(), Some("host=a pid=1"));
         }
     }

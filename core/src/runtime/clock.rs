@@ -59,11 +59,11 @@ mod tests {
         let start = Instant::now();
         let far = tokio::time::timeout(
             Duration::from_millis(5),
-            alarm.until(start.plus(Duration::from_secs(3600))),
+            alarm.sleep_until(start.plus(Duration::from_secs(3600))),
         );
         assert!(far.await.is_err());
-        alarm.until(start.plus(Duration::from_millis(20))).await.unwrap();
+        alarm.sleep_until(start.plus(Duration::from_millis(20))).await.unwrap();
         assert!(start.until(Instant::now()) >= Duration::from_millis(20));
-        alarm.until(start).await.unwrap();
+        alarm.sleep_until(start).await.unwrap();
     }
 }

@@ -66,7 +66,7 @@ impl Engine {
 
     /// Runs `work` to completion on the calling thread.
     pub fn block_on<F: Future>(&self, work: F) -> F::Output {
-        self.wait(pin!(work), None).expect("the wait has no limit")
+        self.block_on_with_timeout(pin!(work), None).expect("the wait has no limit")
     }
 
     /// Runs `work` on the calling thread for up to `timeout`.
@@ -77,10 +77,10 @@ impl Engine {
         timeout: Duration,
         work: Pin<&mut F>,
     ) -> Option<F::Output> {
-        self.wait(work, Some(timeout))
+        self.block_on_with_timeout(work, Some(timeout))
     }
 
-    fn wait<F: Future + ?Sized>(
+    fn block_on_with_timeout<F: Future + ?Sized>(
         &self,
         work: Pin<&mut F>,
         timeout: Option<Duration>,
@@ -105,7 +105,7 @@ impl Engine {
     ///
     /// Then spawns the rest on the engine's thread. Returns `None` if the first poll completed the
     /// work.
-    pub fn begin<F>(&self, work: F) -> Option<JoinHandle<()>>
+    pub fn poll_then_spawn<F>(&self, work: F) -> Option<JoinHandle<()>>
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -129,7 +129,7 @@ impl Engine {
         if self.is_for_binding {
             self.spawn(work)
         } else {
-            self.spawn(pending_releases::tracked(work))
+            self.spawn(pending_releases::track_release(work))
         }
     }
 

@@ -14,16 +14,16 @@ use super::fork::PerProcess;
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 thread_local! {
-    static PENDING: PendingReleases = const { PendingReleases(PerProcess::new()) };
+    static PENDING_RELEASES: PendingReleases = const { PendingReleases(PerProcess::new()) };
 }
 
 /// The pending releases of one thread. A forked child starts with none.
 struct PendingReleases(PerProcess<TaskTracker>);
 
 /// Counts `work` as a pending release of the calling thread until it is done.
-pub(super) fn tracked<F: Future>(work: F) -> impl Future<Output = F::Output> {
+pub(super) fn track_release<F: Future>(work: F) -> impl Future<Output = F::Output> {
     // `try_with` fails if the thread is already exiting. The release then runs untracked.
-    let token = PENDING.try_with(|pending| pending.0.get().token()).ok();
+    let token = PENDING_RELEASES.try_with(|pending| pending.0.get().token()).ok();
     async move {
         let _token = token;
         work.await

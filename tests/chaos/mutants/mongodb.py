@@ -83,7 +83,7 @@ MUTANTS = [
            "            monitor.waiters.promote_to_first(owner, left, Instant::now());\n            monitor.reschedule();\n",
            "            let _ = (owner, left);\n"),
     ("mongodb: change stream: handovers are not delivered", MONGODB + "change_stream.rs",
-           "            monitor.events.granted(owner, token);\n", ""),
+           "            monitor.events.on_granted(owner, token);\n", ""),
     ("mongodb: change stream: a silent stream is kept", MONGODB + "change_stream.rs",
            "timeout(MAX_AWAIT_TIME + REPLY_GRACE, request)", "timeout(MAX_AWAIT_TIME * 1_000, request)"),
     ("mongodb: monitor: a waiter behind a dead one is never woken", MONGODB + "waiters.rs",

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use tokio::net::unix::pipe;
 use tokio::task::AbortHandle;
 
-use super::directory::{Files, PRIVATE_FILE};
+use super::directory::{DirectoryFiles, PRIVATE_FILE_MODE};
 use crate::backend::EventSink;
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::unix::make_pipe;
@@ -39,13 +39,13 @@ impl ClientPipe {
     /// renews a lock.
     ///
     /// Cleanup programs remove old files, so each call also updates the pipe's timestamps.
-    pub(super) fn ensure_exists(&self, files: &Files) -> io::Result<()> {
+    pub(super) fn ensure_exists(&self, files: &DirectoryFiles) -> io::Result<()> {
         let file = pipe_name(self.id);
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         let now = Timestamps { last_access: now, last_modification: now };
         match utimensat(files.directory(), &file, &now, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(()) => return Ok(()),
-            Err(Errno::NOENT) => make_pipe(files.directory(), &file, PRIVATE_FILE)?,
+            Err(Errno::NOENT) => make_pipe(files.directory(), &file, PRIVATE_FILE_MODE)?,
             Err(error) => return Err(error.into()),
         }
         // Open the pipe for writing too. Otherwise the reader would get EOF as soon as the last
@@ -77,15 +77,15 @@ impl ClientPipe {
 ///
 /// A forked child keeps its parent's pipe open. If that parent dies, it still looks alive, and its
 /// locks stay until their ttl expires.
-pub(super) fn is_alive(files: &Files, id: ClientId) -> bool {
+pub(super) fn is_alive(files: &DirectoryFiles, id: ClientId) -> bool {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let pipe = openat(files.directory(), pipe_name(id), flags, Mode::empty());
     !matches!(pipe, Err(Errno::NXIO | Errno::NOENT))
 }
 
 /// Removes the pipes of dead clients.
-pub(super) fn remove_dead_pipes(files: &Files) -> io::Result<()> {
-    for name in files.all()? {
+pub(super) fn remove_dead_pipes(files: &DirectoryFiles) -> io::Result<()> {
+    for name in files.file_names()? {
         let Some(id) = name.strip_prefix(PIPE_PREFIX).and_then(|id| id.parse().ok()) else {
             continue;
         };
@@ -110,7 +110,7 @@ pub(super) fn revocation_notification(owner: OwnerId) -> String {
 
 /// Sends a notification to a client. Errors are ignored, because that client also sees the change
 /// in its next request.
-pub(super) fn notify(files: &Files, id: ClientId, notification: &str) {
+pub(super) fn notify(files: &DirectoryFiles, id: ClientId, notification: &str) {
     // Open the pipe for reading too. A write to a pipe whose last reader has just exited would kill
     // this process with SIGPIPE.
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
@@ -146,8 +146,8 @@ fn dispatch_notification(line: &str, events: &dyn EventSink) {
     let Some((owner, event)) = line.split_once(' ') else { return };
     let Ok(owner) = owner.parse() else { return };
     match event.parse() {
-        Ok(token) => events.granted(owner, token),
-        Err(_) if event == "lost" => events.revoked(owner),
+        Ok(token) => events.on_granted(owner, token),
+        Err(_) if event == "lost" => events.on_revoked(owner),
         Err(_) => {}
     }
 }

@@ -17,12 +17,12 @@ use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
-/// The temporary file for lines longer than [`MAX_ATOMIC_WRITE`]. It is renamed over the target
-/// file.
+/// The temporary file for lines longer than [`MAX_ATOMIC_WRITE_BYTES`]. It is renamed over the
+/// target file.
 const TEMP_FILE: &str = "draft";
 /// The largest write that is atomic, even if the process is killed in the middle.
-const MAX_ATOMIC_WRITE: usize = 4096;
-pub(super) const PRIVATE_FILE: Mode = Mode::RUSR.union(Mode::WUSR);
+const MAX_ATOMIC_WRITE_BYTES: usize = 4096;
+pub(super) const PRIVATE_FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
 /// The delay between two attempts to lock the directory. It is short, because other clients hold
 /// the lock for only one operation.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -32,16 +32,16 @@ pub(super) struct Directory {
     path: String,
     /// The open directory. `flock` excludes other clients, and this mutex excludes other threads of
     /// this client.
-    files: Mutex<Files>,
+    files: Mutex<DirectoryFiles>,
 }
 
 /// Reads and writes the files of a directory while this client has it locked.
-pub(super) struct Files(OwnedFd);
+pub(super) struct DirectoryFiles(OwnedFd);
 
 impl Directory {
     /// Creates the directory if it is missing. Fails if other users can write to it.
     pub(super) fn open(path: &str) -> Result<Self> {
-        Ok(Directory { path: path.to_owned(), files: Mutex::new(Files::open(path)?) })
+        Ok(Directory { path: path.to_owned(), files: Mutex::new(DirectoryFiles::open(path)?) })
     }
 
     pub(super) fn path(&self) -> &str {
@@ -58,7 +58,7 @@ impl Directory {
     /// it for both processes.
     pub(super) async fn with_lock<T>(
         &self,
-        operation: impl FnOnce(&Files) -> io::Result<T>,
+        operation: impl FnOnce(&DirectoryFiles) -> io::Result<T>,
     ) -> Result<T> {
         loop {
             {
@@ -71,7 +71,7 @@ impl Directory {
                     Ok(()) => {
                         // The open directory was deleted. Reopen the path to lock the same
                         // directory as other clients.
-                        *files = Files::open(&self.path)?;
+                        *files = DirectoryFiles::open(&self.path)?;
                         continue;
                     }
                     Err(Errno::AGAIN) => {}
@@ -83,9 +83,9 @@ impl Directory {
     }
 }
 
-impl Files {
+impl DirectoryFiles {
     fn open(path: &str) -> Result<Self> {
-        open_checked(path).map(Files).map_err(|error| {
+        open_private_directory(path).map(DirectoryFiles).map_err(|error| {
             let reason = match error {
                 Errno::LOOP | Errno::NOTDIR => "is a symbolic link or not a directory",
                 Errno::PERM => "belongs to another user, or others may write to it",
@@ -134,14 +134,14 @@ impl Files {
         let mut text = line.to_owned();
         text.push('\n');
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        if text.len() > MAX_ATOMIC_WRITE {
-            let fd = openat(&self.0, TEMP_FILE, flags | OFlags::TRUNC, PRIVATE_FILE)?;
+        if text.len() > MAX_ATOMIC_WRITE_BYTES {
+            let fd = openat(&self.0, TEMP_FILE, flags | OFlags::TRUNC, PRIVATE_FILE_MODE)?;
             File::from(fd).write_all(text.as_bytes())?;
             return Ok(renameat(&self.0, TEMP_FILE, &self.0, file)?);
         }
         // Overwrite in place, because a rename makes some file systems flush to disk. Truncating is
         // unnecessary, because `read` stops at the first line break.
-        let fd = openat(&self.0, file, flags, PRIVATE_FILE)?;
+        let fd = openat(&self.0, file, flags, PRIVATE_FILE_MODE)?;
         File::from(fd).write_all(text.as_bytes())
     }
 
@@ -153,12 +153,12 @@ impl Files {
     }
 
     /// Returns the files that contain a lock's state.
-    pub(super) fn lock_files(&self) -> io::Result<Vec<String>> {
+    pub(super) fn lock_file_names(&self) -> io::Result<Vec<String>> {
         let is_hash = |name: &str| name.len() == 32 && name.bytes().all(|b| b.is_ascii_hexdigit());
-        Ok(self.all()?.into_iter().filter(|name| is_hash(name)).collect())
+        Ok(self.file_names()?.into_iter().filter(|name| is_hash(name)).collect())
     }
 
-    pub(super) fn all(&self) -> io::Result<Vec<String>> {
+    pub(super) fn file_names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in Dir::read_from(&self.0)? {
             let entry = entry?;
@@ -172,7 +172,7 @@ impl Files {
 
 /// Opens the directory, and creates it if needed. Fails if it is a symbolic link, belongs to
 /// another user, or is accessible to other users. Parent directories aren't checked.
-fn open_checked(path: &str) -> rustix::io::Result<OwnedFd> {
+fn open_private_directory(path: &str) -> rustix::io::Result<OwnedFd> {
     create_directory(Path::new(path))?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let handle = open(path, flags, Mode::empty())?;

@@ -25,7 +25,7 @@ use hmac_sha256::Hash;
 use percent_encoding::percent_decode_str;
 
 use self::client::ClientPipe;
-use self::directory::{Directory, Files};
+use self::directory::{Directory, DirectoryFiles};
 use self::stamp::{BootClock, Stamp};
 use self::text::FileContent;
 use super::{Backend, ReplyFuture};
@@ -63,14 +63,14 @@ struct FileLocksInner {
 
 impl FileLocks {
     pub(super) async fn open(url: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
-        let directory = Directory::open(&directory_of(url)?)?;
+        let directory = Directory::open(&directory_from_url(url)?)?;
         let inner = Arc::new(FileLocksInner {
             directory,
             pipe: ClientPipe::new(events),
             clock: BootClock::detect(),
         });
         let locks = FileLocks { inner };
-        locks.run(|locked| client::remove_dead_pipes(locked.files)).await?;
+        locks.run_locked(|locked| client::remove_dead_pipes(locked.files)).await?;
         Ok(locks)
     }
 
@@ -83,14 +83,14 @@ impl FileLocks {
         cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
-        self.run(move |locked| {
-            locked.update(&waiter.name, |record, env| {
+        self.run_locked(move |locked| {
+            locked.update_record(&waiter.name, |record, env| {
                 record.release(waiter.owner, token, cooldown, env)
             })
         })
     }
 
-    fn run<T, F>(&self, operation: F) -> ReplyFuture<T>
+    fn run_locked<T, F>(&self, operation: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
         F: FnOnce(&mut LockedDirectory<'_>) -> io::Result<T> + Send + 'static,
@@ -114,7 +114,7 @@ impl Drop for FileLocksInner {
     }
 }
 
-fn directory_of(url: &BackendUrl) -> Result<String> {
+fn directory_from_url(url: &BackendUrl) -> Result<String> {
     let invalid = |reason: &str| {
         Error::invalid(format!("the file URL {reason}; it has the form file:///absolute/directory"))
     };
@@ -141,9 +141,9 @@ fn directory_of(url: &BackendUrl) -> Result<String> {
 impl Backend for FileLocks {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
-        self.run(move |locked| {
+        self.run_locked(move |locked| {
             let owner = Owner::new(&waiter, locked.pipe.id());
-            locked.update(&waiter.name, |record, env| record.acquire(owner, mode, env))
+            locked.update_record(&waiter.name, |record, env| record.acquire(owner, mode, env))
         })
     }
 
@@ -168,10 +168,12 @@ impl Backend for FileLocks {
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let inner = self.inner.clone();
-        self.run(move |locked| {
+        self.run_locked(move |locked| {
             let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
                 locked
-                    .update(&waiter.name, |record, env| record.renew(waiter.owner, *ttl, env))
+                    .update_record(&waiter.name, |record, env| {
+                        record.renew(waiter.owner, *ttl, env)
+                    })
                     .map_err(|error| inner.directory.to_error(error))
             });
             Ok(renewed.collect())
@@ -180,17 +182,21 @@ impl Backend for FileLocks {
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
-        self.run(move |locked| locked.update(&name, |record, env| record.info(&name, env)))
+        self.run_locked(move |locked| {
+            locked.update_record(&name, |record, env| record.info(&name, env))
+        })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        self.run(|locked| {
+        self.run_locked(|locked| {
             let mut infos = BTreeMap::new();
-            for file in locked.files.lock_files()? {
+            for file in locked.files.lock_file_names()? {
                 // Skip files that don't contain a valid lock record.
-                let Ok(Some((name, _))) = locked.read(&file, locked.clock.now()) else { continue };
+                let Ok(Some((name, _))) = locked.read_record(&file, locked.clock.now()) else {
+                    continue;
+                };
                 let Ok(name) = Name::new(&name) else { continue };
-                let info = locked.update(&name, |record, env| record.info(&name, env))?;
+                let info = locked.update_record(&name, |record, env| record.info(&name, env))?;
                 if info.is_in_use() {
                     infos.insert(info.name.clone(), info);
                 }
@@ -201,7 +207,9 @@ impl Backend for FileLocks {
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let name = name.clone();
-        self.run(move |locked| locked.update(&name, |record, env| record.force_release(env)))
+        self.run_locked(move |locked| {
+            locked.update_record(&name, |record, env| record.force_release(env))
+        })
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
@@ -217,22 +225,22 @@ impl Backend for FileLocks {
 
 /// Access to the records of all names, while this client has the directory locked.
 struct LockedDirectory<'a> {
-    files: &'a Files,
+    files: &'a DirectoryFiles,
     pipe: &'a ClientPipe,
     clock: BootClock,
 }
 
 impl LockedDirectory<'_> {
     /// Reads the record of a name, runs one operation on it, and writes it back.
-    fn update<T>(
+    fn update_record<T>(
         &mut self,
         name: &Name,
         operation: impl FnOnce(&mut LockRecord, &mut FileEnv<'_>) -> T,
     ) -> io::Result<T> {
         let files = self.files;
-        let file = file_name_of(name);
+        let file = lock_file_name(name);
         let now = self.clock.now();
-        let before = self.read(&file, now)?;
+        let before = self.read_record(&file, now)?;
         let existed = before.is_some();
         let mut record = match before {
             Some((stored_name, record)) if stored_name == name.as_str() => record,
@@ -259,7 +267,7 @@ impl LockedDirectory<'_> {
                 files.remove(&file)?;
             }
         } else {
-            files.write(&file, &text::write(name.as_str(), &record, now))?;
+            files.write(&file, &text::format_line(name.as_str(), &record, now))?;
         }
         for (client, notification) in notifications {
             client::notify(files, client, &notification);
@@ -267,8 +275,8 @@ impl LockedDirectory<'_> {
         Ok(result)
     }
 
-    fn read(&self, file: &str, now: Stamp) -> io::Result<Option<(String, LockRecord)>> {
-        match self.files.read(file)?.map(|line| text::read(&line, now)) {
+    fn read_record(&self, file: &str, now: Stamp) -> io::Result<Option<(String, LockRecord)>> {
+        match self.files.read(file)?.map(|line| text::parse_line(&line, now)) {
             None => Ok(None),
             Some(FileContent::Record(name, record)) => Ok(Some((name, record))),
             Some(FileContent::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
@@ -279,13 +287,13 @@ impl LockedDirectory<'_> {
 
 /// Returns the name of a lock's file: the first 128 bits of the lock name's SHA-256, in hex.
 /// Hashing makes any lock name a valid file name.
-fn file_name_of(name: &Name) -> String {
+fn lock_file_name(name: &Name) -> String {
     let hash = Hash::hash(name.as_str().as_bytes());
     hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
 struct FileEnv<'a> {
-    files: &'a Files,
+    files: &'a DirectoryFiles,
     now: Instant,
     last_token: u64,
     has_new_token: bool,
@@ -311,11 +319,11 @@ impl TableEnv for FileEnv<'_> {
         client::is_alive(self.files, client)
     }
 
-    fn granted(&mut self, to: &Owner, token: Token) {
+    fn on_granted(&mut self, to: &Owner, token: Token) {
         self.notifications.push((to.client, client::grant_notification(to.id, token)));
     }
 
-    fn revoked(&mut self, from: &Owner) {
+    fn on_revoked(&mut self, from: &Owner) {
         self.notifications.push((from.client, client::revocation_notification(from.id)));
     }
 }
@@ -353,7 +361,7 @@ mod tests {
             "FILE:///a/b%20c\n",
         ] {
             let (parsed, _) = BackendUrl::parse(url).unwrap();
-            assert_eq!(directory_of(&parsed).unwrap(), "/a/b c", "{url:?}");
+            assert_eq!(directory_from_url(&parsed).unwrap(), "/a/b c", "{url:?}");
         }
     }
 }

@@ -43,11 +43,15 @@ impl BootClock {
     }
 
     pub(super) fn now(self) -> Stamp {
-        Stamp { boot: self.boot, uptime: self.uptime(Instant::now()), unix_micros: unix_micros() }
+        Stamp {
+            boot: self.boot,
+            uptime: self.to_uptime(Instant::now()),
+            unix_micros: unix_micros(),
+        }
     }
 
     /// Converts an instant of this process to the machine's time since boot.
-    fn uptime(self, instant: Instant) -> Instant {
+    fn to_uptime(self, instant: Instant) -> Instant {
         Instant::from_nanos(instant.as_nanos().saturating_sub_signed(self.offset))
     }
 }
@@ -63,7 +67,7 @@ pub(super) struct Stamp {
 impl Stamp {
     /// Rebases the record's cooldowns onto the current boot's clock. `written` is the stamp that
     /// was saved with the record.
-    pub(super) fn convert(self, record: &mut LockRecord, written: Stamp) {
+    pub(super) fn rebase_cooldowns(self, record: &mut LockRecord, written: Stamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
             return;
         }
@@ -92,7 +96,7 @@ mod tests {
     }
 
     fn read(line: &str, now: Stamp) -> LockRecord {
-        let FileContent::Record(_, record) = text::read(line, now) else {
+        let FileContent::Record(_, record) = text::parse_line(line, now) else {
             panic!("rejected: {line}")
         };
         record
@@ -107,7 +111,7 @@ mod tests {
     /// Returns the file of that lease, released at once at the wall-clock time 5,000 s.
     fn released(boot: BootId) -> String {
         let now = stamp(boot, 1_000, 5_000);
-        text::write("a", &read(&line(0), now), now)
+        text::format_line("a", &read(&line(0), now), now)
     }
 
     fn seconds_left(line: &str, now: Stamp) -> u64 {
@@ -131,7 +135,7 @@ mod tests {
             let clock =
                 BootClock::parse("one boot", &format!("monotonic 7 0\nboottime {offset}\n"));
             assert_eq!(clock.boot, host.boot);
-            let uptime = clock.uptime(Instant::from_nanos(own * 1_000_000));
+            let uptime = clock.to_uptime(Instant::from_nanos(own * 1_000_000));
             assert_eq!(uptime, Instant::from_nanos(1_000 * SECOND), "{offset}");
         }
         assert_ne!(BootClock::parse("another boot", "").boot, host.boot);

@@ -31,7 +31,7 @@ pub(super) enum FileContent {
     Invalid,
 }
 
-pub(super) fn write(name: &str, record: &LockRecord, now: Stamp) -> String {
+pub(super) fn format_line(name: &str, record: &LockRecord, now: Stamp) -> String {
     let holders = record.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
     let queue = record.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
     let mut line =
@@ -50,7 +50,7 @@ pub(super) fn write(name: &str, record: &LockRecord, now: Stamp) -> String {
 
 /// Parses the line of a lock file. Cooldowns from an earlier boot are rebased onto the clock of
 /// `now`.
-pub(super) fn read(line: &str, now: Stamp) -> FileContent {
+pub(super) fn parse_line(line: &str, now: Stamp) -> FileContent {
     let fields: Vec<&str> = line.split(' ').collect();
     match fields.as_slice() {
         ["fencelock", LAYOUT_VERSION, name, rest @ ..] => {
@@ -90,7 +90,7 @@ fn parse_record(fields: &[&str], now: Stamp) -> Option<LockRecord> {
         }
         _ => return None,
     };
-    now.convert(&mut record, written);
+    now.rebase_cooldowns(&mut record, written);
     Some(record)
 }
 

@@ -283,7 +283,7 @@ impl StreamListener {
                 document::parse_waiter_ref(waiter_ref, monitor.client)
             {
                 monitor.waiters.remove_if_granted(owner, token);
-                monitor.events.granted(owner, token);
+                monitor.events.on_granted(owner, token);
             }
         }
         if let Some((owner, None)) =

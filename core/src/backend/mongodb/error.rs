@@ -121,7 +121,7 @@ impl Deployment {
                 unsupported(&format!("{self} has no sessions; locks need MongoDB 4.4 or later"))
             }
             DriverKind::InvalidTlsConfig { .. } => Error::invalid(format!("TLS options: {text}")),
-            _ => self.unavailable(&format!("sent an unexpected reply: {text}")).permanent(),
+            _ => self.unavailable(&format!("sent an unexpected reply: {text}")).mark_permanent(),
         }
     }
 
@@ -160,7 +160,7 @@ impl Deployment {
             )),
             100 | 79 => self
                 .unavailable(&format!("has too few members for a majority ({text})")),
-            _ => self.unavailable(&format!("returned an error: {text}")).permanent(),
+            _ => self.unavailable(&format!("returned an error: {text}")).mark_permanent(),
         }
     }
 

@@ -36,11 +36,11 @@ fn outage_guarantee(hello: &Document) -> Guarantee {
     let three = "use a replica set with three members that hold data";
     match (data, arbiters) {
         (0, _) => new("This is a single server. While it is down, no lock can be acquired. Waiting costs more here, because it has no change streams.".into())
-            .remedy(three),
+            .with_remedy(three),
         (1, _) => new("The set has one member that holds data. While it is down, no lock can be acquired.".into())
-            .remedy(three),
+            .with_remedy(three),
         (2, _) => new("The set has two members that hold data. While one of them is down, no lock can be acquired.".into())
-            .remedy(three),
+            .with_remedy(three),
         (data, arbiters) => {
             // Arbiters vote, but hold no data.
             let majority = (data + arbiters) / 2 + 1;
@@ -62,7 +62,7 @@ fn clock_guarantee(skew: Duration) -> Guarantee {
         "The primary's clock differs from this machine's by {}. If the members differ by that much, a failover can end locks early.",
         HumanDuration(skew)
     );
-    Guarantee::new("clock", Safety::Risk, text).remedy("chronyc tracking, on each member")
+    Guarantee::new("clock", Safety::Risk, text).with_remedy("chronyc tracking, on each member")
 }
 
 #[cfg(test)]

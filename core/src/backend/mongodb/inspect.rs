@@ -11,7 +11,7 @@ use super::{MongoDbInner, pipeline};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
-use crate::protocol::messages::shown_limit;
+use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
 /// The maximum number of characters shown of a foreign document.
@@ -158,7 +158,7 @@ impl TimedDocument<'_> {
                 token: lease.get_i64("t").ok().and_then(|t| Token::new(u64::try_from(t).ok()?)),
                 held: self.since(lease.get_datetime("a").ok()),
                 ttl_left: Some(duration_from_millis(left)),
-                limit: lease.get_i64("n").ok().and_then(|n| shown_limit(u32::try_from(n).ok()?)),
+                limit: lease.get_i64("n").ok().and_then(|n| reported_limit(u32::try_from(n).ok()?)),
                 metadata: string_field(lease, "m"),
                 ..HolderInfo::default()
             })

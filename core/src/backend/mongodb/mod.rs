@@ -183,7 +183,7 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
             return Err(store
                 .deployment
                 .unavailable("is a secondary; locks need the primary")
-                .permanent());
+                .mark_permanent());
         }
         // The server was the primary a moment ago. The driver will soon notice that it stepped
         // down.

@@ -115,7 +115,7 @@ impl LockMonitor {
         };
         let to_wake = self.waiters.select_to_wake(names, &rows, Instant::now());
         for &owner in &to_wake {
-            self.events.changed(owner);
+            self.events.on_changed(owner);
         }
         !to_wake.is_empty()
     }

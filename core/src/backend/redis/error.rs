@@ -232,15 +232,15 @@ impl ServerName {
             "DENIED" => auth_failed("is in protected mode and rejects other hosts"),
             "NOPERM" => auth_failed("denies this user a permission that locks need"),
             "READONLY" if self.kind == DeploymentKind::Single => {
-                self.unavailable("is a read-only replica; locks need the primary").permanent()
+                self.unavailable("is a read-only replica; locks need the primary").mark_permanent()
             }
             "READONLY" => self.demoted(),
             "OOM" => self
                 .unavailable("is out of memory and rejects writes (maxmemory, noeviction)")
-                .permanent(),
+                .mark_permanent(),
             "MISCONF" => self
                 .unavailable("rejects writes because it cannot save its data to disk")
-                .permanent(),
+                .mark_permanent(),
             "NOREPLICAS" => self.unavailable("rejects writes because too few replicas follow it"),
             "LOADING" => self.unavailable("is still loading its data"),
             "BUSY" => self.unavailable("is busy with a script"),
@@ -277,7 +277,7 @@ impl ServerName {
             _ if text.contains("max number of clients") => {
                 self.unavailable("has no room for another connection (maxclients)")
             }
-            _ => self.unavailable(&format!("replied with an error: {text}")).permanent(),
+            _ => self.unavailable(&format!("replied with an error: {text}")).mark_permanent(),
         }
     }
 

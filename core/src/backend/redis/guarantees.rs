@@ -52,7 +52,7 @@ impl RedisInner {
                 clock_guarantee(seconds * 1_000_000 + micros, unix_micros())
             }));
         }
-        Ok(Guarantee::worst(all))
+        Ok(Guarantee::worst_per_subject(all))
     }
 
     /// Returns the memory guarantee if a server's eviction policy can delete held locks.
@@ -98,12 +98,12 @@ impl RedisInner {
                 Safety::Risk,
                 "A failover can forget the newest locks, because a lock doesn't wait for the replicas.".into(),
             )
-            .remedy("add fl.replicas=1 to the URL"),
+            .with_remedy("add fl.replicas=1 to the URL"),
             _ if replicas < required => new(
                 Safety::Safe,
                 format!("A lock waits for {required} replicas, but the server has {replicas}. So no lock can be acquired."),
             )
-            .remedy(format!("set fl.replicas to {replicas}, or add replicas")),
+            .with_remedy(format!("set fl.replicas to {replicas}, or add replicas")),
             _ => new(
                 Safety::Safe,
                 format!("A lock counts when it is on {required} of {replicas} replicas, so a failover to one of those keeps it."),
@@ -116,7 +116,7 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     let new = |safety, text| Guarantee::new("restart", safety, text);
     if info.number("aof_enabled") == 0 {
         let text = "A restart forgets all locks since the last snapshot, so two may hold the same one for a while.";
-        return new(Safety::Risk, text).remedy("redis-cli CONFIG SET appendonly yes");
+        return new(Safety::Risk, text).with_remedy("redis-cli CONFIG SET appendonly yes");
     }
     match fsync.as_deref() {
         Some("always") => new(Safety::Safe, "A restart keeps all locks."),
@@ -124,7 +124,7 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
             Safety::Safe,
             "A restart keeps all locks. If the whole machine crashes, the last second may be lost.",
         )
-        .remedy("redis-cli CONFIG SET appendfsync always"),
+        .with_remedy("redis-cli CONFIG SET appendfsync always"),
     }
 }
 
@@ -142,7 +142,7 @@ fn memory_guarantee(info: &ServerInfo) -> Guarantee {
             Safety::Risk,
             format!("When its memory is full, the server deletes locks that are held (maxmemory-policy {policy})."),
         )
-        .remedy("redis-cli CONFIG SET maxmemory-policy noeviction"),
+        .with_remedy("redis-cli CONFIG SET maxmemory-policy noeviction"),
     }
 }
 
@@ -158,7 +158,7 @@ fn clock_guarantee(server: u64, local: u64) -> Guarantee {
         Safety::Safe,
         format!("The server's clock is {skew} {direction} this machine's. Locks don't mind, unless it jumps forward."),
     )
-    .remedy("chronyc tracking")
+    .with_remedy("chronyc tracking")
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use super::{MAX_BATCH_SIZE, RedisInner, scripts};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
-use crate::protocol::messages::shown_limit;
+use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
 /// The maximum number of bytes that an inspection reads of a foreign value. fencelock's own values
@@ -218,7 +218,7 @@ impl<'a> InspectReply<'a> {
                 // A token is the server's time at the grant, or slightly higher.
                 held: token.map(|token| self.since(token.get())),
                 ttl_left: left,
-                limit: shown_limit(limit),
+                limit: reported_limit(limit),
                 metadata: text.map(str::to_owned),
                 ..HolderInfo::default()
             },

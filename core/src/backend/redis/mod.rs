@@ -254,7 +254,7 @@ impl Backend for Redis {
         Box::pin(async move { inner.eviction_risk().await })
     }
 
-    fn can_list_often(&self) -> ReplyFuture<bool> {
+    fn is_listing_cheap(&self) -> ReplyFuture<bool> {
         let inner = self.inner.clone();
         Box::pin(async move { inner.has_few_keys().await })
     }
@@ -295,7 +295,7 @@ impl RedisInner {
                 | replies::AcquireScriptReply::AlreadyGranted(_)
         );
         if granted && let Err(error) = acknowledged {
-            return Err(self.server.explain(&error).applied());
+            return Err(self.server.explain(&error).mark_applied());
         }
         match reply {
             replies::AcquireScriptReply::Reply(reply) => {

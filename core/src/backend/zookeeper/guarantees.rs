@@ -27,13 +27,13 @@ fn session_guarantee(requested: Duration, granted: Duration) -> Guarantee {
             "The ensemble ends sessions after {time}, not after the default ttl of {ttl}. A holder that pauses for that long loses its locks."
         );
         new(Safety::Risk, text)
-            .remedy(format!("set maxSessionTimeout={} in zoo.cfg", requested.as_millis()))
+            .with_remedy(format!("set maxSessionTimeout={} in zoo.cfg", requested.as_millis()))
     } else if granted > requested {
         let text = format!(
             "The ensemble keeps sessions for at least {time}. After a crash of the holder, others wait for up to twice that long."
         );
         new(Safety::Safe, text)
-            .remedy(format!("set minSessionTimeout={} in zoo.cfg", requested.as_millis()))
+            .with_remedy(format!("set minSessionTimeout={} in zoo.cfg", requested.as_millis()))
     } else {
         new(Safety::Safe, format!("Sessions last as long as the default ttl of {ttl}."))
     }
@@ -45,7 +45,7 @@ fn outage_guarantee(servers: usize) -> Guarantee {
         1 => {
             new("The URL names one server. While it is down, this client can't acquire locks."
                 .into())
-            .remedy("name all servers of the ensemble in the URL")
+            .with_remedy("name all servers of the ensemble in the URL")
         }
         _ => new(format!(
             "Locks keep working while {} of {servers} servers are down.",

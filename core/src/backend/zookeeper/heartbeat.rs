@@ -216,11 +216,11 @@ impl Heartbeat {
         }
         let deadline = self.deadline();
         for node in held {
-            self.events.extended(node.owner(), deadline);
+            self.events.on_extended(node.owner(), deadline);
         }
         // This repeats earlier notices. A lease that has just begun may have missed the first one.
         for node in self.nodes_where(|node| node.is_deleted_externally() && !node.is_releasing()) {
-            self.events.revoked(node.owner());
+            self.events.on_revoked(node.owner());
         }
         self.beats.send_modify(|beats| beats.acknowledged = number);
     }
@@ -255,7 +255,7 @@ impl Heartbeat {
         // The waiter's own release may have deleted the node after the check began.
         if !node.is_releasing() {
             node.set_deleted_externally();
-            self.events.revoked(node.owner());
+            self.events.on_revoked(node.owner());
         }
     }
 
@@ -276,7 +276,7 @@ impl Heartbeat {
             nodes.iter().partition(|node| node.path().is_none_or(|path| paths.contains(path)));
         if present.is_empty() && !missing.is_empty() {
             for node in missing {
-                self.events.revoked(node.owner());
+                self.events.on_revoked(node.owner());
             }
             return self.abandon("it has none of this client's nodes after a reconnect");
         }

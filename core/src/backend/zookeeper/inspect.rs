@@ -16,7 +16,7 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::messages::shown_limit;
+use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
@@ -181,7 +181,7 @@ fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
         // ZooKeeper doesn't record the time of the grant. The node is as old as the waiter's wait.
         held: None,
         ttl_left: None,
-        limit: shown_limit(limit(&name)),
+        limit: reported_limit(limit(&name)),
         owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
         metadata: data.map(|data| data.metadata),
         ..HolderInfo::default()

@@ -151,7 +151,7 @@ impl LockNode {
         let should_wake = !matches!(state, NodeState::Creating | NodeState::Queued);
         self.state.send_replace(state);
         if should_wake {
-            events.changed(self.owner());
+            events.on_changed(self.owner());
         }
     }
 
@@ -188,7 +188,7 @@ pub(super) async fn run_task(
         () = heartbeat.stopped() => {
             // The node ends with the session, so there is nothing to delete.
             if node.is_granted() && !node.is_releasing() {
-                events.revoked(node.owner());
+                events.on_revoked(node.owner());
             }
             node.set_state(NodeState::Gone, events);
             let in_time = node.delete_sent_in_time.load(Ordering::Acquire);

@@ -319,7 +319,7 @@ fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
     held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     let promised = held.deadline();
     // A quorum replies with the end of the time that the request asked for.
-    let end = Validity::FullTtl.deadline(at(2), held.renewal(ms(30_000), at(2)).ttl);
+    let end = Validity::FullTtl.deadline(at(2), held.renewal_request(ms(30_000), at(2)).ttl);
     assert!(end >= promised);
     held.extend(ms(30_000), at(2), Validity::Until(end), at(3));
     assert_eq!(held.deadline(), promised);
@@ -328,7 +328,7 @@ fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
 #[test]
 fn g4_a_long_renewal_asks_for_little_more_than_max_hold() {
     let held = lease(1, LockOptions::new().max_hold(ms(60_000)), false);
-    let requested = held.renewal(ms(600_000), at(0)).ttl;
+    let requested = held.renewal_request(ms(600_000), at(0)).ttl;
     held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     assert_eq!(held.deadline(), at(60_000));
     assert!(

@@ -92,7 +92,7 @@ impl Poller {
         match *self {}
     }
 
-    pub(crate) fn ready(&self) -> std::iter::Empty<u64> {
+    pub(crate) fn ready_ids(&self) -> std::iter::Empty<u64> {
         match *self {}
     }
 }

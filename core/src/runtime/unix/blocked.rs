@@ -36,7 +36,7 @@ pub(in crate::runtime) fn wait_for<F: Future>(
     timeout: Option<Duration>,
 ) -> Option<F::Output> {
     let thread = THREAD.with(|thread| thread.get().clone());
-    let _blocking = BlockingGuard::begin(&thread);
+    let _blocking = BlockingGuard::enter(&thread);
     let waker = Waker::from(thread.clone());
     let end = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     loop {
@@ -84,7 +84,7 @@ impl BlockedThread {
         self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn begin_sleep(&self, state: u8) -> bool {
+    fn try_begin_sleep(&self, state: u8) -> bool {
         self.state.compare_exchange(AWAKE, state, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
 
@@ -92,8 +92,8 @@ impl BlockedThread {
     fn sleep(&self, timeout: Option<Duration>) {
         let source = self.source().clone();
         match source {
-            Some(source) => self.read(source, timeout),
-            None if self.begin_sleep(PARKED) => match timeout {
+            Some(source) => self.sleep_on_source(source, timeout),
+            None if self.try_begin_sleep(PARKED) => match timeout {
                 Some(timeout) => thread::park_timeout(timeout),
                 None => thread::park(),
             },
@@ -101,10 +101,10 @@ impl BlockedThread {
         }
     }
 
-    fn read(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
+    fn sleep_on_source(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
         let Some(wakeup) = &self.wakeup else { return };
-        if !self.begin_sleep(READING) {
+        if !self.try_begin_sleep(READING) {
             return;
         }
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
@@ -151,7 +151,7 @@ struct BlockingGuard {
 }
 
 impl BlockingGuard {
-    fn begin(thread: &Arc<BlockedThread>) -> Self {
+    fn enter(thread: &Arc<BlockedThread>) -> Self {
         BlockingGuard { outer: BLOCKED_THREAD.replace(Some(thread.clone())) }
     }
 }
@@ -174,7 +174,7 @@ impl DirectRead {
     /// Makes the current thread read `source` while it sleeps.
     ///
     /// Returns `None` if the thread isn't blocked or already reads another source.
-    pub(crate) fn begin(source: impl FnOnce() -> Arc<dyn ReadSource>) -> Option<Self> {
+    pub(crate) fn try_start(source: impl FnOnce() -> Arc<dyn ReadSource>) -> Option<Self> {
         let thread = BLOCKED_THREAD.with_borrow(Option::clone)?;
         if thread.wakeup.is_some() {
             let mut reads = thread.source();
@@ -188,7 +188,7 @@ impl DirectRead {
     }
 
     /// Returns true if the current thread is the blocked thread that reads this source.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_current_thread(&self) -> bool {
         BLOCKED_THREAD
             .with_borrow(|thread| thread.as_ref().is_some_and(|it| Arc::ptr_eq(it, &self.0)))
     }

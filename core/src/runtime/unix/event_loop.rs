@@ -37,7 +37,7 @@ pub struct EventLoop {
     pub(in crate::runtime) id: u64,
     /// The id of the process that created the event loop. A forked child must not use its copy,
     /// which shares the poller and the connections with the parent.
-    process: u32,
+    pid: u32,
 }
 
 #[derive(Default)]
@@ -53,9 +53,9 @@ pub(crate) type ReadFn = dyn Fn() -> bool + Send + Sync;
 /// have to take them over.
 #[derive(Default)]
 struct Calls {
-    new: Vec<Arc<Call>>,
-    old: Vec<Arc<Call>>,
-    /// True while the engine runs [`supervise`] for these calls.
+    current: Vec<Arc<Call>>,
+    previous: Vec<Arc<Call>>,
+    /// True while the engine runs [`take_over_slow_calls`] for these calls.
     is_supervised: bool,
 }
 
@@ -76,13 +76,13 @@ impl EventLoop {
             sources: Mutex::default(),
             calls: Mutex::default(),
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            process: process_id(),
+            pid: process_id(),
         }))
     }
 
     /// Returns true in the process that created the event loop, and false in a forked child.
     pub fn is_here(&self) -> bool {
-        self.process == process_id()
+        self.pid == process_id()
     }
 
     /// Returns the descriptor that is readable when a reply has arrived. The event loop then calls
@@ -96,8 +96,8 @@ impl EventLoop {
         if !self.is_here() {
             return;
         }
-        self.run(|| {
-            for id in self.poller.ready() {
+        self.run_and_poll_woken(|| {
+            for id in self.poller.ready_ids() {
                 let source = self.sources().by_id.get(&id).map(|(_, read)| read.clone());
                 let Some(read) = source else { continue };
                 // Catch panics, because they must not unwind into a caller written in C.
@@ -123,14 +123,14 @@ impl EventLoop {
             reset();
             true
         };
-        self.add(wakeup, Arc::new(read)).map(drop)
+        self.register(wakeup, Arc::new(read)).map(drop)
     }
 
     /// Starts `work` on the event loop's thread, so that its first request is sent without a thread
     /// switch.
-    pub fn begin(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
+    pub fn start_call(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         if !self.is_here() {
-            drop(Engine::current().map(|engine| engine.begin(work)));
+            drop(Engine::current().map(|engine| engine.poll_then_spawn(work)));
             return;
         }
         let call = Arc::new(Call {
@@ -138,14 +138,14 @@ impl EventLoop {
             is_woken: AtomicBool::new(false),
             engine: self.engine,
         });
-        self.run(|| call.poll_once());
+        self.run_and_poll_woken(|| call.poll_once());
         if call.is_done() {
             return;
         }
         let mut calls = self.calls();
-        calls.new.push(call.clone());
+        calls.current.push(call.clone());
         if !std::mem::replace(&mut calls.is_supervised, true) {
-            drop(self.engine.spawn(supervise(Arc::downgrade(self))));
+            drop(self.engine.spawn(take_over_slow_calls(Arc::downgrade(self))));
         }
         drop(calls);
         // Another thread may have woken the call after its first poll.
@@ -155,7 +155,7 @@ impl EventLoop {
     }
 
     /// Runs `first`, then polls every call that was woken on this thread in the meantime.
-    fn run(self: &Arc<Self>, first: impl FnOnce()) {
+    fn run_and_poll_woken(self: &Arc<Self>, first: impl FnOnce()) {
         let _entered =
             RuntimeGuard::for_executor(self.engine.runtime(), Executor::Loop(self.clone()));
         let _cached_pid = CachedPid::enter();
@@ -176,11 +176,11 @@ impl EventLoop {
         socket: BorrowedFd<'_>,
         read: Arc<ReadFn>,
     ) -> io::Result<SocketRegistration> {
-        let id = self.add(socket, read)?;
-        Ok(SocketRegistration { event_loop: Arc::downgrade(self), id, process: process_id() })
+        let id = self.register(socket, read)?;
+        Ok(SocketRegistration { event_loop: Arc::downgrade(self), id, pid: process_id() })
     }
 
-    fn add(&self, socket: BorrowedFd<'_>, read: Arc<ReadFn>) -> io::Result<u64> {
+    fn register(&self, socket: BorrowedFd<'_>, read: Arc<ReadFn>) -> io::Result<u64> {
         // Duplicate the descriptor, so that the poller can remove the socket after its owner has
         // closed it.
         let socket = socket.try_clone_to_owned()?;
@@ -213,35 +213,35 @@ impl Drop for EventLoop {
     /// completes.
     fn drop(&mut self) {
         let calls = self.calls.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let Calls { new, old, .. } = std::mem::take(calls);
+        let Calls { current, previous, .. } = std::mem::take(calls);
         if self.is_here() {
-            for call in new.iter().chain(&old) {
+            for call in current.iter().chain(&previous) {
                 call.move_to_engine();
             }
         } else {
             // Leak the calls, which belong to the parent process. Their destructors could hang on a
             // mutex that was locked during the fork.
-            std::mem::forget((new, old));
+            std::mem::forget((current, previous));
         }
     }
 }
 
 /// Moves calls to the engine once they have been pending for a full [`TAKEOVER_INTERVAL`].
-async fn supervise(event_loop: Weak<EventLoop>) {
+async fn take_over_slow_calls(event_loop: Weak<EventLoop>) {
     let mut idle_intervals = 0;
     while idle_intervals < MAX_IDLE_INTERVALS {
         sleep(TAKEOVER_INTERVAL).await;
         let Some(event_loop) = event_loop.upgrade() else { return };
         let mut calls = event_loop.calls();
-        let new = std::mem::take(&mut calls.new);
+        let new = std::mem::take(&mut calls.current);
         idle_intervals = if new.is_empty() { idle_intervals + 1 } else { 0 };
-        let old = std::mem::replace(&mut calls.old, new);
+        let old = std::mem::replace(&mut calls.previous, new);
         calls.is_supervised = idle_intervals < MAX_IDLE_INTERVALS;
         drop(calls);
         let (_, polled): (Vec<_>, Vec<_>) = old.into_iter().partition(|call| call.move_to_engine());
         if !polled.is_empty() {
             idle_intervals = 0;
-            event_loop.calls().new.extend(polled);
+            event_loop.calls().current.extend(polled);
         }
     }
 }
@@ -250,7 +250,7 @@ async fn supervise(event_loop: Weak<EventLoop>) {
 pub(crate) struct SocketRegistration {
     event_loop: Weak<EventLoop>,
     id: u64,
-    process: u32,
+    pid: u32,
 }
 
 impl SocketRegistration {
@@ -263,7 +263,7 @@ impl Drop for SocketRegistration {
     fn drop(&mut self) {
         // Don't unregister in a forked child. It shares the poller with its parent, which still
         // needs the socket.
-        if self.process == process_id()
+        if self.pid == process_id()
             && let Some(event_loop) = self.event_loop.upgrade()
         {
             event_loop.unregister(self.id);

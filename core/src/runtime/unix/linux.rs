@@ -59,7 +59,7 @@ pub(crate) fn set_tcp_user_timeout(
 /// tokio's timers don't advance during a suspend, so they would report a lost lease too late.
 pub(crate) struct Alarm {
     timer: tokio::io::unix::AsyncFd<OwnedFd>,
-    armed: Instant,
+    armed_for: Instant,
 }
 
 impl Alarm {
@@ -73,13 +73,13 @@ impl Alarm {
         // forbids.
         #[expect(deprecated)]
         let timer = tokio::io::unix::AsyncFd::new(fd)?;
-        Ok(Alarm { timer, armed: Instant::NEVER })
+        Ok(Alarm { timer, armed_for: Instant::NEVER })
     }
 
     /// Waits until `when`, or forever if it is [`Instant::NEVER`]. Cancel-safe.
-    pub(crate) async fn until(&mut self, when: Instant) -> io::Result<()> {
+    pub(crate) async fn sleep_until(&mut self, when: Instant) -> io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, timerfd_settime};
-        if self.armed != when {
+        if self.armed_for != when {
             let nanos = if when == Instant::NEVER { 0 } else { when.as_nanos().max(1) };
             let value = Timespec {
                 tv_sec: (nanos / 1_000_000_000) as i64,
@@ -88,7 +88,7 @@ impl Alarm {
             let no_repeat = Timespec { tv_sec: 0, tv_nsec: 0 };
             let spec = Itimerspec { it_interval: no_repeat, it_value: value };
             timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &spec)?;
-            self.armed = when;
+            self.armed_for = when;
         }
         while Instant::now() < when {
             let mut ready = self.timer.readable().await?;
@@ -122,7 +122,7 @@ impl WakeupFd {
     }
 }
 
-/// The maximum number of events per call to [`Poller::ready`]. The next call returns the rest.
+/// The maximum number of events per call to [`Poller::ready_ids`]. The next call returns the rest.
 const MAX_EVENTS: usize = 16;
 
 /// An `epoll` instance. Its descriptor is readable when any registered socket is.
@@ -147,7 +147,7 @@ impl Poller {
     }
 
     /// Returns the ids of the readable sources. Doesn't wait.
-    pub(crate) fn ready(&self) -> impl Iterator<Item = u64> + use<> {
+    pub(crate) fn ready_ids(&self) -> impl Iterator<Item = u64> + use<> {
         let mut buffer = [MaybeUninit::<epoll::Event>::uninit(); MAX_EVENTS];
         let mut ids = [0; MAX_EVENTS];
         let mut count = 0;

@@ -17,7 +17,7 @@ impl Alarm {
     }
 
     /// Waits until `when`, or forever if it is [`Instant::NEVER`]. Cancel-safe.
-    pub(crate) async fn until(&mut self, when: Instant) -> io::Result<()> {
+    pub(crate) async fn sleep_until(&mut self, when: Instant) -> io::Result<()> {
         if when == Instant::NEVER {
             return std::future::pending().await;
         }
@@ -40,13 +40,13 @@ mod tests {
     #[test]
     fn an_idle_alarm_sets_no_timer() {
         // A timer would panic, because this test has no runtime.
-        assert!(Alarm::new().unwrap().until(Instant::NEVER).now_or_never().is_none());
+        assert!(Alarm::new().unwrap().sleep_until(Instant::NEVER).now_or_never().is_none());
     }
 
     #[tokio::test]
     async fn g2_the_alarm_waits_for_several_check_intervals() {
         let when = Instant::now().plus(2 * CHECK_INTERVAL);
-        Alarm::new().unwrap().until(when).await.unwrap();
+        Alarm::new().unwrap().sleep_until(when).await.unwrap();
         assert!(Instant::now() >= when);
     }
 }

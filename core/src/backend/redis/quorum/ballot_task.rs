@@ -113,9 +113,9 @@ impl BallotTask {
         self.work_available.notify_one();
         self.state_changed.notify_waiters();
         if is_lost {
-            quorum.events.revoked(self.waiter.owner);
+            quorum.events.on_revoked(self.waiter.owner);
         } else if has_won && !had_won {
-            quorum.events.changed(self.waiter.owner);
+            quorum.events.on_changed(self.waiter.owner);
         }
         output
     }

@@ -70,7 +70,7 @@ impl QuorumInner {
         let (mut all, per_node) = (vec![outage], per_node?);
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
         all.extend(per_node.into_iter().flatten().filter(matters));
-        Ok(Guarantee::worst(all))
+        Ok(Guarantee::worst_per_subject(all))
     }
 
     /// Returns a guarantee that names the servers that give no votes. This also takes a restarted

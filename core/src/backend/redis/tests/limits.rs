@@ -284,9 +284,9 @@ impl TableEnv for FrozenEnv {
         true
     }
 
-    fn granted(&mut self, _to: &Owner, _token: Token) {}
+    fn on_granted(&mut self, _to: &Owner, _token: Token) {}
 
-    fn revoked(&mut self, _from: &Owner) {}
+    fn on_revoked(&mut self, _from: &Owner) {}
 }
 
 /// The scripts and the table of `memory:` give the same replies to a random series of calls.

@@ -224,19 +224,19 @@ impl WaiterNotifier {
 
 impl Listener for WaiterNotifier {
     fn on_subscribed(&self) {
-        self.events.all_changed();
+        self.events.on_all_changed();
     }
 
     fn on_message(&self, message: &[u8]) {
         match Message::parse(message) {
             Some(Message::Granted(owner, token)) => match self.push_mode {
-                PushMode::Grant => self.events.granted(owner, token),
+                PushMode::Grant => self.events.on_granted(owner, token),
                 PushMode::Hint => {
                     self.has_received.store(true, Ordering::Release);
-                    self.events.changed(owner);
+                    self.events.on_changed(owner);
                 }
             },
-            Some(Message::Lost(owner)) => self.events.revoked(owner),
+            Some(Message::Lost(owner)) => self.events.on_revoked(owner),
             // The handshake publishes this empty message to test its permissions.
             None if message.is_empty() => {}
             None => tracing::debug!("ignored a malformed message"),

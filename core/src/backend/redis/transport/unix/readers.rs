@@ -86,7 +86,7 @@ impl Readers {
     ) {
         if let Some(ReaderRegistration { read_by: ReadBy::Thread(direct_read), .. }) = registration
         {
-            if direct_read.is_here() {
+            if direct_read.is_current_thread() {
                 return;
             }
             // The caller has moved to another thread, so it must register again.
@@ -94,7 +94,7 @@ impl Readers {
         }
         if registration.is_none()
             && !self.has_reading_thread.load(Ordering::Relaxed)
-            && let Some(direct_read) = DirectRead::begin(|| connection.clone())
+            && let Some(direct_read) = DirectRead::try_start(|| connection.clone())
             && !self.has_reading_thread.swap(true, Ordering::AcqRel)
         {
             *registration =

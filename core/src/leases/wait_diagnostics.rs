@@ -25,7 +25,7 @@ const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
 /// of a deadlock.
 ///
 /// The holder's trace is fetched only if the waiter has a trace itself.
-pub(crate) struct DeadlockProbe {
+pub(crate) struct WaitDiagnostics {
     /// The instant at which the next search is due.
     pub(crate) next_search: Instant,
     delay: Duration,
@@ -33,7 +33,7 @@ pub(crate) struct DeadlockProbe {
     holder_trace: Option<Arc<OnceLock<String>>>,
 }
 
-impl DeadlockProbe {
+impl WaitDiagnostics {
     pub(crate) fn new(timeout: Option<Duration>, now: Instant) -> Self {
         let delay = match timeout {
             Some(timeout) if timeout < MIN_TIMEOUT_FOR_SEARCH => Duration::MAX,
@@ -42,7 +42,7 @@ impl DeadlockProbe {
             Some(timeout) => FIRST_SEARCH_DELAY.min(timeout / 2),
             None => FIRST_SEARCH_DELAY,
         };
-        DeadlockProbe { next_search: now.plus(delay), delay, deadlock: None, holder_trace: None }
+        WaitDiagnostics { next_search: now.plus(delay), delay, deadlock: None, holder_trace: None }
     }
 
     /// Returns the deadlock of this waiter, if one was found.
@@ -76,7 +76,7 @@ impl DeadlockProbe {
 
     /// Starts a deadlock search in the background, and logs a warning if this waiter is part of a
     /// deadlock.
-    pub(crate) fn search(
+    pub(crate) fn start_deadlock_search(
         &mut self,
         client: &Arc<ClientInner>,
         waiter: &Arc<LockRequest>,
@@ -85,13 +85,13 @@ impl DeadlockProbe {
         self.delay = (self.delay * 2).min(MAX_SEARCH_DELAY);
         self.next_search = now.plus(self.delay);
         let Some(task_id) = waiter.metadata.task_id else { return };
-        if self.deadlock().is_some() || !client.registry.has_lease_of(task_id) {
+        if self.deadlock().is_some() || !client.registry.has_lease_for_task(task_id) {
             return;
         }
-        let reply = client.searches.join_or_send((), || {
+        let reply = client.deadlock_searches.join_or_send((), || {
             let backend = client.backend.clone();
             Box::pin(async move {
-                let can_list = backend.can_list_often().await?;
+                let can_list = backend.is_listing_cheap().await?;
                 if can_list { find_deadlocks(&*backend).await } else { Ok(Vec::new()) }
             })
         });
@@ -111,9 +111,9 @@ impl DeadlockProbe {
 
 /// Returns the deadlocks among all locks of a backend.
 pub(crate) async fn find_deadlocks(backend: &dyn Backend) -> Result<Vec<Deadlock>> {
-    let candidates = Deadlock::find(&backend.list().await?);
+    let candidates = Deadlock::find_cycles(&backend.list().await?);
     if candidates.is_empty() {
         return Ok(candidates);
     }
-    Ok(Deadlock::confirmed(candidates, &backend.list().await?))
+    Ok(Deadlock::retain_confirmed(candidates, &backend.list().await?))
 }
