@@ -6,12 +6,12 @@ MUTANTS = [
     # MongoDB: who may hold the lock.
     ("mongodb: w = 1", MONGODB + "store.rs", '"w": "majority"', '"w": 1'),
     ("mongodb: a reply without a majority counts", MONGODB + "store.rs",
-           "Ok(error) => Err(RequestError::Unacknowledged(text(error))),", "Ok(error) if text(error).is_empty() => Err(RequestError::Unacknowledged(text(error))),\n        Ok(_) => Ok(reply),"),
+           "Ok(error) => Err(RequestError::NoMajority(text(error))),", "Ok(error) if text(error).is_empty() => Err(RequestError::NoMajority(text(error))),\n        Ok(_) => Ok(reply),"),
     ("mongodb: a poll is only a read", MONGODB + "mod.rs",
            "        self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await\n",
            "        if mode == AcquireMode::Poll {\n"
            "            let find = rawdoc! { \"find\": self.store.collection.as_str(), \"filter\": { \"_id\": waiter.name.as_str() }, \"projection\": fields };\n"
-           "            let reply = self.store.run(find).await?;\n"
+           "            let reply = self.store.run_command(find).await?;\n"
            '            let row = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch")).ok();\n'
            "            return Ok(row.and_then(|r| r.first()).and_then(|r| r.as_document()).cloned());\n"
            "        }\n"
@@ -39,9 +39,6 @@ MUTANTS = [
            "Ok(_) if leases.len() == 1 => vec![Ok(RenewReply::Lost)],",
            "Ok(_) if !leases.is_empty() => leases.iter().map(|_| Ok(RenewReply::Lost)).collect(),"),
     # Release replies.
-    ("mongodb: release: always lost when another came", MONGODB + "document.rs",
-           "std::cmp::Ordering::Greater => ReleaseReply::Released,",
-           "std::cmp::Ordering::Greater => ReleaseReply::Lost,"),
     ("mongodb: release: always released", MONGODB + "document.rs",
            "    Some(ReleaseOutcome { reply, uncontended })",
            "    let reply = if reply == ReleaseReply::Lost { ReleaseReply::Released } else { reply };\n"
@@ -53,10 +50,10 @@ MUTANTS = [
            '        { "$add": ["$t", 1_i64] },\n', ""),
     # The queue.
     ("mongodb: purge may come near a lease", MONGODB + "pipeline.rs",
-           '{ "$lt": ["$purge", { "$add": [in_use.clone(), PURGE_DELAY_MS - PURGE_SLACK_MS] }] },',
-           '{ "$lt": ["$purge", { "$add": ["$$NOW", PURGE_DELAY_MS - 9 * PURGE_SLACK_MS] }] },'),
+           '{ "$lt": ["$purge", { "$add": [in_use.clone(), PURGE_DELAY_MS - PURGE_UPDATE_INTERVAL_MS] }] },',
+           '{ "$lt": ["$purge", { "$add": ["$$NOW", PURGE_DELAY_MS - 9 * PURGE_UPDATE_INTERVAL_MS] }] },'),
     ("mongodb: purge is written by each update", MONGODB + "pipeline.rs",
-           "PURGE_DELAY_MS - PURGE_SLACK_MS] }] },", "PURGE_DELAY_MS] }] },"),
+           "PURGE_DELAY_MS - PURGE_UPDATE_INTERVAL_MS] }] },", "PURGE_DELAY_MS] }] },"),
     # Foreign documents.
     ("mongodb: a foreign document is taken over", MONGODB + "pipeline.rs",
            '{ "$or": [new, is_lock] },', '{ "$or": [new, is_lock, true] },'),
@@ -67,13 +64,13 @@ MUTANTS = [
     ("mongodb: metadata may be an operator", MONGODB + "pipeline.rs",
            '"_meta": { "$literal": waiter.metadata.to_string() },', '"_meta": waiter.metadata.to_string(),'),
     ("mongodb: a duplicate key is an error", MONGODB + "mod.rs",
-           "MAX_CONFLICTS: u32 = 16", "MAX_CONFLICTS: u32 = 0"),
+           "MAX_UPSERT_RETRIES: u32 = 16", "MAX_UPSERT_RETRIES: u32 = 0"),
     # The fast path.
     ("mongodb: fast path: the tombstone is ignored", MONGODB + "fast_path.rs",
            '            "x": [],\n', ""),
     # The change stream and the monitor.
     ("mongodb: change stream: nothing is read after it opens", MONGODB + "change_stream.rs",
-           "                    // Finds the handovers from before the stream was open.\n                    self.monitor.read_all();\n", ""),
+           "self.monitor.request_full_read();\n                    if self.read_events(", "if self.read_events("),
     ("mongodb: change stream: events of other clients count", MONGODB + "document.rs",
            "    if parts.next()? != client.to_string() {\n        return None;\n    }\n",
            "    let _ = (parts.next()?, client);\n",
@@ -85,17 +82,17 @@ MUTANTS = [
     ("mongodb: change stream: handovers are not delivered", MONGODB + "change_stream.rs",
            "            monitor.events.on_granted(owner, token);\n", ""),
     ("mongodb: change stream: a silent stream is kept", MONGODB + "change_stream.rs",
-           "timeout(MAX_AWAIT_TIME + REPLY_GRACE, request)", "timeout(MAX_AWAIT_TIME * 1_000, request)"),
+           "timeout(MAX_AWAIT_TIME + REPLY_GRACE_PERIOD, request)", "timeout(MAX_AWAIT_TIME * 1_000, request)"),
     ("mongodb: monitor: a waiter behind a dead one is never woken", MONGODB + "waiters.rs",
-           "if !at_once && left > -(FIRST_WAITER_GRACE.as_millis() as i64) {", "if !at_once {"),
+           "if !at_once && left > -(FIRST_WAITER_GRACE_PERIOD.as_millis() as i64) {", "if !at_once {"),
     ("mongodb: monitor: a standalone server is not read", MONGODB + "change_stream.rs",
-           "self.monitor.polling.store(true, Ordering::Release);", "self.monitor.polling.store(false, Ordering::Release);"),
+           "self.monitor.is_stream_rejected.store(true, Ordering::Release);", "self.monitor.is_stream_rejected.store(false, Ordering::Release);"),
     # The pipelines.
     ("mongodb: the claim window starts now, not at the heartbeat", MONGODB + "pipeline.rs",
      '{ "$max": ["$$NOW", "$$e.v.s"] },', '"$$NOW",'),
     ("mongodb: a renewal may shorten", MONGODB + "pipeline.rs",
-     'doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", millis(ttl)] }] }',
-     'doc! { "$add": ["$$NOW", millis(ttl)] }'),
+     'doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", to_millis(ttl)] }] }',
+     'doc! { "$add": ["$$NOW", to_millis(ttl)] }'),
     ("mongodb: a repeated attempt may shorten", MONGODB + "pipeline.rs",
      '"u": { "$max": ["$$e.v.u", { "$add": ["$$NOW", "$_ttl"] }] },', '"u": { "$add": ["$$NOW", "$_ttl"] },'),
     ("mongodb: the claim window is not applied by the server", MONGODB + "pipeline.rs",
@@ -159,7 +156,7 @@ MUTANTS = [
      '"$gt": [{ "$size": "$_queue" }, MAX_WAITERS]', '"$gt": [{ "$size": "$_queue" }, 2 * MAX_WAITERS]'),
     ("mongodb: new waiters are queued at the head", MONGODB + "pipeline.rs",
      '"$concatArrays": ["$_queue", [newcomer]]', '"$concatArrays": [[newcomer], "$_queue"]'),
-    ("mongodb: a handover is not announced", MONGODB + "pipeline.rs", '"w": handover_refs(),', '"w": "$w",'),
+    ("mongodb: a handover is not announced", MONGODB + "pipeline.rs", '"w": handover_list(),', '"w": "$w",'),
     ("mongodb: a handover is announced without its token", MONGODB + "pipeline.rs",
      '{ "$toString": "$$this.v.t" },', '"1",'),
     ("mongodb: fast path: takes a held lock", MONGODB + "fast_path.rs", '            "h": {},\n', ""),
@@ -169,7 +166,7 @@ MUTANTS = [
     ("mongodb: fast path: the purge date is not raised", MONGODB + "pipeline.rs",
      '        "z": "$$NOW",\n        "purge": purge_date(until.into()),\n    })', '        "z": "$$NOW",\n    })'),
     ("mongodb: monitor: an expired holder is not noticed", MONGODB + "waiters.rs",
-     "snapshot.holders.contains(&owner) || (waiter.first && snapshot.left_ms <= 0)", "snapshot.holders.contains(&owner)"),
+     "|| (waiter.is_first && snapshot.expires_in_ms <= 0)", ""),
     # Leases next to each other.
     ("mongodb: limits: the document ends with the last of its leases", MONGODB + "pipeline.rs",
      '"$ifNull": [{ "$min": "$_holders.v.u" }, epoch()]', '"$ifNull": [{ "$max": "$_holders.v.u" }, epoch()]'),

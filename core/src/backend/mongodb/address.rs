@@ -1,4 +1,4 @@
-//! The driver's options from a URL, and the collection of the locks.
+//! Parses the URL into driver options, and validates the lock collection's name.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
-/// The maximum number of connections of a client. With the driver's default of 10, a few dozen
-/// simultaneous acquires wait for each other.
+/// The default size limit of the connection pool. With the driver's own default of 10, a few dozen
+/// simultaneous acquires would queue for connections.
 const DEFAULT_MAX_POOL_SIZE: u32 = 100;
-/// The lowest `maxPoolSize` that a URL can set. The change stream occupies one connection, and the
-/// index occupies another while a member is down. Renewals must not wait for a slow acquire.
+/// The lowest `maxPoolSize` that a URL can set. The change stream, the index creation and a slow
+/// acquire can each occupy a connection, and renewals still need one.
 const LOWEST_MAX_POOL_SIZE: u32 = 4;
-/// The maximum number of connections that open at the same time. Each costs the server a password
+/// The default limit on connections being opened at once. Each one costs the server a password
 /// check.
 const DEFAULT_MAX_CONNECTING: u32 = 4;
-/// The lowest `maxConnecting` that a URL can set, because one connection may hang.
+/// The lowest `maxConnecting` that a URL can set. With 1, a hanging connect would block all others.
 const LOWEST_MAX_CONNECTING: u32 = 2;
 
-/// Options that pymongo and the Node and Java drivers accept, the Rust driver rejects, and locks
-/// don't need. An option that changes where or how safely a driver connects must not be here.
+/// URL options that are removed before parsing. The Python, Node or Java driver accepts them, but
+/// the Rust driver doesn't. Never list an option that affects security or the choice of server.
 const IGNORED_OPTIONS: &[&str] = &[
-    // Every request for a lock has its own timeout and write concern.
+    // fencelock sets the timeout and write concern on each request.
     "fsync",
     "j",
     "safe",
@@ -32,7 +32,7 @@ const IGNORED_OPTIONS: &[&str] = &[
     "sockettimeoutms",
     "timeoutms",
     "wtimeout",
-    // Connections and their traffic.
+    // Socket, pool and compression tuning.
     "autoselectfamily",
     "autoselectfamilyattempttimeout",
     "compressors",
@@ -43,7 +43,7 @@ const IGNORED_OPTIONS: &[&str] = &[
     "nodelay",
     "waitqueuemultiple",
     "zlibcompressionlevel",
-    // Conversion between documents and objects of the language.
+    // Conversion between BSON and the host language's objects.
     "bsonregexp",
     "checkkeys",
     "datetime_conversion",
@@ -59,15 +59,16 @@ const IGNORED_OPTIONS: &[&str] = &[
     "unicode_decode_error_handler",
     "usebigint64",
     "uuidrepresentation",
-    // Switches of older drivers, and logging.
+    // Legacy driver flags, and command logging.
     "monitorcommands",
     "usenewurlparser",
     "useunifiedtopology",
 ];
-/// Option values that the Rust driver rejects. fencelock behaves like this anyway.
+/// Option values that are removed before parsing. The Rust driver rejects them, but they only ask
+/// for fencelock's normal behavior.
 const IGNORED_VALUES: &[(&str, &str)] = &[
     ("authmechanism", "default"),
-    // `direct` would restrict the driver to one server.
+    // `connect=direct` isn't listed, because ignoring it would change which servers are used.
     ("connect", "false"),
     ("connect", "true"),
     ("sslinvalidhostnameallowed", "false"),
@@ -76,7 +77,7 @@ const IGNORED_VALUES: &[(&str, &str)] = &[
     ("tlsdisableocspendpointcheck", "true"),
 ];
 
-/// The collection of the locks.
+/// The database and collection that store the locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Namespace {
     pub(super) database: String,
@@ -101,7 +102,8 @@ impl Namespace {
         if collection.starts_with("system.") || collection.starts_with('.') {
             return Err(invalid("is reserved by the server"));
         }
-        // The server's own limits: 63 bytes for a database, and 235 for both in a sharded setup.
+        // MongoDB allows 63 bytes for a database name, and 235 for a sharded collection's full
+        // name.
         if database.len() > 63 || text.len() > 200 {
             return Err(invalid("is too long"));
         }
@@ -109,8 +111,8 @@ impl Namespace {
     }
 }
 
-/// Returns the driver's options. Options of the URL apply unless they could make a lock unsafe.
-/// fencelock always uses the primary and its own concerns, and turns retries off.
+/// Builds the driver's options from the URL, overriding any that could make a lock unsafe.
+/// fencelock always uses the primary, sets its own read and write concerns, and turns retries off.
 pub(super) async fn driver_options(
     target: &BackendUrl,
     settings: &Settings,
@@ -120,9 +122,9 @@ pub(super) async fn driver_options(
         let options = ignored.join(", ");
         tracing::warn!(options, "locks ignore some options of the MongoDB URL");
     }
-    let mut options = parse(&url)
+    let mut options = parse_driver_options(&url)
         .await
-        .map_err(|error| Deployment::unnamed().explain_url(&error, &target.url))?;
+        .map_err(|error| Deployment::without_hosts().translate_url_error(&error, &target.url))?;
     if options.load_balanced == Some(true) {
         return Err(super::error::sharded_cluster_error());
     }
@@ -137,7 +139,8 @@ pub(super) async fn driver_options(
     let connecting = options.max_connecting.unwrap_or(DEFAULT_MAX_CONNECTING);
     options.max_connecting = Some(connecting.max(LOWEST_MAX_CONNECTING));
     options.connect_timeout.get_or_insert(settings.connect_timeout);
-    // The driver must give up before fencelock does, because the driver's error names the cause.
+    // Server selection must time out before fencelock's connect timeout does, because only the
+    // driver's error says why no server was usable.
     let selection = settings.connect_timeout * 9 / 10;
     let selection = selection.max(Duration::from_millis(1));
     options.server_selection_timeout =
@@ -146,30 +149,33 @@ pub(super) async fn driver_options(
 }
 
 /// Checks the URL, without I/O.
-pub(super) fn check(target: &BackendUrl) -> Result<()> {
+pub(super) fn check_url(target: &BackendUrl) -> Result<()> {
     let (url, _) = without_ignored_options(&target.url);
     let parsed = ConnectionString::parse(url);
-    parsed.map(drop).map_err(|error| Deployment::unnamed().explain_url(&error, &target.url))
+    parsed
+        .map(drop)
+        .map_err(|error| Deployment::without_hosts().translate_url_error(&error, &target.url))
 }
 
-async fn parse(url: &str) -> mongodb::error::Result<ClientOptions> {
+async fn parse_driver_options(url: &str) -> mongodb::error::Result<ClientOptions> {
     let mut parsed = ConnectionString::parse(url)?;
-    // Zero means "no limit" to other drivers and is an error to this one.
+    // Other drivers treat `maxPoolSize=0` as "no limit", but the Rust driver rejects it.
     parsed.max_pool_size = parsed.max_pool_size.filter(|connections| *connections > 0);
     ClientOptions::parse(parsed).await
 }
 
-/// Returns the URL without the options that locks don't need, and the names of these options.
+/// Removes the ignored options from the URL. Returns the new URL and the removed options' names.
 fn without_ignored_options(url: &str) -> (String, Vec<&str>) {
     let Some((base, query)) = url.split_once('?') else {
         return (url.to_owned(), Vec::new());
     };
-    let (ignored, used): (Vec<_>, Vec<_>) = query.split('&').partition(|option| is_ignored(option));
+    let (ignored, used): (Vec<_>, Vec<_>) =
+        query.split('&').partition(|option| is_ignored_option(option));
     let names = ignored.iter().map(|option| option.split('=').next().unwrap_or(option));
     (format!("{base}?{}", used.join("&")), names.collect())
 }
 
-fn is_ignored(option: &str) -> bool {
+fn is_ignored_option(option: &str) -> bool {
     let option = option.to_ascii_lowercase();
     option.split_once('=').is_some_and(|(name, value)| {
         IGNORED_OPTIONS.contains(&name) || IGNORED_VALUES.contains(&(name, value))

@@ -1,8 +1,8 @@
-//! The change stream of a client. One stream serves all its locks.
+//! The change stream that notifies a client of handovers. One stream serves all the client's locks.
 //!
-//! A change stream shows only changes that a majority has, so an event about a handover is the
-//! grant. Plain commands read the stream. The driver's own cursor wouldn't notice a connection that
-//! died silently.
+//! A change stream shows only majority-committed changes, so a handover event is a valid grant.
+//! This module sends `getMore` itself, because the driver's cursor wouldn't notice a connection
+//! that died silently.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,20 +20,20 @@ use crate::runtime::clock::Instant;
 
 /// The time that the server waits for events before it replies to `getMore`.
 const MAX_AWAIT_TIME: Duration = Duration::from_millis(2_500);
-/// The extra time for a reply after [`MAX_AWAIT_TIME`]. After that, the connection counts as dead.
-const REPLY_GRACE: Duration = Duration::from_millis(500);
+/// The time after [`MAX_AWAIT_TIME`] at which a missing reply means that the connection is dead.
+const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The time that the stream stays open after the last waiter has left.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay after the first failed attempt to open the stream. It doubles each time.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// The delay after the server has rejected the stream.
+/// The delay before trying again after the server has rejected the change stream.
 const REJECTION_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The time between two checks for waiters while the client has no stream.
+/// The interval between idle checks while the client waits to reopen the stream.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The change stream of a client. It opens for the first queued waiter, and closes some time after
-/// the last one has left.
+/// A client's change stream. It opens when the first waiter is queued, and closes after
+/// [`IDLE_TIMEOUT`] without waiters.
 pub(super) struct ChangeStream {
     listener: Arc<StreamListener>,
 }
@@ -43,7 +43,7 @@ struct StreamListener {
     monitor: LockMonitor,
     state: Mutex<ListenerState>,
     /// The cursor id of the open stream, or 0 if there is none.
-    cursor: AtomicI64,
+    cursor_id: AtomicI64,
 }
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl ChangeStream {
             listener: Arc::new(StreamListener {
                 monitor,
                 state: Mutex::default(),
-                cursor: AtomicI64::new(0),
+                cursor_id: AtomicI64::new(0),
             }),
         }
     }
@@ -70,7 +70,8 @@ impl ChangeStream {
         if state.closed {
             return;
         }
-        // A task that panicked, or that was cancelled before it ran, has finished too.
+        // `task` stays set if the task panicked or was cancelled, so check that it is still
+        // running.
         if state.task.as_ref().is_some_and(|task| !task.is_finished()) {
             self.listener.monitor.reschedule();
             return;
@@ -79,7 +80,7 @@ impl ChangeStream {
         state.task = Some(tokio::spawn(async move { listener.run().await }).abort_handle());
     }
 
-    /// Stops listening permanently. The future then closes the stream on the server.
+    /// Stops the listener task permanently. The returned future closes the cursor on the server.
     pub(super) fn close(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut state = self.listener.state();
         state.closed = true;
@@ -95,7 +96,7 @@ impl StreamListener {
     async fn run(&self) {
         loop {
             tokio::select! {
-                () = self.keep_open() => {}
+                () = self.keep_stream_open() => {}
                 () = self.monitor.run() => {}
             }
             if self.stop_if_idle() {
@@ -104,7 +105,8 @@ impl StreamListener {
         }
     }
 
-    /// Returns true if the task may end. A waiter that begins to wait later starts another one.
+    /// Marks the listener task as stopped and returns true if there are no waiters. The next waiter
+    /// then starts a new task.
     fn stop_if_idle(&self) -> bool {
         let mut state = self.state();
         let is_idle = self.monitor.waiters.is_empty();
@@ -118,17 +120,18 @@ impl StreamListener {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a stream open. Returns when the client has had no waiters for some time.
-    async fn keep_open(&self) {
+    /// Reads the stream and reopens it after failures, until [`IDLE_TIMEOUT`] passes without
+    /// waiters.
+    async fn keep_stream_open(&self) {
         let mut idle = IdleTimer::default();
         let mut backoff = MIN_BACKOFF;
         loop {
-            let delay = match timeout(self.monitor.request_timeout, self.open()).await {
+            let delay = match timeout(self.monitor.request_timeout, self.open_stream()).await {
                 Ok(Ok(session)) => {
-                    self.monitor.polling.store(false, Ordering::Release);
-                    // Finds the handovers from before the stream was open.
-                    self.monitor.read_all();
-                    if self.listen(session, &mut idle).await {
+                    self.monitor.is_stream_rejected.store(false, Ordering::Release);
+                    // The stream doesn't report handovers from before it opened, so read them.
+                    self.monitor.request_full_read();
+                    if self.read_events(session, &mut idle).await {
                         return;
                     }
                     tracing::debug!("the change stream ended; opening another");
@@ -137,12 +140,12 @@ impl StreamListener {
                 }
                 Ok(Err(error)) if error.is_change_stream_rejected() => {
                     self.log_rejection(&error);
-                    self.monitor.polling.store(true, Ordering::Release);
-                    self.monitor.read_all();
+                    self.monitor.is_stream_rejected.store(true, Ordering::Release);
+                    self.monitor.request_full_read();
                     REJECTION_RETRY_DELAY
                 }
                 Ok(Err(error)) => {
-                    let error = self.monitor.store.explain(&error);
+                    let error = self.monitor.store.translate_error(&error);
                     tracing::debug!(%error, "no change stream");
                     backoff
                 }
@@ -152,29 +155,29 @@ impl StreamListener {
             let until = Instant::now().plus(delay);
             while Instant::now() < until {
                 sleep(Instant::now().until(until).min(IDLE_CHECK_INTERVAL)).await;
-                if self.is_idle(&mut idle) {
+                if self.has_idle_timeout_expired(&mut idle) {
                     return;
                 }
             }
         }
     }
 
-    /// Logs why the server rejects the stream. A standalone server has none, and reads suffice
-    /// there.
+    /// Warns that the server rejected the stream. Skips the warning for a standalone server, which
+    /// never supports change streams.
     fn log_rejection(&self, error: &RequestError) {
         if !error.is_standalone_server() {
-            let error = self.monitor.store.explain(error);
+            let error = self.monitor.store.translate_error(error);
             tracing::warn!(%error, "cannot watch the collection; waiters poll it instead");
         }
     }
 
-    fn is_idle(&self, idle: &mut IdleTimer) -> bool {
+    fn has_idle_timeout_expired(&self, idle: &mut IdleTimer) -> bool {
         let monitor = &self.monitor;
         monitor.waiters.retain(|owner| monitor.events.is_waiting(owner));
         idle.has_expired(monitor.waiters.is_empty(), Instant::now())
     }
 
-    async fn open(&self) -> Result<ClientSession, RequestError> {
+    async fn open_stream(&self) -> Result<ClientSession, RequestError> {
         let store = &self.monitor.store;
         let client = store.database.client();
         let mut session = client.start_session().causal_consistency(false).await?;
@@ -184,15 +187,15 @@ impl StreamListener {
         Ok(session)
     }
 
-    /// Closes the stream on the server, which would keep it for minutes, with megabytes of memory.
+    /// Kills the stream's cursor. Otherwise, the server would hold megabytes of memory for minutes.
     async fn close_stream(&self) {
-        let cursor = self.cursor.swap(0, Ordering::AcqRel);
+        let cursor = self.cursor_id.swap(0, Ordering::AcqRel);
         if cursor == 0 {
             return;
         }
         let store = &self.monitor.store;
         let command = rawdoc! { "killCursors": store.collection.as_str(), "cursors": [cursor] };
-        let _ = timeout(self.monitor.request_timeout, store.run(command)).await;
+        let _ = timeout(self.monitor.request_timeout, store.run_command(command)).await;
     }
 
     /// Returns the command that opens the stream. Its filter matches only waiters of this client.
@@ -200,7 +203,7 @@ impl StreamListener {
         let client = self.monitor.client;
         let of_client = || rawdoc! { "$gte": format!("{client}:"), "$lt": format!("{client};") };
         let mentions_client = || rawdoc! { "$regex": format!(" {client}:") };
-        // Servers before 5.0 report an update by pipeline as a replacement.
+        // Servers before 5.0 report a pipeline update as a `replace` event.
         let replacement = rawdoc! {
             "operationType": { "$in": ["replace", "insert"] },
             "$or": [{ "fullDocument.w": mentions_client() }, { "fullDocument.n": of_client() }],
@@ -225,37 +228,37 @@ impl StreamListener {
                 } },
             ],
             "cursor": {},
-            "maxTimeMS": super::pipeline::millis(self.monitor.request_timeout).max(1),
+            "maxTimeMS": super::pipeline::to_millis(self.monitor.request_timeout).max(1),
         }
     }
 
-    /// Reads the stream. Returns true when the client has had no waiters for some time, and false
-    /// when the stream has ended.
-    async fn listen(&self, mut session: ClientSession, idle: &mut IdleTimer) -> bool {
+    /// Handles events until [`IDLE_TIMEOUT`] passes without waiters, and then returns true. Returns
+    /// false if the stream ends or fails first.
+    async fn read_events(&self, mut session: ClientSession, idle: &mut IdleTimer) -> bool {
         loop {
-            let cursor = self.cursor.load(Ordering::Acquire);
+            let cursor = self.cursor_id.load(Ordering::Acquire);
             if cursor == 0 {
                 return false;
             }
             let command = rawdoc! {
                 "getMore": cursor,
                 "collection": self.monitor.store.collection.as_str(),
-                "maxTimeMS": super::pipeline::millis(MAX_AWAIT_TIME),
+                "maxTimeMS": super::pipeline::to_millis(MAX_AWAIT_TIME),
             };
             let request = self.monitor.store.run_in_session(&mut session, command);
-            match timeout(MAX_AWAIT_TIME + REPLY_GRACE, request).await {
+            match timeout(MAX_AWAIT_TIME + REPLY_GRACE_PERIOD, request).await {
                 Ok(Ok(reply)) => self.handle_batch(&reply, "nextBatch"),
                 Ok(Err(error)) => {
-                    tracing::debug!(error = %self.monitor.store.explain(&error), "no more events");
+                    tracing::debug!(error = %self.monitor.store.translate_error(&error), "no more events");
                     return false;
                 }
-                // This closes the connection, so the next stream gets another one.
+                // Dropping the request closes its connection, so the next stream can't reuse it.
                 Err(_) => {
                     tracing::debug!("the change stream has gone silent");
                     return false;
                 }
             }
-            if self.is_idle(idle) {
+            if self.has_idle_timeout_expired(idle) {
                 self.close_stream().await;
                 return true;
             }
@@ -264,10 +267,10 @@ impl StreamListener {
 
     fn handle_batch(&self, reply: &Document, batch: &str) {
         let Ok(cursor) = reply.get_document("cursor") else {
-            self.cursor.store(0, Ordering::Release);
+            self.cursor_id.store(0, Ordering::Release);
             return;
         };
-        self.cursor.store(cursor.get_i64("id").unwrap_or(0), Ordering::Release);
+        self.cursor_id.store(cursor.get_i64("id").unwrap_or(0), Ordering::Release);
         for event in cursor.get_array(batch).into_iter().flatten() {
             if let Bson::Document(event) = event {
                 self.handle_event(event);
@@ -301,18 +304,18 @@ impl StreamListener {
     }
 }
 
-/// Measures the time without waiters.
+/// Measures how long the client has had no waiters.
 #[derive(Default)]
 struct IdleTimer {
-    since: Option<Instant>,
+    idle_since: Option<Instant>,
 }
 
 impl IdleTimer {
     fn has_expired(&mut self, idle: bool, now: Instant) -> bool {
         if !idle {
-            self.since = None;
+            self.idle_since = None;
             return false;
         }
-        self.since.get_or_insert(now).until(now) >= IDLE_TIMEOUT
+        self.idle_since.get_or_insert(now).until(now) >= IDLE_TIMEOUT
     }
 }

@@ -1,4 +1,4 @@
-//! The document of a lock name, and the functions that parse it into replies.
+//! The schema of a lock's document, and the functions that parse a document into a reply.
 //!
 //! | field | content |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | `l` | the newest token known to have ended without a release |
 //! | `h` | the holders: `o<owner>` → client `c`, `ttl`, granted at `a`, metadata `m`, limit `n`, token `t`, until `u`; `k` is `hand` until the holder claims a handover, else `own`. A released lease in its cooldown is `r<owner>` |
 //! | `u` | when the first of these leases ends; 1970 if there are none |
-//! | `q` | the queue, in the order of service: `o<owner>` → client `c`, `ttl`, last heartbeat `s`, enqueued at `e`, metadata `m`, limit `n`. It is not an array, because removing the head of an array rewrites all entries behind it |
-//! | `d` | when the first waiter expires, if only its own limit blocks the queue; else the year 9999 |
+//! | `q` | the queue, first waiter first: `o<owner>` → client `c`, `ttl`, last heartbeat `s`, enqueued at `e`, metadata `m`, limit `n`. It is not an array, because removing the head of an array rewrites all entries behind it |
+//! | `d` | when the first waiter expires, if the holders' limits leave room for another lease; else the year 9999 |
 //! | `n` | `client:owner` of the first waiter in the queue |
 //! | `w` | ` client:owner:token` of each waiter that the last handover admitted |
 //! | `x` | the tombstones: owner ids that must not join the queue again, each for two minutes. A token `t` is the receipt for the release of a lease older than `l` |
@@ -34,7 +34,7 @@ pub(super) const SCHEMA_VERSION: i32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AcquireOutcome {
     pub(super) reply: AcquireReply,
-    /// The time until a lease or the first waiter expires. A poll may succeed then.
+    /// The time until the next lease or the first waiter expires, which may free the lock.
     pub(super) recheck_after: Duration,
 }
 
@@ -42,12 +42,11 @@ pub(super) struct AcquireOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReleaseOutcome {
     pub(super) reply: ReleaseReply,
-    /// The lock is free and has no waiters.
+    /// True if the lock is now free and has no waiters.
     pub(super) uncontended: bool,
 }
 
-/// Returns the fields that the reply to an attempt needs. Of the holders and the queue, it needs
-/// only this owner's entry.
+/// Returns the projection for an acquire attempt. It omits other owners' leases and queue entries.
 pub(super) fn acquire_projection(owner: OwnerId) -> RawDocumentBuf {
     let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1 };
     for entries in ["h", "q"] {
@@ -61,8 +60,8 @@ pub(super) fn acquire_projection(owner: OwnerId) -> RawDocumentBuf {
 
 pub(super) fn release_projection(token: Option<Token>) -> RawDocumentBuf {
     let receipt = rawdoc! { "$elemMatch": { "t": token.map_or(0, Token::get) as i64 } };
-    // No entry has the key `none`. So the reply shows that `h` and `q` exist, but not their
-    // entries.
+    // No entry has the key `none`, so `h` and `q` come back empty. That proves that both fields
+    // exist without transferring their entries.
     rawdoc! { "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "h.none": 1, "q.none": 1, "x": receipt }
 }
 
@@ -75,14 +74,13 @@ pub(super) fn acquire_outcome(
     let if_not_queued = match mode {
         AcquireMode::Try => AcquireReply::Busy,
         AcquireMode::Poll => AcquireReply::Gone,
-        // A new waiter had no queue entry to lose. So the queue is full, or the waiter has a
-        // tombstone.
+        // If a new waiter wasn't queued, either the queue is full or the waiter has a tombstone.
         AcquireMode::Enqueue => AcquireReply::Full,
     };
     let Some(document) = document else {
         return Ok(AcquireOutcome { reply: if_not_queued, recheck_after: Duration::ZERO });
     };
-    check(document, waiter.name.as_str())?;
+    check_version_and_name(document, waiter.name.as_str())?;
     parse_acquire_outcome(document, waiter, client, if_not_queued)
         .ok_or_else(foreign_document_error)
 }
@@ -104,7 +102,8 @@ fn parse_acquire_outcome(
         AcquireReply::Granted(Token::new(token)?, Validity::FullTtl)
     } else if document.get_document("q").ok()?.contains_key(&key) {
         AcquireReply::Queued(Queued {
-            // The monitor watches the lease's expiry with reads, because a poll is a write.
+            // A remaining time would make the waiter poll when the lease expires, and each poll is
+            // a write. `LockMonitor` detects the expiry with reads instead.
             remaining: None,
             min_token: token + 1,
             first: first == format!("{client}:{}", waiter.owner),
@@ -116,8 +115,8 @@ fn parse_acquire_outcome(
     Some(AcquireOutcome { reply, recheck_after: left })
 }
 
-/// Returns the result of releasing the lease with this token. The document after the release
-/// decides, so a repeated release gets the same reply.
+/// Returns the result of releasing the lease with this token. The result depends only on the
+/// updated document, so a retried release gets the same reply.
 pub(super) fn release_outcome(
     document: Option<&Document>,
     name: &str,
@@ -126,7 +125,7 @@ pub(super) fn release_outcome(
     let Some(document) = document else {
         return Ok(ReleaseOutcome { reply: ReleaseReply::Unknown, uncontended: false });
     };
-    check(document, name)?;
+    check_version_and_name(document, name)?;
     parse_release_outcome(document, token.map_or(0, Token::get)).ok_or_else(foreign_document_error)
 }
 
@@ -152,7 +151,7 @@ fn parse_release_outcome(document: &Document, token: u64) -> Option<ReleaseOutco
 }
 
 /// Checks that the document is a lock of this schema version and has exactly this name.
-pub(super) fn check(document: &Document, name: &str) -> Result<()> {
+pub(super) fn check_version_and_name(document: &Document, name: &str) -> Result<()> {
     match document.get("v").and_then(as_f64) {
         Some(version) if version == f64::from(SCHEMA_VERSION) => {}
         Some(version) if version > f64::from(SCHEMA_VERSION) && version.fract() == 0.0 => {
@@ -169,9 +168,10 @@ pub(super) fn check(document: &Document, name: &str) -> Result<()> {
     ))
 }
 
-/// Checks a complete document. It must also have each field that an update relies on.
+/// Checks the version and name of an unprojected document, and that it has every field that the
+/// update pipelines need.
 pub(super) fn check_all_fields(document: &Document, name: &str) -> Result<()> {
-    check(document, name)?;
+    check_version_and_name(document, name)?;
     let has_all_fields = document.get_i64("t").is_ok()
         && document.get_datetime("u").is_ok()
         && document.get_document("h").is_ok()

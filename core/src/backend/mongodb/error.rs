@@ -1,4 +1,4 @@
-//! Translates errors of MongoDB and its driver.
+//! Translates MongoDB server and driver errors into fencelock errors.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use mongodb::options::ClientOptions;
 
 use crate::error::{Error, ErrorKind};
 
-/// The number of characters that a message shows of the driver's text. The driver describes every
-/// server at length.
+/// The length at which a driver message is truncated. Some describe every server in detail.
 const MAX_DRIVER_MESSAGE_CHARS: usize = 400;
 
 /// The reason why a command failed: an error, or a reply without a majority.
 #[derive(Clone, Debug)]
 pub(super) enum RequestError {
-    /// An error of the server or the driver.
+    /// An error reported by the server or the driver.
     Driver(DriverError),
-    /// The primary made the change, but maybe no majority has it. The change may still be undone.
-    Unacknowledged(String),
+    /// The primary applied the write, but a majority didn't acknowledge it. It may still be rolled
+    /// back.
+    NoMajority(String),
 }
 
 impl From<DriverError> for RequestError {
@@ -28,7 +28,7 @@ impl From<DriverError> for RequestError {
 }
 
 impl RequestError {
-    /// Returns true if two upserts of a new name conflicted. A retry then succeeds.
+    /// Returns true if another client created the lock's document first. A retry then succeeds.
     pub(super) fn is_duplicate_key(&self) -> bool {
         self.code() == Some(11_000)
     }
@@ -38,9 +38,10 @@ impl RequestError {
         self.code() == Some(40_573)
     }
 
-    /// Returns true if the server rejects change streams, and will reject the next one too.
+    /// Returns true if the server rejected a change stream for a reason that a retry won't fix.
     pub(super) fn is_change_stream_rejected(&self) -> bool {
-        // Unauthorized, CommandNotSupported, ReadConcernMajorityNotEnabled, and a view.
+        // Unauthorized, CommandNotSupported, ReadConcernMajorityNotEnabled,
+        // CommandNotSupportedOnView.
         self.is_standalone_server() || matches!(self.code(), Some(13 | 115 | 148 | 166))
     }
 
@@ -56,12 +57,12 @@ impl RequestError {
                 DriverKind::Write(WriteFailure::WriteError(error)) => Some(error.code),
                 _ => None,
             },
-            RequestError::Unacknowledged(_) => None,
+            RequestError::NoMajority(_) => None,
         }
     }
 }
 
-/// The addresses of a deployment, for error messages. Never contains a password.
+/// A deployment's host addresses, for error messages. Never contains a password.
 #[derive(Clone)]
 pub(super) struct Deployment {
     name: Arc<str>,
@@ -74,40 +75,42 @@ impl Deployment {
     }
 
     /// Returns a deployment without addresses, for errors in the URL itself.
-    pub(super) fn unnamed() -> Self {
+    pub(super) fn without_hosts() -> Self {
         Deployment { name: "MongoDB".into() }
     }
 
-    /// Returns the error for a command that failed.
-    pub(super) fn explain(&self, error: &RequestError) -> Error {
+    /// Converts a failed command's error into a fencelock error.
+    pub(super) fn translate_error(&self, error: &RequestError) -> Error {
         match error {
             RequestError::Driver(error) => {
-                self.explain_driver_error(error).with_source(error.clone())
+                self.translate_driver_error(error).with_source(error.clone())
             }
-            RequestError::Unacknowledged(text) => self.no_majority(text),
+            RequestError::NoMajority(text) => self.no_majority_error(text),
         }
     }
 
-    fn explain_driver_error(&self, error: &DriverError) -> Error {
+    fn translate_driver_error(&self, error: &DriverError) -> Error {
         let text = truncate_to_line(&error.kind.to_string());
         match &*error.kind {
-            DriverKind::Command(command) => self
-                .explain_code(command.code, &format!("{}: {}", command.code_name, command.message)),
+            DriverKind::Command(command) => self.translate_error_code(
+                command.code,
+                &format!("{}: {}", command.code_name, command.message),
+            ),
             DriverKind::Write(WriteFailure::WriteError(error)) => {
-                self.explain_code(error.code, &error.message)
+                self.translate_error_code(error.code, &error.message)
             }
-            DriverKind::Write(_) => self.no_majority(&text),
+            DriverKind::Write(_) => self.no_majority_error(&text),
             DriverKind::Authentication { .. } => {
-                self.auth_failed(&format!("rejected the user name or password ({text})"))
+                self.auth_error(&format!("rejected the user name or password ({text})"))
             }
-            DriverKind::ServerSelection { .. } if is_about_certificates(&text) => {
-                self.auth_failed(&format!("failed the TLS handshake ({text})"))
+            DriverKind::ServerSelection { .. } if is_certificate_error(&text) => {
+                self.auth_error(&format!("failed the TLS handshake ({text})"))
             }
             DriverKind::ServerSelection { .. } => {
                 self.unavailable(&format!("has no reachable primary ({text})"))
             }
-            DriverKind::Io(_) if is_about_certificates(&text) => {
-                self.auth_failed(&format!("failed the TLS handshake ({text})"))
+            DriverKind::Io(_) if is_certificate_error(&text) => {
+                self.auth_error(&format!("failed the TLS handshake ({text})"))
             }
             DriverKind::Io(_) | DriverKind::ConnectionPoolCleared { .. } => {
                 self.unavailable(&format!("can't be reached: {text}"))
@@ -116,23 +119,23 @@ impl Deployment {
                 self.unavailable(&format!("has a host name that can't be resolved: {text}"))
             }
             DriverKind::Shutdown => Error::closed(),
-            DriverKind::IncompatibleServer { .. } => unsupported(&format!("{self}: {text}")),
-            DriverKind::SessionsNotSupported => {
-                unsupported(&format!("{self} has no sessions; locks need MongoDB 4.4 or later"))
-            }
+            DriverKind::IncompatibleServer { .. } => unsupported_error(&format!("{self}: {text}")),
+            DriverKind::SessionsNotSupported => unsupported_error(&format!(
+                "{self} has no sessions; locks need MongoDB 4.4 or later"
+            )),
             DriverKind::InvalidTlsConfig { .. } => Error::invalid(format!("TLS options: {text}")),
             _ => self.unavailable(&format!("sent an unexpected reply: {text}")).mark_permanent(),
         }
     }
 
-    fn explain_code(&self, code: i32, text: &str) -> Error {
+    fn translate_error_code(&self, code: i32, text: &str) -> Error {
         let text = truncate_to_line(text);
         match code {
             // Unauthorized; AuthenticationFailed, AtlasError, UserNotFound.
-            13 => self.auth_failed(&format!(
+            13 => self.auth_error(&format!(
                 "rejected a command; this user needs the actions find, insert and update on the collection ({text})"
             )),
-            11 | 18 | 8000 => self.auth_failed(&format!("rejected the user name or password ({text})")),
+            11 | 18 | 8000 => self.auth_error(&format!("rejected the user name or password ({text})")),
             // NotWritablePrimary and similar codes, shutting down, stepping down, recovering.
             10_107 | 13_435 | 13_436 | 10_058 | 11_600 | 11_602 | 189 | 91 => {
                 self.unavailable(&format!("is changing its primary ({text})"))
@@ -144,7 +147,7 @@ impl Deployment {
                 self.unavailable(&format!("is busy or shutting down ({text})"))
             }
             11_000 => self.unavailable("had too many first requests for this lock at once"),
-            // CommandNotSupportedOnView; InvalidNamespace; a validator.
+            // CommandNotSupportedOnView, DocumentValidationFailure, InvalidNamespace.
             166 => Error::new(
                 ErrorKind::Conflict,
                 format!("the collection of the locks is a view; set the option `collection` to another name ({text})"),
@@ -154,8 +157,8 @@ impl Deployment {
                 format!("the validator of the collection rejects locks; set the option `collection` to another name ({text})"),
             ),
             73 => Error::invalid(format!("the server rejected the name of the collection ({text})")),
-            // A pipeline as an update came with 4.2.
-            9 | 59 | 40_324 => unsupported(&format!(
+            // Servers before 4.2 fail with these codes, because they lack update pipelines.
+            9 | 59 | 40_324 => unsupported_error(&format!(
                 "{self} is too old; locks need MongoDB 4.4 or later ({text})"
             )),
             100 | 79 => self
@@ -164,23 +167,23 @@ impl Deployment {
         }
     }
 
-    /// Returns the error for a URL that the driver rejects. The driver's message may quote the URL.
-    pub(super) fn explain_url(&self, error: &DriverError, url: &str) -> Error {
+    /// Converts the driver's error about a URL, and hides any credentials that the message quotes.
+    pub(super) fn translate_url_error(&self, error: &DriverError, url: &str) -> Error {
         match &*error.kind {
             DriverKind::InvalidArgument { message, .. } => Error::invalid(format!(
                 "fencelock can't use this MongoDB URL: {}; its form is mongodb://user:password@host:27017,…/?replicaSet=NAME",
                 without_secrets(message, url)
             )),
-            // This text shows no more than the host.
-            _ => self.explain_driver_error(error),
+            // Other driver errors quote only the host, so they can't leak credentials.
+            _ => self.translate_driver_error(error),
         }
     }
 
-    fn auth_failed(&self, what: &str) -> Error {
+    fn auth_error(&self, what: &str) -> Error {
         Error::new(ErrorKind::AuthFailed, format!("{self} {what}"))
     }
 
-    fn no_majority(&self, text: &str) -> Error {
+    fn no_majority_error(&self, text: &str) -> Error {
         self.unavailable(&format!("has no majority for the change ({text})"))
     }
 
@@ -188,7 +191,7 @@ impl Deployment {
         Error::unavailable(format!("{self} {what}"))
     }
 
-    /// Returns the error for a reply with an unexpected form.
+    /// Returns the error for a malformed reply.
     pub(super) fn unexpected_reply(&self, what: &str) -> Error {
         Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply to {what}"))
     }
@@ -200,23 +203,23 @@ impl fmt::Display for Deployment {
     }
 }
 
-/// Returns the error for a sharded cluster, where the clocks of several routers would decide how
-/// long a lease lasts.
+/// Returns the error for a sharded cluster. These are unsupported, because lease expiry would
+/// depend on the clocks of several routers.
 pub(super) fn sharded_cluster_error() -> Error {
-    unsupported(
+    unsupported_error(
         "the URL leads to a sharded cluster (mongos) or a load balancer, which fencelock doesn't support; use the URL of a replica set",
     )
 }
 
 pub(super) fn old_server_error() -> Error {
-    unsupported("the server is too old; locks need MongoDB 4.4 or later")
+    unsupported_error("the server is too old; locks need MongoDB 4.4 or later")
 }
 
-fn unsupported(what: &str) -> Error {
+fn unsupported_error(what: &str) -> Error {
     Error::new(ErrorKind::Unsupported, what)
 }
 
-fn is_about_certificates(text: &str) -> bool {
+fn is_certificate_error(text: &str) -> bool {
     text.contains("ertificate") || text.contains("UnknownIssuer") || text.contains("UnknownCA")
 }
 
@@ -229,7 +232,7 @@ fn truncate_to_line(text: &str) -> String {
     }
 }
 
-/// Returns the driver's text, unless it quotes the user name or password.
+/// Returns the driver's message, or a generic one if the message quotes the user name or password.
 fn without_secrets(message: &str, url: &str) -> String {
     let credentials = url
         .split_once("://")

@@ -1,7 +1,7 @@
-//! The fast path for an uncontended lock: a filter replaces most of the pipeline.
+//! The fast path for uncontended locks, where a query filter replaces most of the update pipeline.
 //!
-//! If the filter matches nothing, the full pipeline follows. The full pipeline also finds a grant
-//! if the reply to the fast path was lost.
+//! If the filter matches nothing, the client falls back to the full pipeline. That pipeline also
+//! recovers a fast-path grant whose reply was lost.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,14 +17,14 @@ use crate::name::Name;
 use crate::protocol::messages::LockRequest;
 use crate::token::Token;
 
-/// The number of entries in the cache. A name that loses its entry to another name takes the full
-/// pipeline once.
+/// The number of cache entries. After a hash collision, the evicted name uses the full pipeline
+/// once.
 const CACHE_SIZE: usize = 4096;
 /// The bit of a cache entry that is set if the lock was contended.
 const CONTENDED_BIT: u64 = 1;
 
-/// Remembers the names that only this client used lately, for exclusive locks. A wrong entry costs
-/// one command that matches nothing.
+/// A cache of exclusive locks that recently had no contention, and so can try the fast path. A
+/// stale entry only costs one extra command.
 pub(super) struct UncontendedCache {
     hasher: RandomState,
     entries: Box<[AtomicU64]>,
@@ -37,20 +37,20 @@ impl UncontendedCache {
     }
 
     pub(super) fn contains(&self, name: &Name) -> bool {
-        let (entry, fingerprint) = self.entry(name);
+        let (entry, fingerprint) = self.entry_and_fingerprint(name);
         entry.load(Ordering::Relaxed) == fingerprint
     }
 
-    /// Removes a name because another waiter uses it.
-    pub(super) fn remove(&self, name: &Name) {
-        let (entry, fingerprint) = self.entry(name);
+    /// Disables the fast path for a lock that is contended.
+    pub(super) fn mark_contended(&self, name: &Name) {
+        let (entry, fingerprint) = self.entry_and_fingerprint(name);
         entry.store(fingerprint | CONTENDED_BIT, Ordering::Relaxed);
     }
 
-    /// Adds a name after a release that left no waiter. A name that was removed needs two such
-    /// releases.
-    pub(super) fn add(&self, name: &Name) {
-        let (entry, fingerprint) = self.entry(name);
+    /// Records a release that left no waiters, which enables the fast path. A lock that was marked
+    /// as contended needs two such releases.
+    pub(super) fn record_uncontended_release(&self, name: &Name) {
+        let (entry, fingerprint) = self.entry_and_fingerprint(name);
         let next = if entry.load(Ordering::Relaxed) == fingerprint | CONTENDED_BIT {
             0
         } else {
@@ -59,9 +59,9 @@ impl UncontendedCache {
         entry.store(next, Ordering::Relaxed);
     }
 
-    fn entry(&self, name: &Name) -> (&AtomicU64, u64) {
+    fn entry_and_fingerprint(&self, name: &Name) -> (&AtomicU64, u64) {
         let hash = self.hasher.hash_one(name);
-        // Zero is an empty entry, and the lowest bit is `CONTENDED_BIT`.
+        // Set the top bit, because zero means an empty entry. Keep the lowest for `CONTENDED_BIT`.
         (&self.entries[hash as usize % CACHE_SIZE], (hash | 1 << 63) & !CONTENDED_BIT)
     }
 }
@@ -82,22 +82,23 @@ impl MongoDbInner {
         };
         let pipeline = pipeline::fast_grant(waiter, self.client);
         let fields = rawdoc! { "v": 1, "t": 1 };
-        let timeout = self.timeout_for(waiter.ttl);
+        let timeout = self.request_timeout_for(waiter.ttl);
         let Some(found) =
             self.store.find_and_modify(filter, pipeline, false, fields, timeout).await?
         else {
             return Ok(None);
         };
-        // A collation can match another name. The full pipeline returns that error.
-        if document::check(&found, waiter.name.as_str()).is_err() {
+        // With a collation, `_id` can match a different name. Fall back to the full pipeline, which
+        // reports that as an error.
+        if document::check_version_and_name(&found, waiter.name.as_str()).is_err() {
             return Ok(None);
         }
         let token = found.get_i64("t").ok().and_then(|token| u64::try_from(token).ok());
         Ok(token.and_then(Token::new))
     }
 
-    /// Releases the lease if it is still held and has no waiters. Returns false if the full
-    /// pipeline is necessary.
+    /// Releases the lease if it is still held and the queue is empty. Returns false if the caller
+    /// must fall back to the full pipeline.
     pub(super) async fn fast_release(
         &self,
         waiter: &LockRequest,
@@ -107,7 +108,7 @@ impl MongoDbInner {
         let mut filter = lease_filter(waiter, token);
         filter.append(cstr!("q"), rawdoc! {});
         statements.push(rawdoc! { "q": filter, "u": pipeline::fast_release() });
-        Ok(self.store.update(statements, self.timeout_for(waiter.ttl)).await? == 1)
+        Ok(self.store.update_batch(statements, self.request_timeout_for(waiter.ttl)).await? == 1)
     }
 }
 
@@ -120,13 +121,13 @@ mod tests {
         let uncontended = UncontendedCache::new();
         let name = Name::new("n").unwrap();
         assert!(!uncontended.contains(&name));
-        uncontended.add(&name);
+        uncontended.record_uncontended_release(&name);
         assert!(uncontended.contains(&name));
-        uncontended.remove(&name);
+        uncontended.mark_contended(&name);
         assert!(!uncontended.contains(&name));
-        uncontended.add(&name);
+        uncontended.record_uncontended_release(&name);
         assert!(!uncontended.contains(&name), "it was contended since the last release");
-        uncontended.add(&name);
+        uncontended.record_uncontended_release(&name);
         assert!(uncontended.contains(&name));
         assert!(!uncontended.contains(&Name::new("m").unwrap()));
     }

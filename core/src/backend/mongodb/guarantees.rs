@@ -1,4 +1,4 @@
-//! The guarantees of a replica set or a single server.
+//! Reports the guarantees that the connected replica set or standalone server provides.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
-/// The largest safe difference between the members' clocks: a hundredth of the default ttl.
+/// The clock skew at which a risk is reported: 1% of the default ttl.
 const MAX_CLOCK_SKEW: Duration = Duration::from_millis(300);
 
 impl MongoDbInner {
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let hello = self.store.run(rawdoc! { "hello": 1 }).await;
-        let hello = hello.map_err(|error| self.store.explain(&error))?;
+        let hello = self.store.run_command(rawdoc! { "hello": 1 }).await;
+        let hello = hello.map_err(|error| self.store.translate_error(&error))?;
         let time = hello.get_datetime("localTime").map(|time| time.timestamp_millis());
         let skew = time.map(|time| time.abs_diff((unix_micros() / 1000) as i64));
         let clock = skew.ok().map(|skew| clock_guarantee(Duration::from_millis(skew)));

@@ -14,7 +14,7 @@ use crate::name::Name;
 use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
-/// The maximum number of characters shown of a foreign document.
+/// The length at which another program's document is truncated for display.
 const MAX_FOREIGN_CHARS: usize = 1024;
 const MAX_SHOWN_WAITERS: usize = 1000;
 const LIST_BATCH_SIZE: i32 = 500;
@@ -27,12 +27,12 @@ struct TimedDocument<'a> {
 
 impl MongoDbInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
-        let Some(row) = self.find(name).await? else {
+        let Some(row) = self.find_document(name).await? else {
             return Ok(LockInfo::new(name.as_str(), Vec::new(), Vec::new()));
         };
         let timed = self.parse_row(&row)?;
         match document::check_all_fields(timed.document, name.as_str()) {
-            Ok(()) => Ok(timed.info(name.as_str())),
+            Ok(()) => Ok(timed.lock_info(name.as_str())),
             Err(error) if error.kind() == ErrorKind::Unsupported => Err(error),
             Err(_) => Ok(timed.foreign_info(name.as_str())),
         }
@@ -48,22 +48,23 @@ impl MongoDbInner {
                     "_id": { "$type": "string" },
                     "$or": [{ "h": { "$ne": {} } }, { "n": { "$ne": "" } }],
                 } },
-                with_server_time(),
+                server_time_stage(),
             ],
             "cursor": { "batchSize": LIST_BATCH_SIZE },
             "readConcern": { "level": "majority" },
         };
         let mut infos = Vec::new();
-        let explain = |error: mongodb::error::Error| self.store.explain(&RequestError::from(error));
+        let translate_error =
+            |error: mongodb::error::Error| self.store.translate_error(&RequestError::from(error));
         let listing = self.store.database.run_raw_cursor_command(command).await;
-        let mut rows = listing.map_err(explain)?;
-        while let Some(row) = rows.try_next().await.map_err(explain)? {
+        let mut rows = listing.map_err(translate_error)?;
+        while let Some(row) = rows.try_next().await.map_err(translate_error)? {
             let timed = self.parse_row(&row)?;
             let Ok(name) = timed.document.get_str("_id") else { continue };
             if document::check_all_fields(timed.document, name).is_err() {
                 continue;
             }
-            let info = timed.info(name);
+            let info = timed.lock_info(name);
             if info.is_in_use() {
                 infos.push(info);
             }
@@ -74,7 +75,7 @@ impl MongoDbInner {
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
         // If the lock changes hands between the read and the update, this retries once.
         for _ in 0..2 {
-            let Some(row) = self.find(name).await? else {
+            let Some(row) = self.find_document(name).await? else {
                 return Ok(false);
             };
             let timed = self.parse_row(&row)?;
@@ -92,7 +93,7 @@ impl MongoDbInner {
         ))
     }
 
-    /// Ends the leases with a token up to `newest`. Returns false if there are none.
+    /// Revokes the leases with a token up to `newest`. Returns false if there are none.
     pub(super) async fn revoke_leases(&self, name: &Name, newest: Token) -> Result<bool> {
         let newest = newest.get() as i64;
         let is_revoked = rawdoc! { "$map": {
@@ -107,18 +108,22 @@ impl MongoDbInner {
         let fields = rawdoc! { "_id": 1 };
         let update =
             self.store.find_and_modify(filter, pipeline, false, fields, self.request_timeout);
-        Ok(update.await.map_err(|error| self.store.explain(&error))?.is_some())
+        Ok(update.await.map_err(|error| self.store.translate_error(&error))?.is_some())
     }
 
-    async fn find(&self, name: &Name) -> Result<Option<Document>> {
+    async fn find_document(&self, name: &Name) -> Result<Option<Document>> {
         let command = rawdoc! {
             "aggregate": self.store.collection.as_str(),
-            "pipeline": [{ "$match": { "_id": name.as_str() } }, with_server_time()],
+            "pipeline": [{ "$match": { "_id": name.as_str() } }, server_time_stage()],
             "cursor": {},
             "readConcern": { "level": "majority" },
-            "maxTimeMS": pipeline::millis(self.request_timeout).max(1),
+            "maxTimeMS": pipeline::to_millis(self.request_timeout).max(1),
         };
-        let reply = self.store.run(command).await.map_err(|error| self.store.explain(&error))?;
+        let reply = self
+            .store
+            .run_command(command)
+            .await
+            .map_err(|error| self.store.translate_error(&error))?;
         let batch = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
         let rows = batch.map_err(|_| self.store.deployment.unexpected_reply("an inspection"))?;
         Ok(rows.first().and_then(Bson::as_document).cloned())
@@ -132,18 +137,18 @@ impl MongoDbInner {
     }
 }
 
-/// Returns a stage that adds the server's time to the unchanged document. This client does the
-/// rest, because an expression on the server could fail for a foreign document.
-fn with_server_time() -> RawDocumentBuf {
+/// Returns a stage that pairs the unchanged document with the server's time. The client computes
+/// the durations, because a server-side expression could fail on another program's document.
+fn server_time_stage() -> RawDocumentBuf {
     rawdoc! { "$project": { "document": "$$ROOT", "now": "$$NOW" } }
 }
 
 impl TimedDocument<'_> {
-    fn info(&self, name: &str) -> LockInfo {
+    fn lock_info(&self, name: &str) -> LockInfo {
         LockInfo::new(name, self.holders(), self.waiters())
     }
 
-    /// Returns the leases that haven't ended, in the order of their tokens.
+    /// Returns the unexpired leases, sorted by token.
     fn holders(&self) -> Vec<HolderInfo> {
         let holder = |(key, lease): (&String, &Bson)| {
             let lease = lease.as_document()?;
@@ -156,7 +161,7 @@ impl TimedDocument<'_> {
                 state,
                 owner: owner.to_owned(),
                 token: lease.get_i64("t").ok().and_then(|t| Token::new(u64::try_from(t).ok()?)),
-                held: self.since(lease.get_datetime("a").ok()),
+                held: self.elapsed_since(lease.get_datetime("a").ok()),
                 ttl_left: Some(duration_from_millis(left)),
                 limit: lease.get_i64("n").ok().and_then(|n| reported_limit(u32::try_from(n).ok()?)),
                 metadata: string_field(lease, "m"),
@@ -187,7 +192,7 @@ impl TimedDocument<'_> {
             let entry = entry.as_document()?;
             Some(WaiterInfo {
                 owner: key.strip_prefix('o')?.to_owned(),
-                waiting: self.since(entry.get_datetime("e").ok())?,
+                waiting: self.elapsed_since(entry.get_datetime("e").ok())?,
                 metadata: string_field(entry, "m"),
                 ..WaiterInfo::default()
             })
@@ -195,7 +200,7 @@ impl TimedDocument<'_> {
         queue.iter().filter_map(waiter).take(MAX_SHOWN_WAITERS).collect()
     }
 
-    fn since(&self, at: Option<&DateTime>) -> Option<Duration> {
+    fn elapsed_since(&self, at: Option<&DateTime>) -> Option<Duration> {
         at.map(|at| duration_from_millis(self.now - at.timestamp_millis()))
     }
 }

@@ -1,13 +1,13 @@
 //! Locks in MongoDB 4.4 or later: a replica set, or a standalone server for development.
 //!
 //! Each lock name has one document (`document.rs`). Every operation is one atomic update of that
-//! document (`pipeline.rs`). An update uses the server's clock, and counts only after a majority
-//! has acknowledged it.
+//! document (`pipeline.rs`). An update uses the server's clock, and succeeds only after a majority
+//! of the replica set has acknowledged it.
 //!
 //! A release hands the lock to the next waiter in the same update. The waiter's client reads the
-//! handover from a change stream (`change_stream.rs`). The event is the grant itself, because a
-//! change stream shows only majority-committed changes. A poll is a write, so waiters poll rarely.
-//! Cheap reads in between show when a poll can succeed (`monitor.rs`).
+//! handover from a change stream (`change_stream.rs`). Change streams show only majority-committed
+//! changes, so the waiter needs no further confirmation. Waiters poll the server rarely, because
+//! each poll is a write. Between polls, cheap reads detect when a poll can succeed (`monitor.rs`).
 //!
 //! Each call is one command. A second command follows only in three cases:
 //!
@@ -61,10 +61,10 @@ mod tests;
 mod ttl_index;
 mod waiters;
 
-/// The first version of the wire protocol of MongoDB 4.4, the oldest that the driver supports.
+/// The wire protocol version of MongoDB 4.4, the oldest server that the driver supports.
 const MIN_WIRE_VERSION: i32 = 9;
-/// The maximum number of retries after conflicting upserts of a new name. Even one is rare.
-const MAX_CONFLICTS: u32 = 16;
+/// The maximum number of retries when two clients try to create a lock's document at the same time.
+const MAX_UPSERT_RETRIES: u32 = 16;
 /// The delay between two `hello` commands while a replica set elects a primary.
 const HELLO_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -74,15 +74,15 @@ pub(super) struct MongoDb {
     runtime: Handle,
 }
 
-/// Closes a client that was dropped without `close`. The driver's monitors and their connections
-/// would outlive the client by 10 s, and its change stream by minutes.
+/// Shuts down a client that was dropped without `close`. Otherwise, the driver's connections would
+/// stay open for 10 s, and the server would keep the change stream for minutes.
 impl Drop for MongoDb {
     fn drop(&mut self) {
         drop(self.runtime.spawn(self.shut_down()));
     }
 }
 
-/// The state that requests share. A request may outlive its [`MongoDb`].
+/// The backend's state, shared with requests in flight because they may outlive the [`MongoDb`].
 struct MongoDbInner {
     driver: Client,
     store: Arc<Store>,
@@ -97,11 +97,11 @@ struct MongoDbInner {
 /// Checks the URL and the settings, without I/O.
 pub(super) fn check(target: &BackendUrl, settings: &Settings) -> Result<()> {
     Namespace::parse(&settings.collection)?;
-    address::check(target)
+    address::check_url(target)
 }
 
 impl MongoDb {
-    /// Checks the settings, then connects: one handshake, within the connect timeout.
+    /// Checks the settings, then connects to the primary within the connect timeout.
     pub(super) async fn connect(
         target: &BackendUrl,
         settings: &Settings,
@@ -114,9 +114,9 @@ impl MongoDb {
             let deployment = Deployment::new(&options);
             let is_direct = options.direct_connection == Some(true);
             let driver = Client::with_options(options)
-                .map_err(|error| deployment.explain_url(&error, &target.url))?;
+                .map_err(|error| deployment.translate_url_error(&error, &target.url))?;
             let store = Arc::new(Store::new(&driver, namespace, deployment));
-            handshake(&store, is_direct).await?;
+            wait_for_primary(&store, is_direct).await?;
             Ok(Self::new(driver, store, settings, events))
         };
         match tokio::time::timeout(timeout, connecting).await {
@@ -160,15 +160,18 @@ impl MongoDb {
     }
 }
 
-/// Checks that the replica set has a primary that accepts the password and supports locks.
-async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
+/// Waits for a writable primary. Fails if the server rejects the credentials, is too old, is part
+/// of a sharded cluster, or is a directly connected secondary.
+async fn wait_for_primary(store: &Store, is_direct: bool) -> Result<()> {
     loop {
-        let hello = match store.run(rawdoc! { "hello": 1 }).await {
-            // Old servers know only this name.
-            Err(error) if error.is_unknown_command() => store.run(rawdoc! { "isMaster": 1 }).await,
+        let hello = match store.run_command(rawdoc! { "hello": 1 }).await {
+            // Older servers support only `isMaster`, the former name of `hello`.
+            Err(error) if error.is_unknown_command() => {
+                store.run_command(rawdoc! { "isMaster": 1 }).await
+            }
             reply => reply,
         };
-        let hello = hello.map_err(|error| store.explain(&error))?;
+        let hello = hello.map_err(|error| store.translate_error(&error))?;
         if hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid") {
             return Err(error::sharded_cluster_error());
         }
@@ -185,8 +188,7 @@ async fn handshake(store: &Store, is_direct: bool) -> Result<()> {
                 .unavailable("is a secondary; locks need the primary")
                 .mark_permanent());
         }
-        // The server was the primary a moment ago. The driver will soon notice that it stepped
-        // down.
+        // The driver chose a primary that has just stepped down. Retry until it finds the new one.
         tokio::time::sleep(HELLO_RETRY_DELAY).await;
     }
 }
@@ -206,7 +208,7 @@ impl Backend for MongoDb {
     ) -> ReplyFuture<ReleaseReply> {
         let inner = self.inner.clone();
         let waiter = waiter.clone();
-        // The waiter stops waiting now, not when the request is polled.
+        // Remove the waiter immediately, because the returned future may run much later.
         inner.waiters.remove(waiter.owner);
         Box::pin(async move { inner.release(&waiter, token, tombstone, Duration::ZERO).await })
     }
@@ -252,7 +254,8 @@ impl Backend for MongoDb {
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        // The server may be dead. So this runs in its own task, and the caller may stop waiting.
+        // Shutting down can hang if the server is dead. A separate task lets the caller stop
+        // waiting without cancelling the shutdown.
         let closing = self.runtime.spawn(self.shut_down());
         Box::pin(async move {
             let _ = closing.await;
@@ -266,16 +269,19 @@ impl MongoDbInner {
         if mode != AcquireMode::Poll && waiter.limit == 1 && self.uncontended.contains(&waiter.name)
         {
             let granted = self.fast_grant(waiter).await;
-            match granted.map_err(|error| self.store.explain(&error))? {
+            match granted.map_err(|error| self.store.translate_error(&error))? {
                 Some(token) => return Ok(AcquireReply::Granted(token, Validity::FullTtl)),
-                None => self.uncontended.remove(&waiter.name),
+                None => self.uncontended.mark_contended(&waiter.name),
             }
         }
-        let reply = self.attempt(waiter, mode).await.map_err(|error| self.store.explain(&error))?;
+        let reply = self
+            .send_attempt(waiter, mode)
+            .await
+            .map_err(|error| self.store.translate_error(&error))?;
         let outcome = document::acquire_outcome(reply.as_ref(), waiter, self.client, mode)?;
         match outcome.reply {
             AcquireReply::Queued(queued) => {
-                self.uncontended.remove(&waiter.name);
+                self.uncontended.mark_contended(&waiter.name);
                 let (min_token, first, left) =
                     (queued.min_token, queued.first, outcome.recheck_after);
                 let now = Instant::now();
@@ -285,14 +291,14 @@ impl MongoDbInner {
             }
             AcquireReply::Granted(..) => self.waiters.remove(waiter.owner),
             AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {
-                self.uncontended.remove(&waiter.name);
+                self.uncontended.mark_contended(&waiter.name);
                 self.waiters.remove(waiter.owner);
             }
         }
         Ok(outcome.reply)
     }
 
-    async fn attempt(
+    async fn send_attempt(
         &self,
         waiter: &LockRequest,
         mode: AcquireMode,
@@ -316,26 +322,27 @@ impl MongoDbInner {
             && self.uncontended.contains(&waiter.name)
         {
             let released = self.fast_release(waiter, token).await;
-            if released.map_err(|error| self.store.explain(&error))? {
+            if released.map_err(|error| self.store.translate_error(&error))? {
                 return Ok(ReleaseReply::Released);
             }
-            self.uncontended.remove(&waiter.name);
+            self.uncontended.mark_contended(&waiter.name);
         }
         let pipeline = || pipeline::release(waiter, self.client, tombstone, cooldown);
         let releasing = self
             .run_pipeline(waiter, pipeline, tombstone, document::release_projection(token))
             .await;
-        let reply = releasing.map_err(|error| self.store.explain(&error))?;
+        let reply = releasing.map_err(|error| self.store.translate_error(&error))?;
         let outcome = document::release_outcome(reply.as_ref(), waiter.name.as_str(), token)?;
         if outcome.uncontended && token.is_some() {
-            self.uncontended.add(&waiter.name);
+            self.uncontended.record_uncontended_release(&waiter.name);
         } else {
-            self.uncontended.remove(&waiter.name);
+            self.uncontended.mark_contended(&waiter.name);
         }
         Ok(outcome.reply)
     }
 
-    /// Sends a full pipeline, and retries if its upsert conflicts with another one.
+    /// Runs a full pipeline on the lock's document. Retries if another client created the document
+    /// at the same time.
     async fn run_pipeline(
         &self,
         waiter: &LockRequest,
@@ -343,7 +350,7 @@ impl MongoDbInner {
         upsert: bool,
         fields: RawDocumentBuf,
     ) -> Result<Option<Document>, RequestError> {
-        let timeout = self.timeout_for(waiter.ttl);
+        let timeout = self.request_timeout_for(waiter.ttl);
         let mut conflicts = 0;
         loop {
             let filter = rawdoc! { "_id": waiter.name.as_str() };
@@ -352,7 +359,7 @@ impl MongoDbInner {
                 .find_and_modify(filter, pipeline(), upsert, fields.clone(), timeout)
                 .await;
             match reply {
-                Err(error) if error.is_duplicate_key() && conflicts < MAX_CONFLICTS => {
+                Err(error) if error.is_duplicate_key() && conflicts < MAX_UPSERT_RETRIES => {
                     conflicts += 1
                 }
                 reply => return reply,
@@ -360,8 +367,8 @@ impl MongoDbInner {
         }
     }
 
-    /// Returns how long one request for a lock with this ttl may take.
-    fn timeout_for(&self, ttl: Duration) -> Duration {
+    /// Returns the request timeout for a lock with this ttl.
+    fn request_timeout_for(&self, ttl: Duration) -> Duration {
         PollSchedule::SLOW.request_timeout(ttl, self.request_timeout)
     }
 }

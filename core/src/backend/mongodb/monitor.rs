@@ -1,6 +1,6 @@
-//! Reads the documents of contended locks, and wakes a waiter when its poll can succeed. A read is
-//! cheaper than a poll, which is a write. Reads are only hints, because a majority may not have the
-//! data yet.
+//! Reads the documents of contended locks, and wakes a waiter when polling the server can succeed.
+//! A read is cheaper than a poll, which is a write. A read never grants a lock, because it may
+//! return data that a failover later rolls back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,25 +20,25 @@ use crate::name::Name;
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::clock::Instant;
 
-/// The bounds of the interval between reads while no change stream reports handovers.
+/// The shortest and longest intervals between reads if the server rejects change streams.
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay after a failed read.
 const READ_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// The maximum number of names in one command.
+/// The maximum number of locks that one command reads.
 const MAX_NAMES_PER_READ: usize = 1000;
 
-/// Decides with reads when the waiters of this client should poll.
+/// Reads contended locks to decide when this client's waiters should poll the server.
 pub(super) struct LockMonitor {
     pub(super) store: Arc<Store>,
     pub(super) waiters: Arc<WaiterTable>,
     pub(super) events: Arc<dyn EventSink>,
     pub(super) client: ClientId,
     pub(super) request_timeout: Duration,
-    /// True while no change stream reports handovers, so reads have to find them.
-    pub(super) polling: AtomicBool,
-    read_all_requested: AtomicBool,
-    rescheduled: Notify,
+    /// True if the server has rejected the change stream, so frequent reads must detect handovers.
+    pub(super) is_stream_rejected: AtomicBool,
+    full_read_requested: AtomicBool,
+    schedule_changed: Notify,
 }
 
 impl LockMonitor {
@@ -55,41 +55,44 @@ impl LockMonitor {
             events,
             client,
             request_timeout,
-            polling: AtomicBool::new(false),
-            read_all_requested: AtomicBool::new(false),
-            rescheduled: Notify::new(),
+            is_stream_rejected: AtomicBool::new(false),
+            full_read_requested: AtomicBool::new(false),
+            schedule_changed: Notify::new(),
         }
     }
 
-    /// Reads all names with waiters, because the change stream may have missed handovers.
-    pub(super) fn read_all(&self) {
-        self.read_all_requested.store(true, Ordering::Release);
-        self.rescheduled.notify_one();
+    /// Requests a read of every lock with waiters, to find handovers that the change stream missed.
+    pub(super) fn request_full_read(&self) {
+        self.full_read_requested.store(true, Ordering::Release);
+        self.schedule_changed.notify_one();
     }
 
     /// Recalculates when the next read is due.
     pub(super) fn reschedule(&self) {
-        self.rescheduled.notify_one();
+        self.schedule_changed.notify_one();
     }
 
-    /// Reads names when they are due. Never returns, so the caller has to cancel it.
+    /// Reads each lock when its read is due. Runs until the future is dropped.
     pub(super) async fn run(&self) {
         let mut interval = MIN_READ_INTERVAL;
         loop {
-            let polling = self.polling.load(Ordering::Acquire);
-            let wait =
-                if polling { interval } else { Instant::now().until(self.waiters.next_read_at()) };
+            let is_stream_rejected = self.is_stream_rejected.load(Ordering::Acquire);
+            let wait = if is_stream_rejected {
+                interval
+            } else {
+                Instant::now().until(self.waiters.next_read_at())
+            };
             tokio::select! {
                 () = sleep(wait) => interval = (interval * 3 / 2).min(MAX_READ_INTERVAL),
-                () = self.rescheduled.notified() => {
+                () = self.schedule_changed.notified() => {
                     interval = MIN_READ_INTERVAL;
                     // A new waiter only changes the schedule, and needs no read yet.
-                    if !self.read_all_requested.load(Ordering::Acquire) {
+                    if !self.full_read_requested.load(Ordering::Acquire) {
                         continue;
                     }
                 }
             }
-            let all = self.read_all_requested.swap(false, Ordering::AcqRel) || polling;
+            let all = self.full_read_requested.swap(false, Ordering::AcqRel) || is_stream_rejected;
             let names = self.waiters.names_to_read((!all).then(Instant::now));
             for names in names.chunks(MAX_NAMES_PER_READ) {
                 if self.read_and_wake(names).await {
@@ -99,28 +102,31 @@ impl LockMonitor {
         }
     }
 
-    /// Reads these names, and wakes the waiters that must poll. Returns true if there are any.
+    /// Reads these locks, and wakes the waiters that should poll. Returns true if it woke any.
     async fn read_and_wake(&self, names: &[Name]) -> bool {
-        let rows = match timeout(self.request_timeout, self.read(names)).await {
+        let rows = match timeout(self.request_timeout, self.read_snapshots(names)).await {
             Ok(Ok(rows)) => rows,
             Ok(Err(error)) => {
-                tracing::debug!(error = %self.store.explain(&error), "cannot read the holders");
-                self.waiters.postpone(names, Instant::now().plus(READ_RETRY_DELAY));
+                tracing::debug!(error = %self.store.translate_error(&error), "cannot read the holders");
+                self.waiters.postpone_reads(names, Instant::now().plus(READ_RETRY_DELAY));
                 return false;
             }
             Err(_) => {
-                self.waiters.postpone(names, Instant::now().plus(READ_RETRY_DELAY));
+                self.waiters.postpone_reads(names, Instant::now().plus(READ_RETRY_DELAY));
                 return false;
             }
         };
-        let to_wake = self.waiters.select_to_wake(names, &rows, Instant::now());
+        let to_wake = self.waiters.select_waiters_to_wake(names, &rows, Instant::now());
         for &owner in &to_wake {
             self.events.on_changed(owner);
         }
         !to_wake.is_empty()
     }
 
-    async fn read(&self, names: &[Name]) -> Result<HashMap<String, LockSnapshot>, RequestError> {
+    async fn read_snapshots(
+        &self,
+        names: &[Name],
+    ) -> Result<HashMap<String, LockSnapshot>, RequestError> {
         let ids: RawArrayBuf = names.iter().map(Name::as_str).collect();
         let is_date = rawdoc! { "$and": [
             { "$eq": [{ "$type": "$u" }, "date"] },
@@ -134,13 +140,13 @@ impl LockMonitor {
         } };
         let reply = self
             .store
-            .run(rawdoc! {
+            .run_command(rawdoc! {
                 "aggregate": self.store.collection.as_str(),
                 "pipeline": [
                     { "$match": { "_id": { "$in": ids } } },
                     { "$project": {
                         "n": 1,
-                        // A document of another program can have any type here.
+                        // In another program's document, these fields can have any type.
                         "holders": { "$cond": [has_holders, of_client, RawBson::Null] },
                         "left": { "$cond": [
                             is_date,
@@ -150,7 +156,7 @@ impl LockMonitor {
                     } },
                 ],
                 "cursor": { "batchSize": MAX_NAMES_PER_READ as i32 },
-                "maxTimeMS": super::pipeline::millis(self.request_timeout).max(1),
+                "maxTimeMS": super::pipeline::to_millis(self.request_timeout).max(1),
             })
             .await?;
         let rows = reply.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch"));
@@ -174,14 +180,14 @@ impl LockMonitor {
                 |_| Vec::new(),
                 |holders| holders.iter().filter_map(holder_owner_id).collect(),
             ),
-            first: first.map(|(owner, _)| owner),
-            left_ms: row.get_i64("left").unwrap_or(i64::MIN / 2),
+            first_waiter: first.map(|(owner, _)| owner),
+            expires_in_ms: row.get_i64("left").unwrap_or(i64::MIN / 2),
         };
         Some((name, snapshot))
     }
 }
 
-/// Returns the owner id in an entry of the holders.
+/// Returns a holder's owner id, or `None` for a lease in its cooldown or a malformed entry.
 fn holder_owner_id(holder: &Bson) -> Option<OwnerId> {
     holder.as_document()?.get_str("k").ok()?.strip_prefix('o')?.parse().ok()
 }

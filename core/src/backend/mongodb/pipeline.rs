@@ -1,15 +1,15 @@
 //! The update pipelines of the protocol. Each one runs atomically, and uses the server's clock.
 //!
-//! Every full pipeline first drops expired leases, and then does its own work. At the end, it
-//! admits waiters from the head of the queue while the limits allow.
+//! A full pipeline drops expired leases, applies the request, and then admits waiters from the head
+//! of the queue while the limits allow.
 //!
-//! Only one stage of a pipeline has parameters, so the other stages are built once. Names with an
-//! underscore are temporary fields. `document.rs` explains the other fields. All operators exist in
-//! MongoDB 4.2.
+//! Only one stage of a pipeline has parameters, so the other stages are built once. Fields that
+//! start with an underscore are temporary, and `document.rs` explains the others. All operators
+//! used here exist in MongoDB 4.2.
 //!
-//! The server sets `$$NOW` when a command starts, even if the command then waits for a long time.
-//! So an update only ever extends a lease. Otherwise, an update with an old `$$NOW` would
-//! shorten a lease that a newer update has granted.
+//! The server sets `$$NOW` when a command starts, so the value is stale if the command is delayed.
+//! An expiry computed from a stale `$$NOW` could shorten a lease that a newer update has granted.
+//! To prevent that, updates only ever move a lease's expiry forward.
 
 use std::time::Duration;
 
@@ -22,48 +22,51 @@ use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::fork::ForkSafeLazy;
 
-/// The maximum number of waiters of a name. Their entries stay far below the limit of 16 MB.
+/// The maximum number of waiters per lock. It keeps a document far below MongoDB's 16 MB limit.
 pub(super) const MAX_WAITERS: i32 = 4096;
-/// The maximum number of leases of a name. Each update reads all of them.
+/// The maximum number of simultaneous leases per lock. Every full pipeline has to scan them all.
 const MAX_LEASES: i64 = 1024;
-/// The longest claim window.
+/// The maximum time that a waiter has to claim a lock that was handed over to it.
 const MAX_CLAIM_WINDOW_MS: i64 = 5_000;
-/// The longest time that a waiter's heartbeat is valid: a poll interval plus an election.
+/// The maximum time that a waiter stays alive without polling the server. It covers one poll
+/// interval plus a primary election.
 const MAX_WAITER_TTL_MS: i64 = 25_000;
-/// The lifetime of a tombstone, and the maximum number of tombstones in a document.
+/// The time that a tombstone keeps its owner id from joining the queue again.
 const TOMBSTONE_TTL_MS: i64 = 120_000;
+/// The maximum number of tombstones per lock. The oldest are dropped first.
 const MAX_TOMBSTONES: i32 = 1024;
-/// The time after which the server may delete an unused document. Updates raise this date only once
-/// an hour, so they rarely write its index.
+/// The time after which the server may delete an unused document.
 const PURGE_DELAY_MS: i64 = 24 * 3_600_000;
-const PURGE_SLACK_MS: i64 = 3_600_000;
+/// The minimum time between changes to the `purge` date, which spares most updates an index write.
+const PURGE_UPDATE_INTERVAL_MS: i64 = 3_600_000;
 
-/// The constant stages of a pipeline, before and after the stage with its parameters.
+/// The prebuilt stages of a pipeline. The stage that sets the parameters goes between the two
+/// fields.
 struct PipelineTemplate {
-    initialize: RawDocumentBuf,
-    body: Vec<RawDocumentBuf>,
+    first_stage: RawDocumentBuf,
+    remaining_stages: Vec<RawDocumentBuf>,
 }
 
 impl PipelineTemplate {
     /// Builds a pipeline that runs the stages `first`, admits waiters, and then runs `last`.
     fn new(first: impl IntoIterator<Item = Document>, last: Document) -> Self {
-        let body = drop_expired()
+        let body = drop_expired_stages()
             .into_iter()
             .chain(first)
-            .chain(admit_waiters())
+            .chain(admit_waiters_stages())
             .chain([last])
-            .chain(write_back());
+            .chain(save_state_stages());
         PipelineTemplate {
-            initialize: raw(&initialize()),
-            body: body.map(|stage| raw(&stage)).collect(),
+            first_stage: to_raw(&initialize_stage()),
+            remaining_stages: body.map(|stage| to_raw(&stage)).collect(),
         }
     }
 
     fn with_parameters(&self, parameters: RawDocumentBuf) -> RawArrayBuf {
         let mut pipeline = RawArrayBuf::new();
-        pipeline.push(&*self.initialize);
+        pipeline.push(&*self.first_stage);
         pipeline.push(rawdoc! { "$set": parameters });
-        for stage in &self.body {
+        for stage in &self.remaining_stages {
             pipeline.push(&**stage);
         }
         pipeline
@@ -73,14 +76,14 @@ impl PipelineTemplate {
 /// Returns the pipeline for one acquire attempt.
 pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
-        ForkSafeLazy::new(|| PipelineTemplate::new(enqueue(), dequeue_rejected()));
+        ForkSafeLazy::new(|| PipelineTemplate::new(enqueue_stages(), dequeue_rejected_stage()));
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),
         "_client": client.to_string(),
-        "_ttl": millis(waiter.ttl),
+        "_ttl": to_millis(waiter.ttl),
         "_limit": i64::from(waiter.limit),
-        // The user's own text. Even `$where` is only text here.
+        // `$literal` keeps the server from evaluating the user's metadata as an expression.
         "_meta": { "$literal": waiter.metadata.to_string() },
         "_poll": mode == AcquireMode::Poll,
         "_try": mode == AcquireMode::Try,
@@ -88,8 +91,8 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
     })
 }
 
-/// Returns the pipeline that releases a lease or withdraws a waiter. The lease still counts during
-/// the `cooldown`.
+/// Returns the pipeline that releases a lease or withdraws a waiter. A released lease keeps
+/// blocking other waiters until `cooldown` has passed.
 pub(super) fn release(
     waiter: &LockRequest,
     client: ClientId,
@@ -97,18 +100,19 @@ pub(super) fn release(
     cooldown: Duration,
 ) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
-        ForkSafeLazy::new(|| PipelineTemplate::new(remove_owner(), add_tombstone()));
+        ForkSafeLazy::new(|| PipelineTemplate::new(remove_owner_stages(), add_tombstone_stage()));
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),
         "_client": client.to_string(),
         "_tombstone": tombstone,
-        "_cooldown": millis(cooldown),
+        "_cooldown": to_millis(cooldown),
         "_revoke_up_to": 0_i64,
     })
 }
 
-/// Returns the pipeline that ends all leases with a token up to `max_token`. They count as lost.
+/// Returns the pipeline that revokes all leases with a token up to `max_token`, and marks them
+/// lost.
 pub(super) fn force_release(client: ClientId, max_token: i64) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
         ForkSafeLazy::new(|| PipelineTemplate::new([], doc! { "$set": { "_changed": true } }));
@@ -117,16 +121,16 @@ pub(super) fn force_release(client: ClientId, max_token: i64) -> RawArrayBuf {
     )
 }
 
-/// Returns the fast path of an acquire. Its filter must match only a free lock without waiters. The
-/// effect is that of the full pipeline.
+/// Returns a short pipeline that grants the lock unconditionally. The caller's filter must match
+/// only a free lock without waiters.
 pub(super) fn fast_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
-    let until = doc! { "$add": ["$$NOW", millis(waiter.ttl)] };
+    let until = doc! { "$add": ["$$NOW", to_millis(waiter.ttl)] };
     let mut holders = Document::new();
     holders.insert(
         owner_key(waiter.owner),
         doc! {
             "c": client.to_string(),
-            "ttl": millis(waiter.ttl),
+            "ttl": to_millis(waiter.ttl),
             "a": "$$NOW",
             "k": "own",
             "m": { "$literal": waiter.metadata.to_string() },
@@ -135,9 +139,10 @@ pub(super) fn fast_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf 
             "u": until.clone(),
         },
     );
-    set_stage(doc! {
+    set_fields_pipeline(doc! {
         "t": next_token(),
-        // An expression replaces the field. A plain document would be merged into it.
+        // `$set` would merge a plain document into `h`. Wrapping it in `$cond` replaces `h`
+        // instead.
         "h": { "$cond": [true, holders, null] },
         "u": until.clone(),
         "z": "$$NOW",
@@ -145,24 +150,26 @@ pub(super) fn fast_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf 
     })
 }
 
-/// Returns the fast path of a release. Its filter must match only this lease, without waiters.
+/// Returns a short pipeline that removes all leases. The caller's filter must match only if the
+/// caller holds the lock and the queue is empty.
 pub(super) fn fast_release() -> RawArrayBuf {
-    set_stage(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
+    set_fields_pipeline(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
 }
 
-/// Returns the pipeline that renews the lease in the filter.
+/// Returns the pipeline that renews this owner's lease. The caller's filter must check that the
+/// lease is still held.
 pub(super) fn renew(owner: OwnerId, ttl: Duration) -> RawArrayBuf {
     let key = owner_key(owner);
-    let until = doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", millis(ttl)] }] };
+    let until = doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", to_millis(ttl)] }] };
     let mut renewed = Document::new();
     renewed.insert(format!("h.{key}.u"), until);
     renewed.insert(format!("h.{key}.k"), "own");
     renewed.insert("z", "$$NOW");
-    let mut pipeline = set_stage(renewed);
+    let mut pipeline = set_fields_pipeline(renewed);
     let ends = doc! { "$map": {
         "input": { "$objectToArray": "$h" }, "as": "h", "in": "$$h.v.u",
     } };
-    pipeline.push(raw(&doc! { "$set": {
+    pipeline.push(to_raw(&doc! { "$set": {
         "u": { "$min": ends.clone() },
         "purge": { "$let": {
             "vars": { "until": { "$max": ends } }, "in": purge_date("$$until".into()),
@@ -171,15 +178,15 @@ pub(super) fn renew(owner: OwnerId, ttl: Duration) -> RawArrayBuf {
     pipeline
 }
 
-/// Returns the field of an owner id among the holders and in the queue. It begins with a letter,
-/// because a number in a path would mean an array.
+/// Returns an owner's key in the holders (`h`) and the queue (`q`). The `o` prefix keeps MongoDB
+/// from reading an all-digit id as an array index.
 pub(super) fn owner_key(owner: OwnerId) -> String {
     format!("o{owner}")
 }
 
-/// Returns the first stage, which gives a new document its fields. It sets a foreign document
-/// aside, and the last stage puts that document back unchanged.
-fn initialize() -> Document {
+/// Returns the first stage, which fills in the fields of a new document. If the document isn't a
+/// lock, the stage saves it in `_foreign`, and the last stage restores it unchanged.
+fn initialize_stage() -> Document {
     let new = doc! { "$eq": [{ "$size": { "$objectToArray": "$$ROOT" } }, 1] };
     let is_lock = doc! { "$and": [
         { "$eq": ["$v", SCHEMA_VERSION] },
@@ -197,7 +204,7 @@ fn initialize() -> Document {
         "h": { "$literal": {} },
         "u": epoch(),
         "q": { "$literal": {} },
-        "d": never(),
+        "d": far_future(),
         "n": "", "w": "",
         "x": { "$literal": [] }, "z": epoch(), "purge": epoch(),
     };
@@ -210,12 +217,12 @@ fn initialize() -> Document {
     ] } }
 }
 
-/// Drops the leases that have expired.
+/// Returns the stages that drop expired and revoked leases.
 ///
-/// If a holder never claimed its handover, its client is probably dead. So this evicts the client's
-/// other waiters too. Otherwise, each would cost a claim window. Waiters that polled since the
-/// handover stay, and so do those of the client that sends this update.
-fn drop_expired() -> [Document; 3] {
+/// If a handover expired unclaimed, its client is probably dead. These stages then evict that
+/// client's other waiters too, because each would block the lock for another claim window. A waiter
+/// stays if it has polled since the handover, or if its client sent this update.
+fn drop_expired_stages() -> [Document; 3] {
     let is_expired = doc! { "$or": [
         { "$lte": ["$$h.v.u", "$$NOW"] },
         { "$lte": ["$$h.v.t", "$_revoke_up_to"] },
@@ -228,7 +235,7 @@ fn drop_expired() -> [Document; 3] {
         { "$eq": ["$$e.v.c", "$$h.v.c"] },
         { "$lt": ["$$e.v.s", "$$h.v.a"] },
     ] } } };
-    // A released lease in its cooldown isn't lost. Its key begins with `r`.
+    // Only keys that begin with `o` are lost leases. An `r` marks a released lease in its cooldown.
     let lost = doc! { "$filter": { "input": "$_expired", "as": "h", "cond": {
         "$eq": [{ "$substrBytes": ["$$h.k", 0, 1] }, "o"],
     } } };
@@ -260,9 +267,9 @@ fn drop_expired() -> [Document; 3] {
     ]
 }
 
-/// Records the heartbeat of a queued waiter, or appends a new waiter to the queue. Later stages
-/// admit the new waiter, keep it queued, or remove it.
-fn enqueue() -> [Document; 3] {
+/// Returns the stages that record a queued waiter's heartbeat, or append a new waiter to the queue.
+/// Later stages admit the new waiter, keep it queued, or remove it.
+fn enqueue_stages() -> [Document; 3] {
     let newcomer = doc! { "k": "$_key", "v": {
         "c": "$_client", "ttl": "$_ttl", "s": "$$NOW", "e": "$$NOW", "m": "$_meta", "n": "$_limit",
     } };
@@ -278,8 +285,9 @@ fn enqueue() -> [Document; 3] {
             { "$cond": ["$_poll", { "$not": "$_queued" }, { "$in": ["$_owner", "$x.o"] }] },
         ] } } },
         doc! { "$set": {
-            // The heartbeat comes first, so a waiter that polls late keeps its queue entry.
-            "_queue": switch([
+            // Record the heartbeat before expired waiters are dropped, so that a waiter that polls
+            // late keeps its queue entry.
+            "_queue": switch_expression([
                 ("$_queued", update_own_entry("$_queue", doc! {
                     "s": { "$max": ["$$e.v.s", "$$NOW"] },
                 })),
@@ -295,9 +303,10 @@ fn enqueue() -> [Document; 3] {
     ]
 }
 
-/// Admits live waiters from the head of the queue, and drops the expired ones before them. The
-/// number of leases must stay within the limits of the waiter and of all holders.
-fn admit_waiters() -> [Document; 4] {
+/// Returns the stages that admit live waiters from the head of the queue, and drop expired waiters
+/// ahead of them. Admission stops when one more lease would exceed the waiter's or a holder's
+/// limit.
+fn admit_waiters_stages() -> [Document; 4] {
     let alive = doc! { "$gt": [waiter_expiry("$$e.v"), "$$NOW"] };
     let next = doc! { "$let": { "vars": { "least": { "$min": ["$$value.least", "$$this"] } }, "in": {
         "$cond": [
@@ -320,8 +329,9 @@ fn admit_waiters() -> [Document; 4] {
         "m": "$$e.v.m",
         "n": "$$e.v.n",
         "t": { "$add": ["$_token", { "$toLong": "$$i" }] },
-        // After a handover, the claim window starts now, or at the waiter's last heartbeat if that
-        // is later. The waiter may have polled after the `$$NOW` of this update.
+        // A handover's claim window starts at `$$NOW` or at the waiter's last heartbeat, whichever
+        // is later. If this update was delayed, `$$NOW` alone could give a window that has already
+        // ended.
         "u": { "$cond": [
             is_own,
             { "$add": ["$$NOW", "$$e.v.ttl"] },
@@ -360,7 +370,8 @@ fn admit_waiters() -> [Document; 4] {
                 "vars": { "e": { "$arrayElemAt": ["$_live", "$$i"] } }, "in": granted,
             } } } },
             "_queue": if_any(behind, "$_queue"),
-            // Tokens from before the document existed count as lost.
+            // On a document's first grant, mark all lower tokens as lost. They may belong to leases
+            // in an earlier document that was deleted.
             "l": if_any(doc! { "$cond": [
                 { "$eq": ["$t", 0_i64] }, { "$subtract": ["$_token", 1_i64] }, "$l",
             ] }, "$l"),
@@ -368,16 +379,16 @@ fn admit_waiters() -> [Document; 4] {
         } },
         doc! { "$set": {
             "_holders": { "$concatArrays": ["$_holders", "$_granted"] },
-            "w": handover_refs(),
+            "w": handover_list(),
         } },
     ]
 }
 
-/// Returns the new value of `w`, which names the waiters that were handed the lock. Each entry ends
-/// in the token, so every handover changes the field.
-fn handover_refs() -> Document {
+/// Returns the new value of `w`, the list of waiters that were just handed the lock. Each entry
+/// includes the token, so every handover changes `w` and appears in the change stream.
+fn handover_list() -> Document {
     let waiter_ref = doc! { "$concat": [
-        "$$value", " ", "$$this.v.c", ":", owner_of("$$this.k"), ":", { "$toString": "$$this.v.t" },
+        "$$value", " ", "$$this.v.c", ":", owner_from_key("$$this.k"), ":", { "$toString": "$$this.v.t" },
     ] };
     let handed = doc! { "$filter": {
         "input": "$_granted", "as": "h", "cond": { "$eq": ["$$h.v.k", "hand"] },
@@ -388,8 +399,9 @@ fn handover_refs() -> Document {
     } } }
 }
 
-/// Removes a new waiter from the queue again, if the attempt is a try or the queue is full.
-fn dequeue_rejected() -> Document {
+/// Returns the stage that removes a new waiter that wasn't admitted, if the attempt is a
+/// `try_acquire` or the queue is full.
+fn dequeue_rejected_stage() -> Document {
     doc! { "$set": {
         "_queue": { "$cond": [
             { "$and": [{ "$not": "$_queued" }, { "$or": [
@@ -407,10 +419,10 @@ fn dequeue_rejected() -> Document {
     } }
 }
 
-/// Ends the owner's lease or starts its cooldown, and removes the owner from the queue.
-fn remove_owner() -> [Document; 2] {
-    // A lease in its cooldown gets another key, so its owner's requests no longer find it. It just
-    // expires.
+/// Returns the stages that end the owner's lease or start its cooldown, and dequeue the owner.
+fn remove_owner_stages() -> [Document; 2] {
+    // During the cooldown, the lease's key changes from `o<owner>` to `r<owner>`. Its owner can
+    // then no longer renew or release it, so it stays until it expires.
     let cooling_down = doc! { "$map": { "input": "$_holders", "as": "e", "in": { "$cond": [
         { "$eq": ["$$e.k", "$_key"] },
         { "k": { "$concat": ["r", "$_owner"] }, "v": { "$mergeObjects": [
@@ -429,18 +441,19 @@ fn remove_owner() -> [Document; 2] {
                 null,
             ] } } } },
         } },
-        doc! { "$set": { "_holders": switch([
+        doc! { "$set": { "_holders": switch_expression([
             ("$_cooldown", cooling_down.into()),
             ("$_holds", without_own_entry("$_holders").into()),
         ], "$_holders".into()) } },
     ]
 }
 
-/// Adds a tombstone for the owner id, if the release asks for it or needs a receipt.
+/// Returns the stage that adds a tombstone for the owner, if the caller asked for one or the
+/// release needs a receipt.
 ///
-/// `l`, the newest lost token, says nothing about leases older than a lost one. So the release of
-/// such a lease leaves its token in the tombstone.
-fn add_tombstone() -> Document {
+/// A token above `l`, the newest lost token, is known to have been released. For a lower token, the
+/// document can't tell. So releasing such a lease stores its token in the tombstone as a receipt.
+fn add_tombstone_stage() -> Document {
     let expiry = doc! { "$add": ["$$NOW", TOMBSTONE_TTL_MS] };
     doc! { "$set": {
         "x": { "$cond": [
@@ -464,9 +477,9 @@ fn add_tombstone() -> Document {
     } }
 }
 
-/// Writes holders and queue back and removes the temporary fields. If the update changed nothing,
-/// the document stays the same, and the server writes nothing.
-fn write_back() -> [Document; 3] {
+/// Returns the stages that save the holders and the queue, and remove the temporary fields. If
+/// nothing changed, the document stays identical, so the server skips the write.
+fn save_state_stages() -> [Document; 3] {
     #[rustfmt::skip]
     const TEMPORARY_FIELDS: [&str; 25] = [
         "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstone",
@@ -479,10 +492,10 @@ fn write_back() -> [Document; 3] {
         let first = doc! { "$arrayElemAt": ["$_queue", 0] };
         doc! { "$let": { "vars": { "first": first }, "in": then } }
     };
-    let name = doc! { "$concat": ["$$first.v.c", ":", owner_of("$$first.k")] };
+    let name = doc! { "$concat": ["$$first.v.c", ":", owner_from_key("$$first.k")] };
     let queue_is_empty = doc! { "$eq": ["$_queue", []] };
     let has_no_room = doc! { "$gte": [{ "$size": "$_holders" }, min_holder_limit()] };
-    // The fast path skips documents with tombstones, so this removes the expired ones.
+    // Remove expired tombstones, because any tombstone disables the fast path for this lock.
     let tombstones = doc! { "$filter": {
         "input": "$x", "as": "ended", "cond": { "$gt": ["$$ended.e", "$$NOW"] },
     } };
@@ -494,7 +507,7 @@ fn write_back() -> [Document; 3] {
             "q": changed(bson!({ "$arrayToObject": "$_queue" }), "$q"),
             "d": changed(bson!({ "$cond": [
                 { "$or": [queue_is_empty.clone(), has_no_room] },
-                never(),
+                far_future(),
                 first(waiter_expiry("$$first.v")),
             ] }), "$d"),
             "n": changed(bson!({ "$cond": [queue_is_empty, "", first(name)] }), "$n"),
@@ -509,8 +522,8 @@ fn write_back() -> [Document; 3] {
     ]
 }
 
-/// Returns the next token. It also grows with the clock, so it is greater than every earlier token
-/// even if the document was deleted.
+/// Returns an expression for the next token. A token is at least the server's time in microseconds,
+/// so tokens keep increasing even if the document is deleted.
 fn next_token() -> Document {
     doc! { "$max": [
         { "$add": ["$t", 1_i64] },
@@ -518,12 +531,12 @@ fn next_token() -> Document {
     ] }
 }
 
-/// Returns the maximum number of leases that all holders allow.
+/// Returns an expression for the smallest limit among the holders, capped at [`MAX_LEASES`].
 fn min_holder_limit() -> Document {
     doc! { "$min": [MAX_LEASES, { "$min": "$_holders.v.n" }] }
 }
 
-/// Returns the time at which a waiter expires unless it polls again.
+/// Returns an expression for the time at which a waiter expires unless it polls the server again.
 fn waiter_expiry(waiter: &str) -> Document {
     doc! { "$add": [
         format!("{waiter}.s"),
@@ -531,11 +544,12 @@ fn waiter_expiry(waiter: &str) -> Document {
     ] }
 }
 
-fn owner_of(key: &str) -> Document {
+fn owner_from_key(key: &str) -> Document {
     doc! { "$substrBytes": [key, 1, 32] }
 }
 
-/// Changes fields of the entry `$$e` that belongs to the owner of this update.
+/// Returns an expression that merges `fields` into the requesting owner's entry in `entries`.
+/// `fields` can refer to that entry as `$$e`.
 fn update_own_entry(entries: &str, fields: Document) -> Bson {
     bson!({ "$map": { "input": entries, "as": "e", "in": { "$cond": [
         { "$eq": ["$$e.k", "$_key"] },
@@ -548,45 +562,46 @@ fn without_own_entry(entries: &str) -> Document {
     doc! { "$filter": { "input": entries, "as": "e", "cond": { "$ne": ["$$e.k", "$_key"] } } }
 }
 
-/// Returns when the server may delete the document of a lease that ends at `until`.
+/// Returns an expression for the document's `purge` date, given that its last lease ends at
+/// `until`.
 fn purge_date(until: Bson) -> Document {
     let in_use = doc! { "$max": [until, "$$NOW"] };
     doc! { "$cond": [
-        { "$lt": ["$purge", { "$add": [in_use.clone(), PURGE_DELAY_MS - PURGE_SLACK_MS] }] },
+        { "$lt": ["$purge", { "$add": [in_use.clone(), PURGE_DELAY_MS - PURGE_UPDATE_INTERVAL_MS] }] },
         { "$add": [in_use, PURGE_DELAY_MS] },
         "$purge",
     ] }
 }
 
-fn switch<const N: usize>(branches: [(&str, Bson); N], otherwise: Bson) -> Document {
+fn switch_expression<const N: usize>(branches: [(&str, Bson); N], otherwise: Bson) -> Document {
     let branches = branches.map(|(case, then)| bson!({ "case": case, "then": then }));
     doc! { "$switch": { "branches": branches.to_vec(), "default": otherwise } }
 }
 
-fn set_stage(set: Document) -> RawArrayBuf {
+fn set_fields_pipeline(set: Document) -> RawArrayBuf {
     let mut pipeline = RawArrayBuf::new();
     let mut stage = RawDocumentBuf::new();
-    stage.append(cstr!("$set"), raw(&set));
+    stage.append(cstr!("$set"), to_raw(&set));
     pipeline.push(stage);
     pipeline
 }
 
-fn raw(document: &Document) -> RawDocumentBuf {
-    // This fails only for a key with NUL, and all keys are in this file.
+fn to_raw(document: &Document) -> RawDocumentBuf {
+    // The conversion fails only if a key contains NUL, and this file builds no such key.
     RawDocumentBuf::try_from(document).expect("keys without NUL")
 }
 
-/// Returns the expiry date of a lock without leases.
+/// Returns the Unix epoch, which is stored as the expiry of a lock without leases.
 fn epoch() -> Bson {
     DateTime::from_millis(0).into()
 }
 
-/// Returns the last date that every driver can show.
-fn never() -> Bson {
+/// Returns the end of the year 9999, the latest date that all MongoDB drivers can represent.
+fn far_future() -> Bson {
     DateTime::from_millis(253_402_300_799_000).into()
 }
 
-pub(super) fn millis(duration: Duration) -> i64 {
-    // Checked options are whole milliseconds, and at most 24 h.
+pub(super) fn to_millis(duration: Duration) -> i64 {
+    // The cast is lossless, because validated options are whole milliseconds and at most 24 h.
     duration.as_millis() as i64
 }

@@ -17,10 +17,9 @@ use crate::token::Token;
 
 /// The maximum number of leases in one command.
 pub(super) const MAX_BATCH_SIZE: usize = 500;
-/// The maximum number of simultaneous commands in one renewal. It leaves connections free for
-/// acquires.
+/// The maximum number of renewal batches in flight. The limit leaves connections free for acquires.
 const MAX_CONCURRENT_BATCHES: usize = 16;
-/// The number of smaller batches into which a batch with a lost lease is split.
+/// The number of parts that a batch is split into, to find out which of its leases was lost.
 const BATCH_SPLIT_FACTOR: usize = 8;
 
 type RenewFuture = Pin<Box<dyn Future<Output = Vec<Result<RenewReply>>> + Send>>;
@@ -28,8 +27,9 @@ type RenewFuture = Pin<Box<dyn Future<Output = Vec<Result<RenewReply>>> + Send>>
 impl MongoDbInner {
     /// Renews the leases, and returns a result for each.
     ///
-    /// The server only reports the number of leases that it found. If some are missing, smaller
-    /// batches follow, down to single leases. Renewing a lease twice does no harm.
+    /// The server reports only how many leases matched, not which ones. If some are missing, the
+    /// batch is split and retried until each lost lease is identified. Renewing a lease twice is
+    /// harmless.
     pub(super) fn renew(self: Arc<Self>, leases: Vec<Renewal>) -> RenewFuture {
         Box::pin(async move {
             if leases.len() > MAX_BATCH_SIZE {
@@ -37,7 +37,7 @@ impl MongoDbInner {
             }
             let statements: RawArrayBuf = leases.iter().map(renew_statement).collect();
             let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
-            match self.store.update(statements, self.timeout_for(shortest)).await {
+            match self.store.update_batch(statements, self.request_timeout_for(shortest)).await {
                 Ok(found) if found >= leases.len() => {
                     leases.iter().map(|_| Ok(RenewReply::Renewed(Validity::FullTtl))).collect()
                 }
@@ -45,7 +45,9 @@ impl MongoDbInner {
                 Ok(_) => {
                     self.renew_in_batches(&leases, leases.len().div_ceil(BATCH_SPLIT_FACTOR)).await
                 }
-                Err(error) => leases.iter().map(|_| Err(self.store.explain(&error))).collect(),
+                Err(error) => {
+                    leases.iter().map(|_| Err(self.store.translate_error(&error))).collect()
+                }
             }
         })
     }
@@ -69,7 +71,7 @@ fn renew_statement(lease: &Renewal) -> RawDocumentBuf {
     rawdoc! { "q": lease_filter(waiter, *token), "u": pipeline::renew(waiter.owner, *ttl) }
 }
 
-/// Returns the filter for the document that has this lease.
+/// Returns a filter that matches the lock's document only while this lease is unexpired.
 pub(super) fn lease_filter(waiter: &LockRequest, token: Token) -> RawDocumentBuf {
     let lease = format!("h.{}", pipeline::owner_key(waiter.owner));
     let mut filter = rawdoc! {

@@ -10,7 +10,7 @@ use super::error::{Deployment, RequestError};
 use super::pipeline;
 use crate::error::{Error, Result};
 
-/// The collection with the locks.
+/// A handle for running commands on the lock collection.
 pub(super) struct Store {
     pub(super) database: Database,
     pub(super) collection: String,
@@ -44,17 +44,17 @@ impl Store {
             "upsert": upsert,
             "fields": fields,
             "writeConcern": majority_write_concern(),
-            "maxTimeMS": pipeline::millis(timeout).max(1),
+            "maxTimeMS": pipeline::to_millis(timeout).max(1),
         };
-        let mut reply = self.run(command).await?;
+        let mut reply = self.run_command(command).await?;
         match reply.remove("value") {
             Some(mongodb::bson::Bson::Document(document)) => Ok(Some(document)),
             _ => Ok(None),
         }
     }
 
-    /// Runs updates of one document each. Returns the number of documents that they found.
-    pub(super) async fn update(
+    /// Runs a batch of single-document updates. Returns the number of documents that matched.
+    pub(super) async fn update_batch(
         &self,
         statements: RawArrayBuf,
         timeout: Duration,
@@ -64,19 +64,22 @@ impl Store {
             "updates": statements,
             "ordered": false,
             "writeConcern": majority_write_concern(),
-            "maxTimeMS": pipeline::millis(timeout).max(1),
+            "maxTimeMS": pipeline::to_millis(timeout).max(1),
         };
-        let reply = self.run(command).await?;
+        let reply = self.run_command(command).await?;
         Ok(usize::try_from(reply.get_i32("n").unwrap_or(0)).unwrap_or(0))
     }
 
-    /// Runs a command on the primary. A reply without a majority is an error, because the change
-    /// may still be undone. The driver doesn't check this in commands that it doesn't know.
-    pub(super) async fn run(&self, command: RawDocumentBuf) -> Result<Document, RequestError> {
+    /// Runs a command on the primary. Fails if a majority didn't acknowledge the write, because a
+    /// failover could still roll it back. The driver doesn't check this for raw commands.
+    pub(super) async fn run_command(
+        &self,
+        command: RawDocumentBuf,
+    ) -> Result<Document, RequestError> {
         require_majority(self.database.run_raw_command(command).await?)
     }
 
-    /// Runs a command in a session. A cursor works only in the session that opened it.
+    /// Runs a command in `session`. Cursors need this, because they work only in their own session.
     pub(super) async fn run_in_session(
         &self,
         session: &mut ClientSession,
@@ -85,13 +88,13 @@ impl Store {
         require_majority(self.database.run_raw_command(command).session(session).await?)
     }
 
-    pub(super) fn explain(&self, error: &RequestError) -> Error {
-        self.deployment.explain(error)
+    pub(super) fn translate_error(&self, error: &RequestError) -> Error {
+        self.deployment.translate_error(error)
     }
 }
 
-/// Returns the write concern of each change. The URL can't weaken it, because a change without a
-/// majority may be undone.
+/// Returns the write concern for all updates. The URL can't weaken it, because a failover can roll
+/// back a write that hasn't reached a majority.
 fn majority_write_concern() -> RawDocumentBuf {
     rawdoc! { "w": "majority", "j": true }
 }
@@ -99,7 +102,7 @@ fn majority_write_concern() -> RawDocumentBuf {
 fn require_majority(reply: Document) -> Result<Document, RequestError> {
     let text = |error: &Document| error.get_str("errmsg").unwrap_or("no reason given").to_owned();
     match reply.get_document("writeConcernError") {
-        Ok(error) => Err(RequestError::Unacknowledged(text(error))),
+        Ok(error) => Err(RequestError::NoMajority(text(error))),
         Err(_) => Ok(reply),
     }
 }
@@ -116,7 +119,7 @@ mod tests {
         let mut reply = reply;
         reply.insert("writeConcernError", doc! { "code": 64, "errmsg": "waiting timed out" });
         assert!(
-            matches!(require_majority(reply), Err(RequestError::Unacknowledged(text)) if text == "waiting timed out")
+            matches!(require_majority(reply), Err(RequestError::NoMajority(text)) if text == "waiting timed out")
         );
     }
 }

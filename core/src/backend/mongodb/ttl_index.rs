@@ -1,4 +1,4 @@
-//! The TTL index that lets the server delete documents that were unused for a day.
+//! The TTL index that lets the server delete a lock's document after a day without use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,8 +8,9 @@ use mongodb::bson::rawdoc;
 use super::document::SCHEMA_VERSION;
 use super::store::Store;
 
-/// Creates the index once per client, in the background. Nothing depends on the index. Creating it
-/// may fail because a permission is missing, or wait for a member that is down.
+/// Creates the TTL index once per client, in the background. Locks work without the index, so they
+/// don't wait for it. Creating it can fail for lack of permissions, or block while a member is
+/// down.
 #[derive(Default)]
 pub(super) struct TtlIndex {
     started: AtomicBool,
@@ -22,19 +23,19 @@ impl TtlIndex {
         }
         let store = store.clone();
         drop(tokio::spawn(async move {
-            let created = store.run(rawdoc! {
+            let created = store.run_command(rawdoc! {
                 "createIndexes": store.collection.as_str(),
                 "indexes": [{
                     "key": { "purge": 1 },
                     "name": "fencelock_purge",
                     "expireAfterSeconds": 0,
-                    // Leaves documents of other programs alone, even if they have a date with this
-                    // name.
+                    // Keeps the server from deleting other programs' documents that happen to have
+                    // a `purge` field.
                     "partialFilterExpression": { "v": SCHEMA_VERSION, "t": { "$type": "long" } },
                 }],
             });
             if let Err(error) = created.await {
-                tracing::debug!(error = %store.explain(&error), "no index for the purge date");
+                tracing::debug!(error = %store.translate_error(&error), "no index for the purge date");
             }
         }));
     }

@@ -1,4 +1,4 @@
-//! The queued waiters of this client, and the time at which to read each one's lock next.
+//! Tracks this client's queued waiters, and when to read each waiter's lock next.
 //!
 //! A waiter is inserted when an attempt queues it, and removed when it gets the lock or withdraws.
 //! [`WaiterTable::retain`] removes waiters that ended without withdrawing.
@@ -11,9 +11,9 @@ use crate::name::Name;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
-/// The time that the first waiter has to take a free lock. After that, another waiter polls,
-/// because the first one may be dead.
-const FIRST_WAITER_GRACE: Duration = Duration::from_secs(1);
+/// The time that the first waiter has to take a free lock. If it doesn't, it may be dead, so
+/// another waiter is woken to poll the server.
+const FIRST_WAITER_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum time between two wake-ups of one waiter.
 const MIN_WAKE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -25,42 +25,42 @@ pub(super) struct WaiterTable {
 
 struct WaiterEntry {
     name: Name,
-    /// The smallest token that a grant can have from now on.
+    /// The smallest token that this waiter can be granted. A handover with a lower token is stale.
     min_token: u64,
-    first: bool,
+    is_first: bool,
     /// The time at which a read may find that the holder's lease has ended.
     read_at: Instant,
     /// The earliest time at which this waiter may be woken again.
     no_wake_before: Instant,
 }
 
-/// The result of reading one name. It may be outdated or undone later, so it is a hint and never a
-/// grant.
+/// A lock's state as one read saw it. It may be stale or rolled back later, so it never grants a
+/// lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LockSnapshot {
     /// The holders that belong to this client.
     pub(super) holders: Vec<OwnerId>,
     /// The first waiter in the queue, if it belongs to this client.
-    pub(super) first: Option<OwnerId>,
-    /// The milliseconds until a lease or the first waiter expires. Negative if that has already
-    /// happened.
-    pub(super) left_ms: i64,
+    pub(super) first_waiter: Option<OwnerId>,
+    /// The time until the next lease or the first waiter expires. Negative if one already has.
+    pub(super) expires_in_ms: i64,
 }
 
 impl WaiterTable {
-    /// Adds a waiter, right after an attempt has found it in the queue.
+    /// Adds or replaces a waiter after the server has replied that it is queued.
     pub(super) fn insert(
         &self,
         owner: OwnerId,
         name: &Name,
         min_token: u64,
-        first: bool,
+        is_first: bool,
         left: Duration,
         now: Instant,
     ) {
-        let read_at = read_due_at(first, left, now);
+        let read_at = read_due_at(is_first, left, now);
         let no_wake_before = Instant::from_nanos(0);
-        let waiter = WaiterEntry { name: name.clone(), min_token, first, read_at, no_wake_before };
+        let waiter =
+            WaiterEntry { name: name.clone(), min_token, is_first, read_at, no_wake_before };
         self.entries().insert(owner, waiter);
     }
 
@@ -68,8 +68,7 @@ impl WaiterTable {
         self.entries().remove(&owner);
     }
 
-    /// Removes a waiter after a pushed handover. A handover from before the waiter's last reply
-    /// changes nothing.
+    /// Removes a waiter after a handover event, unless the token shows that the event is stale.
     pub(super) fn remove_if_granted(&self, owner: OwnerId, token: u64) {
         let mut entries = self.entries();
         if entries.get(&owner).is_some_and(|waiter| token >= waiter.min_token) {
@@ -77,11 +76,11 @@ impl WaiterTable {
         }
     }
 
-    /// Records that this waiter is now first in the queue. If `left` is unknown, a read is due at
-    /// once.
+    /// Records that this waiter is now first in the queue. `left` is the time until the next lease
+    /// expires. If it is `None`, the lock is read immediately.
     pub(super) fn promote_to_first(&self, owner: OwnerId, left: Option<Duration>, now: Instant) {
         if let Some(waiter) = self.entries().get_mut(&owner) {
-            waiter.first = true;
+            waiter.is_first = true;
             waiter.read_at = left.map_or(now, |left| read_due_at(true, left, now));
         }
     }
@@ -90,7 +89,7 @@ impl WaiterTable {
         self.entries().is_empty()
     }
 
-    /// Keeps only the waiters that still wait.
+    /// Removes the waiters for which `is_waiting` returns false.
     pub(super) fn retain(&self, is_waiting: impl Fn(OwnerId) -> bool) {
         self.entries().retain(|owner, _| is_waiting(*owner));
     }
@@ -100,7 +99,7 @@ impl WaiterTable {
         self.entries().values().map(|waiter| waiter.read_at).min().unwrap_or(Instant::NEVER)
     }
 
-    /// Returns the names to read, each once: those that are due at `due_by`, or all.
+    /// Returns the distinct lock names whose read is due by `due_by`, or all names if it is `None`.
     pub(super) fn names_to_read(&self, due_by: Option<Instant>) -> Vec<Name> {
         let entries = self.entries();
         let due = |waiter: &&WaiterEntry| due_by.is_none_or(|now| waiter.read_at <= now);
@@ -108,16 +107,16 @@ impl WaiterTable {
         names.into_iter().cloned().collect()
     }
 
-    /// Postpones the next read of these names, because a read failed.
-    pub(super) fn postpone(&self, names: &[Name], until: Instant) {
+    /// Postpones the next read of these locks until at least `until`.
+    pub(super) fn postpone_reads(&self, names: &[Name], until: Instant) {
         for waiter in self.entries().values_mut().filter(|waiter| names.contains(&waiter.name)) {
             waiter.read_at = waiter.read_at.max(until);
         }
     }
 
-    /// Returns the waiters to wake after these names were read. If the first waiter doesn't take a
-    /// free lock, only one of the others is woken, because each poll costs a write.
-    pub(super) fn select_to_wake(
+    /// Returns the waiters to wake, given fresh snapshots of these locks. If the first waiter
+    /// doesn't take a free lock, only one of the others is woken, because each poll costs a write.
+    pub(super) fn select_waiters_to_wake(
         &self,
         names: &[Name],
         snapshots: &HashMap<String, LockSnapshot>,
@@ -131,32 +130,33 @@ impl WaiterTable {
                 continue;
             }
             let snapshot = snapshots.get(waiter.name.as_str());
-            let left = snapshot.map_or(0, |snapshot| snapshot.left_ms);
-            waiter.first = snapshot.is_some_and(|snapshot| snapshot.first == Some(owner));
-            // Without a document, the queue entry is gone too.
+            let left = snapshot.map_or(0, |snapshot| snapshot.expires_in_ms);
+            waiter.is_first = snapshot.is_some_and(|snapshot| snapshot.first_waiter == Some(owner));
+            // A missing document means that the queue entry is gone, so the waiter must rejoin.
             let at_once = snapshot.is_none_or(|snapshot| {
-                snapshot.holders.contains(&owner) || (waiter.first && snapshot.left_ms <= 0)
+                snapshot.holders.contains(&owner)
+                    || (waiter.is_first && snapshot.expires_in_ms <= 0)
             });
-            if !at_once && left > -(FIRST_WAITER_GRACE.as_millis() as i64) {
+            if !at_once && left > -(FIRST_WAITER_GRACE_PERIOD.as_millis() as i64) {
                 let overdue = Duration::from_millis(u64::try_from(-left).unwrap_or(0));
                 let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-                waiter.read_at = read_due_at(waiter.first, left, now);
+                waiter.read_at = read_due_at(waiter.is_first, left, now);
                 if !overdue.is_zero() {
-                    waiter.read_at = now.plus(FIRST_WAITER_GRACE - overdue);
+                    waiter.read_at = now.plus(FIRST_WAITER_GRACE_PERIOD - overdue);
                 }
             } else if waiter.no_wake_before > now {
                 waiter.read_at = waiter.no_wake_before;
             } else if at_once {
-                waiter.wake(now);
+                waiter.mark_woken(now);
                 to_wake.push(owner);
             } else {
-                waiter.read_at = now.plus(FIRST_WAITER_GRACE);
+                waiter.read_at = now.plus(FIRST_WAITER_GRACE_PERIOD);
                 one_per_name.entry(waiter.name.clone()).or_insert(owner);
             }
         }
         for &owner in one_per_name.values() {
             if let Some(waiter) = self.entries().get_mut(&owner) {
-                waiter.wake(now);
+                waiter.mark_woken(now);
             }
             to_wake.push(owner);
         }
@@ -170,17 +170,17 @@ impl WaiterTable {
 }
 
 impl WaiterEntry {
-    fn wake(&mut self, now: Instant) {
+    fn mark_woken(&mut self, now: Instant) {
         self.no_wake_before = now.plus(MIN_WAKE_INTERVAL);
         self.read_at = self.no_wake_before;
     }
 }
 
 /// Returns the time at which a read may find that the holder's lease has ended.
-fn read_due_at(first: bool, left: Duration, now: Instant) -> Instant {
-    // The server counts in whole milliseconds.
+fn read_due_at(is_first: bool, left: Duration, now: Instant) -> Instant {
+    // Add 1 ms, because the server truncates times to whole milliseconds.
     let left = left + Duration::from_millis(1);
-    now.plus(if first { left } else { left + FIRST_WAITER_GRACE })
+    now.plus(if is_first { left } else { left + FIRST_WAITER_GRACE_PERIOD })
 }
 
 #[cfg(test)]
@@ -202,16 +202,20 @@ mod tests {
     }
 
     fn snapshot(holder: Option<OwnerId>, first: Option<OwnerId>, left: i64) -> LockSnapshot {
-        LockSnapshot { holders: holder.into_iter().collect(), first, left_ms: left }
+        LockSnapshot {
+            holders: holder.into_iter().collect(),
+            first_waiter: first,
+            expires_in_ms: left,
+        }
     }
 
-    fn select_to_wake(
+    fn select_waiters_to_wake(
         waiters: &WaiterTable,
         row: Option<LockSnapshot>,
         now: Instant,
     ) -> Vec<OwnerId> {
         let rows = row.map(|row| ("n".to_owned(), row)).into_iter().collect();
-        waiters.select_to_wake(&[name("n")], &rows, now)
+        waiters.select_waiters_to_wake(&[name("n")], &rows, now)
     }
 
     #[test]
@@ -226,10 +230,14 @@ mod tests {
         assert_eq!(waiters.names_to_read(Some(at(101))), [name("n")]);
         // The holder has renewed its lease.
         let row = snapshot(Some(OwnerId::random()), Some(first), 70);
-        assert!(select_to_wake(&waiters, Some(row.clone()), at(101)).is_empty());
+        assert!(select_waiters_to_wake(&waiters, Some(row.clone()), at(101)).is_empty());
         assert_eq!(waiters.next_read_at(), at(172));
         assert_eq!(
-            select_to_wake(&waiters, Some(LockSnapshot { left_ms: 0, ..row }), at(172)),
+            select_waiters_to_wake(
+                &waiters,
+                Some(LockSnapshot { expires_in_ms: 0, ..row }),
+                at(172)
+            ),
             [first]
         );
         // The first waiter is dead, so one of the others is woken.
@@ -237,10 +245,13 @@ mod tests {
         waiters.remove(first);
         waiters.insert(third, &name("n"), 5, false, ms(0), NOW);
         let row = snapshot(None, None, -999);
-        assert!(select_to_wake(&waiters, Some(row.clone()), at(2_000)).is_empty());
+        assert!(select_waiters_to_wake(&waiters, Some(row.clone()), at(2_000)).is_empty());
         assert_eq!(waiters.next_read_at(), at(2_001));
-        let to_wake =
-            select_to_wake(&waiters, Some(LockSnapshot { left_ms: -1_000, ..row }), at(2_001));
+        let to_wake = select_waiters_to_wake(
+            &waiters,
+            Some(LockSnapshot { expires_in_ms: -1_000, ..row }),
+            at(2_001),
+        );
         assert!(to_wake == [second] || to_wake == [third], "{to_wake:?}");
     }
 
@@ -250,11 +261,11 @@ mod tests {
         let owner = OwnerId::random();
         waiters.insert(owner, &name("n"), 5, false, ms(9_000), NOW);
         assert_eq!(
-            select_to_wake(&waiters, Some(snapshot(Some(owner), None, 4_000)), NOW),
+            select_waiters_to_wake(&waiters, Some(snapshot(Some(owner), None, 4_000)), NOW),
             [owner]
         );
-        assert!(select_to_wake(&waiters, None, at(249)).is_empty(), "it was just woken");
-        assert_eq!(select_to_wake(&waiters, None, at(250)), [owner]);
+        assert!(select_waiters_to_wake(&waiters, None, at(249)).is_empty(), "it was just woken");
+        assert_eq!(select_waiters_to_wake(&waiters, None, at(250)), [owner]);
         waiters.retain(|_| false);
         assert!(waiters.is_empty() && waiters.next_read_at() == Instant::NEVER);
     }

@@ -1,20 +1,21 @@
-//! The servers in a ZooKeeper URL and the root of the locks, checked before any I/O.
+//! Parses and validates a ZooKeeper URL and the `root` option, without I/O.
 
-use super::escape::{decode, escape, is_valid_in_path};
+use super::escape::{escape, is_valid_in_path, percent_decode};
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 use crate::name::Name;
 
-const ALLOWED: &str = "expected zookeeper://[user:password@]host[:port],host[:port][/chroot]";
+const URL_FORMAT_HINT: &str =
+    "expected zookeeper://[user:password@]host[:port],host[:port][/chroot]";
 
 /// The servers, chroot and credentials in a URL. The `Debug` output contains no password.
 #[derive(Clone)]
 pub(super) struct Address {
-    /// At least one `host[:port]`.
+    /// The servers, each as `host[:port]`. Never empty.
     pub(super) hosts: Vec<String>,
-    /// The path without a slash at its end; empty if there is no chroot.
+    /// The chroot without a trailing slash, or empty if there is none.
     pub(super) chroot: String,
-    /// `user:password`
+    /// The credentials for digest authentication, as `user:password`.
     pub(super) digest: Option<String>,
 }
 
@@ -35,15 +36,15 @@ impl Address {
             None => (None, authority),
         };
         let hosts: Vec<String> = hosts.split(',').map(str::to_owned).collect();
-        if !hosts.iter().all(|host| is_host(host)) {
+        if !hosts.iter().all(|host| is_valid_host(host)) {
             return Err(invalid_url("a host or port is malformed"));
         }
-        let chroot = decode(path).ok_or_else(|| invalid_url("the chroot has a stray %"))?;
+        let chroot = percent_decode(path).ok_or_else(|| invalid_url("the chroot has a stray %"))?;
         let chroot = chroot.trim_end_matches('/').to_owned();
         if !chroot.is_empty() {
             check_path(&chroot).map_err(|error| invalid_url(&format!("the chroot {error}")))?;
         }
-        Ok(Address { hosts, chroot, digest: user.map(digest).transpose()? })
+        Ok(Address { hosts, chroot, digest: user.map(parse_credentials).transpose()? })
     }
 }
 
@@ -53,10 +54,10 @@ impl std::fmt::Debug for Address {
     }
 }
 
-fn digest(user: &str) -> Result<String> {
+fn parse_credentials(user: &str) -> Result<String> {
     let (name, password) =
         user.split_once(':').ok_or_else(|| invalid_url("it has a user name without a password"))?;
-    match (decode(name), decode(password)) {
+    match (percent_decode(name), percent_decode(password)) {
         (Some(name), Some(password)) if !name.is_empty() && !name.contains(':') => {
             Ok(format!("{name}:{password}"))
         }
@@ -65,10 +66,10 @@ fn digest(user: &str) -> Result<String> {
 }
 
 fn invalid_url(reason: &str) -> Error {
-    Error::invalid(format!("the ZooKeeper URL is not valid: {reason}; {ALLOWED}"))
+    Error::invalid(format!("the ZooKeeper URL is not valid: {reason}; {URL_FORMAT_HINT}"))
 }
 
-fn is_host(host: &str) -> bool {
+fn is_valid_host(host: &str) -> bool {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => match rest.split_once(']') {
             Some((name, "")) => (name, None),
@@ -88,7 +89,7 @@ fn is_host(host: &str) -> bool {
     has_port && !name.is_empty() && name.chars().all(is_host_char)
 }
 
-/// Checks an absolute path. The error continues a sentence about the path.
+/// Validates an absolute path. The error is a sentence fragment, such as "has an empty element".
 fn check_path(path: &str) -> std::result::Result<(), &'static str> {
     let Some(rest) = path.strip_prefix('/') else {
         return Err("does not begin with /");
@@ -106,12 +107,12 @@ fn check_path(path: &str) -> std::result::Result<(), &'static str> {
     Ok(())
 }
 
-/// The path of the locks, below the chroot.
+/// The parent node of all lock directories, relative to the chroot.
 #[derive(Clone, Debug)]
 pub(super) struct Root {
-    /// The path without a slash at its end; empty for `/`.
+    /// The path without a trailing slash, so `/` is stored as an empty string.
     path: String,
-    /// True for the root of the whole ensemble, which already has a node `zookeeper`.
+    /// True if this is the ensemble's top-level node, where the child name `zookeeper` is reserved.
     is_ensemble_root: bool,
 }
 
@@ -134,27 +135,27 @@ impl Root {
         Ok(Root { path: path.to_owned(), is_ensemble_root: path.is_empty() && chroot.is_empty() })
     }
 
-    /// Returns the path for a request.
+    /// Returns the root's absolute path, which is never empty.
     pub(super) fn path(&self) -> &str {
         if self.path.is_empty() { "/" } else { &self.path }
     }
 
-    /// Returns the path of a lock directory. The nodes of its waiters are its children.
+    /// Returns the path of a lock's directory, the parent of its waiters' nodes.
     pub(super) fn directory(&self, name: &Name) -> Result<String> {
         if self.is_ensemble_root && name.as_str() == "zookeeper" {
             return Err(Error::invalid(
                 "no lock can have this name when root is /: the node /zookeeper is reserved",
             ));
         }
-        Ok(self.child(&escape(name.as_str())))
+        Ok(self.child_path(&escape(name.as_str())))
     }
 
-    pub(super) fn child(&self, element: &str) -> String {
+    pub(super) fn child_path(&self, element: &str) -> String {
         format!("{}/{element}", self.path)
     }
 
     /// Returns the root and the nodes above it, topmost first. Empty if the root is `/`.
-    pub(super) fn ancestors(&self) -> Vec<String> {
+    pub(super) fn path_with_ancestors(&self) -> Vec<String> {
         let ends = self.path.match_indices('/').map(|(at, _)| at).skip(1);
         let all = ends.chain((!self.path.is_empty()).then_some(self.path.len()));
         all.map(|end| self.path[..end].to_owned()).collect()
@@ -219,11 +220,11 @@ mod tests {
         let zookeeper = Name::new("zookeeper").unwrap();
         assert!(top.directory(&zookeeper).is_err());
         assert_eq!(top.directory(&Name::new("a/b").unwrap()).unwrap(), "/a%2Fb");
-        assert!(top.ancestors().is_empty());
+        assert!(top.path_with_ancestors().is_empty());
         let below = Root::new("/", "/app").unwrap();
         assert_eq!(below.directory(&zookeeper).unwrap(), "/zookeeper");
         let deep = Root::new("/a/b/c", "").unwrap();
-        assert_eq!(deep.ancestors(), ["/a", "/a/b", "/a/b/c"]);
+        assert_eq!(deep.path_with_ancestors(), ["/a", "/a/b", "/a/b/c"]);
         assert_eq!(deep.directory(&zookeeper).unwrap(), "/a/b/c/zookeeper");
         assert_eq!((deep.path(), top.path()), ("/a/b/c", "/"));
     }

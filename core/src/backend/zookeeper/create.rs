@@ -1,57 +1,57 @@
-//! Creates a waiter's node, and the parent nodes if they are missing. If the reply is lost, it
-//! finds the node again.
+//! Creates a waiter's node and any missing parents. If the reply is lost, searches for the node.
 
 use std::future::pending;
 
 use futures_util::future::{join, join_all};
 
 use super::error::RequestError;
-use super::heartbeat::MISSING_NODE;
+use super::heartbeat::NONEXISTENT_NODE;
 use super::layout::{self, NodeData};
 use super::node::{NodeState, NodeTask};
-use super::sequence::sequence;
+use super::sequence::sequence_number;
 use super::session::NodeStat;
 use crate::options::NodeLayout;
 use crate::runtime::clock::Instant;
 
-/// The maximum number of times that missing parent nodes are created. The servers can remove empty
-/// ones at any moment.
+/// The maximum number of attempts to create missing parent nodes. One may not be enough, because
+/// the servers can remove an empty container at any moment.
 const MAX_DIRECTORY_RETRIES: u32 = 5;
 
 /// The result of searching for a node after a lost reply.
 enum SearchResult {
     Found(String, NodeStat),
     NotFound,
-    /// A node with this owner id in another session. It ends with that session, so it can't be
-    /// used.
+    /// The node exists but belongs to another session. This session's heartbeat can't keep it
+    /// alive.
     InOtherSession,
 }
 
 impl NodeTask<'_> {
-    /// Creates the node. Also returns the children that were listed afterwards on the same
-    /// connection. They include every node before the new one. Returns `None` if the waiter
-    /// withdrew before the request was sent.
+    /// Creates the waiter's node. Returns its path, its stat and, if available, a listing of the
+    /// lock directory that includes all earlier nodes. Returns `None` if the waiter withdrew before
+    /// the request was sent.
     pub(super) async fn create_node(
         &self,
     ) -> Result<Option<(String, NodeStat, Option<Vec<String>>)>, RequestError> {
         let session = self.session();
-        let name = layout::prefix(self.layout.naming, self.node.owner(), self.node.limit());
+        let name =
+            layout::node_name_prefix(self.layout.naming, self.node.owner(), self.node.limit());
         let prefix = format!("{}/{name}", self.directory);
         let data = self.node.data();
         let mut retries = 0;
         loop {
-            self.connected().await;
+            self.wait_until_connected().await;
             if self.node.is_releasing() {
                 return Ok(None);
             }
-            if !self.heartbeat.may_delete_in(self.directory) {
+            if !self.heartbeat.can_delete_in(self.directory) {
                 match self.check_delete_permission().await {
                     Err(RequestError::ReplyLost) => {
                         self.wait_before_retry().await;
                         continue;
                     }
                     Err(RequestError::SessionEnded) => return pending().await,
-                    probed => probed?,
+                    result => result?,
                 }
             }
             let sent = Instant::now();
@@ -60,7 +60,7 @@ impl NodeTask<'_> {
             match created {
                 Ok((path, stat)) => {
                     self.heartbeat.record_write(sent);
-                    self.heartbeat.record_creation_time(stat, sent);
+                    self.heartbeat.sample_leader_clock(stat, sent);
                     if stat.ephemeral_owner != session.id() {
                         self.heartbeat.abandon("its node belongs to another session");
                         return pending().await;
@@ -75,7 +75,7 @@ impl NodeTask<'_> {
                     }
                     self.create_directory().await?;
                 }
-                Err(RequestError::ReplyLost) => match self.find(&name).await? {
+                Err(RequestError::ReplyLost) => match self.find_created_node(&name).await? {
                     SearchResult::Found(path, stat) => return Ok(Some((path, stat, None))),
                     SearchResult::NotFound => {}
                     SearchResult::InOtherSession => {
@@ -85,7 +85,7 @@ impl NodeTask<'_> {
                 },
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => {
-                    if error.acknowledges_write() {
+                    if error.is_acknowledged_write() {
                         self.heartbeat.record_write(sent);
                     }
                     return Err(error);
@@ -94,16 +94,16 @@ impl NodeTask<'_> {
         }
     }
 
-    /// Checks that this client may delete nodes in the lock directory. Otherwise, a missing
-    /// permission would only show at the release.
+    /// Checks that this client may delete nodes in the lock directory. Without this check, a client
+    /// could acquire a lock that it can't release.
     async fn check_delete_permission(&self) -> Result<(), RequestError> {
-        let missing_node = format!("{}/{MISSING_NODE}", self.directory);
+        let missing_node = format!("{}/{NONEXISTENT_NODE}", self.directory);
         let sent = Instant::now();
-        let probed = self.session().delete(&missing_node).await;
-        match probed {
+        let result = self.session().delete(&missing_node).await;
+        match result {
             Ok(()) | Err(RequestError::NoNode) => {
                 self.heartbeat.record_write(sent);
-                self.heartbeat.remember_deletable(self.directory);
+                self.heartbeat.record_delete_permission(self.directory);
                 Ok(())
             }
             Err(error) => Err(error),
@@ -112,7 +112,7 @@ impl NodeTask<'_> {
 
     /// Creates the parent nodes, topmost first. Sends all requests at once.
     async fn create_directory(&self) -> Result<(), RequestError> {
-        let mut paths = self.layout.root.ancestors();
+        let mut paths = self.layout.root.path_with_ancestors();
         paths.push(self.directory.to_owned());
         let sent = Instant::now();
         let session = self.session();
@@ -121,13 +121,13 @@ impl NodeTask<'_> {
         let results = join_all(results).await;
         if results.iter().any(|result| match result {
             Ok(()) => true,
-            Err(error) => error.acknowledges_write(),
+            Err(error) => error.is_acknowledged_write(),
         }) {
             self.heartbeat.record_write(sent);
         }
         let denied = results.contains(&Err(RequestError::NoAuth));
         match results.into_iter().next_back() {
-            // A missing permission matters only if the last node couldn't be created.
+            // `NoAuth` on an ancestor matters only if the lock directory couldn't be created.
             Some(Err(RequestError::NoNode | RequestError::NoAuth)) if denied => {
                 Err(RequestError::NoAuth)
             }
@@ -139,21 +139,21 @@ impl NodeTask<'_> {
             )) => Ok(()),
             Some(Err(error)) => Err(error),
             Some(Ok(())) | None => {
-                self.heartbeat.remember_deletable(self.directory);
+                self.heartbeat.record_delete_permission(self.directory);
                 Ok(())
             }
         }
     }
 
-    /// Searches for the node after the reply to its create was lost.
+    /// Searches for the waiter's node after the reply to the create request was lost.
     ///
-    /// A sync comes first, because the server may lag behind the leader. If the node is missing
-    /// then, it never appears later. The leader rejects requests from a connection that the session
-    /// has left.
-    async fn find(&self, name: &str) -> Result<SearchResult, RequestError> {
+    /// Syncs first, because the connected server may lag behind the leader. A node that is missing
+    /// after the sync can't appear later, because the leader rejects requests from the session's
+    /// old connection.
+    async fn find_created_node(&self, name: &str) -> Result<SearchResult, RequestError> {
         let session = self.session();
         loop {
-            self.connected().await;
+            self.wait_until_connected().await;
             let synced = session.sync(self.directory);
             let (synced, listed) = join(synced, session.list(self.directory)).await;
             let children = match (synced, listed) {
@@ -168,7 +168,7 @@ impl NodeTask<'_> {
                     error => return Err(error),
                 },
             };
-            match self.find_among(name, children).await {
+            match self.find_among_children(name, children).await {
                 Err(RequestError::ReplyLost) => self.wait_before_retry().await,
                 Err(RequestError::SessionEnded) => return pending().await,
                 found => return found,
@@ -176,17 +176,17 @@ impl NodeTask<'_> {
         }
     }
 
-    async fn find_among(
+    async fn find_among_children(
         &self,
         name: &str,
         children: Vec<String>,
     ) -> Result<SearchResult, RequestError> {
         let session = self.session();
-        let is_own = |child: &String| child.starts_with(name) && sequence(child).is_some();
+        let is_own = |child: &String| child.starts_with(name) && sequence_number(child).is_some();
         for child in children.into_iter().filter(is_own) {
             let path = format!("{}/{child}", self.directory);
             if self.layout.naming == NodeLayout::Plain {
-                // In this layout, only the content of the node shows its owner.
+                // Plain node names contain no owner id, so read it from the node's data.
                 match session.read(&path).await {
                     Ok((bytes, _)) => {
                         let data = NodeData::parse(&bytes);

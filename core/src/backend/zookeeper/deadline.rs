@@ -1,11 +1,11 @@
-//! Calculates how long a session and its leases are certain to live.
+//! Calculates how long a session and its leases are guaranteed to last.
 //!
-//! The leader ends sessions. A follower reports a session's requests only when the leader asks,
-//! every half tick. A write that the follower forwards doesn't count as such a report.
+//! Only the leader expires sessions. A follower reports a session's activity when the leader pings
+//! it, every half tick. Forwarding a write to the leader doesn't reset the session's timer.
 //!
-//! So one acknowledged write only proves that the session was still alive when the leader received
-//! it. The deadline needs two acknowledged writes, far enough apart for a report in between. The
-//! session then lives for its timeout from the earlier one.
+//! So one acknowledged write only proves that the session was alive when the leader received it.
+//! The deadline needs two, at least a quarter of the timeout apart, so that a report falls between
+//! them. The session then lasts for at least its timeout after the earlier write was sent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,66 +13,66 @@ use std::time::Duration;
 use crate::protocol::timing::deadline;
 use crate::runtime::clock::Instant;
 
-/// The maximum number of send times kept per minimum gap. Skipping one only makes the deadline
-/// earlier.
+/// The maximum number of send times stored per `min_write_gap`. Skipping the others is safe,
+/// because it can only make the deadline earlier.
 const MAX_SAMPLES_PER_GAP: u32 = 16;
 
-/// The send times of acknowledged writes, and the deadline that follows from them.
+/// Derives a session's deadline from the send times of its acknowledged writes.
 #[derive(Debug)]
 pub(super) struct DeadlineTracker {
     /// The timeout that the ensemble has granted.
     timeout: Duration,
     /// The ttl of the locks in this session.
     ttl: Duration,
-    /// The session is certain to live for its timeout from this instant.
-    base: Instant,
+    /// The latest instant after which the session is guaranteed to last for a full `timeout`.
+    timeout_start: Instant,
     last_write: Instant,
-    /// The send times that are still too new for `base`, and the newest one before them. Ascending.
+    /// The send times that may become `timeout_start`, oldest first.
     samples: VecDeque<Instant>,
 }
 
 impl DeadlineTracker {
-    /// Begins with a session that was requested at `opened`. Creating a session is a write that
-    /// reaches the leader's table directly.
-    pub(super) fn new(opened: Instant, timeout: Duration, ttl: Duration) -> Self {
+    /// Creates a tracker for a session that was requested at `requested_at`. The leader starts the
+    /// session's timer itself, so the first deadline needs no second write.
+    pub(super) fn new(requested_at: Instant, timeout: Duration, ttl: Duration) -> Self {
         DeadlineTracker {
             timeout,
             ttl,
-            base: opened,
-            last_write: opened,
-            samples: VecDeque::from([opened]),
+            timeout_start: requested_at,
+            last_write: requested_at,
+            samples: VecDeque::from([requested_at]),
         }
     }
 
-    /// Returns the minimum time between two writes that prove that the session is alive.
-    fn min_gap(&self) -> Duration {
+    /// Returns how far apart two writes must be to prove that the leader reset the session's timer.
+    fn min_write_gap(&self) -> Duration {
         self.timeout / 4
     }
 
-    /// Records the reply to a write that was sent at `sent`. An error counts too, because the write
-    /// passed through the leader's log. Reads, pings and sync aren't writes.
+    /// Records an acknowledged write that was sent at `sent`. Call this also for a failed write
+    /// that went through the leader's log, but never for a read, ping or sync.
     pub(super) fn record_write(&mut self, sent: Instant) {
         self.last_write = self.last_write.max(sent);
         while let Some(&sample) = self.samples.front()
-            && sample.plus(self.min_gap()) <= sent
+            && sample.plus(self.min_write_gap()) <= sent
         {
-            self.base = self.base.max(sample);
-            if self.samples.get(1).is_none_or(|next| next.plus(self.min_gap()) > sent) {
+            self.timeout_start = self.timeout_start.max(sample);
+            if self.samples.get(1).is_none_or(|next| next.plus(self.min_write_gap()) > sent) {
                 break;
             }
             self.samples.pop_front();
         }
         let is_apart = |sample: &Instant| {
-            sample.plus(self.min_gap() / MAX_SAMPLES_PER_GAP) <= sent && *sample < sent
+            sample.plus(self.min_write_gap() / MAX_SAMPLES_PER_GAP) <= sent && *sample < sent
         };
         if self.samples.back().is_none_or(is_apart) {
             self.samples.push_back(sent);
         }
     }
 
-    /// Returns the instant until which each lease of this session is certain to last.
+    /// Returns the instant until which all leases in this session are guaranteed to last.
     pub(super) fn deadline(&self) -> Instant {
-        deadline(self.base, self.timeout).min(deadline(self.last_write, self.ttl))
+        deadline(self.timeout_start, self.timeout).min(deadline(self.last_write, self.ttl))
     }
 
     /// Returns the time between two heartbeats.
@@ -95,9 +95,9 @@ mod tests {
         Instant::from_nanos(0).plus(ms(1_000_000 + millis))
     }
 
-    /// Returns the deadline of a session with this `base`: 42 ms before its timeout of 4 s.
-    fn deadline_from(base: u64) -> Instant {
-        at(base + 3_958)
+    /// Returns the deadline for this `timeout_start`: 42 ms before the timeout of 4 s.
+    fn deadline_from(timeout_start: u64) -> Instant {
+        at(timeout_start + 3_958)
     }
 
     fn tracker(ttl: Duration) -> DeadlineTracker {

@@ -1,11 +1,11 @@
-//! Translates errors of ZooKeeper and the client crate.
+//! Translates ZooKeeper server and client errors into fencelock errors.
 
 use std::fmt;
 
 use crate::error::{Error, ErrorKind};
 
-/// The reason why a request has no result. It is cheap to clone, because many requests may wait for
-/// one connection.
+/// The reason why a request failed. It is `Clone`, because all requests that wait for a session get
+/// the same error if it can't be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RequestError {
     NoNode,
@@ -25,7 +25,7 @@ pub(super) enum RequestError {
     Unreachable(String),
     /// The process was forked from one that already had a client.
     Forked,
-    /// The node that the URL names as chroot doesn't exist.
+    /// The URL's chroot node doesn't exist.
     NoChroot(String),
     /// One of the caller's settings is invalid.
     Invalid(String),
@@ -35,27 +35,28 @@ pub(super) enum RequestError {
 }
 
 impl RequestError {
-    /// Returns true if the failed write passed through the leader's log, like a successful one.
-    pub(super) fn acknowledges_write(&self) -> bool {
+    /// Returns true if the write failed but still went through the leader's log. Such an error
+    /// proves that the session was alive, just as a success does.
+    pub(super) fn is_acknowledged_write(&self) -> bool {
         matches!(self, RequestError::NoNode | RequestError::NodeExists | RequestError::NoAuth)
     }
 }
 
-/// The servers of an ensemble, for error messages. Never contains credentials.
+/// An ensemble's host addresses, for error messages. Never contains credentials.
 #[derive(Clone, Debug)]
 pub(super) struct Ensemble {
     name: String,
     /// The number of servers in the URL.
-    pub(super) servers: usize,
+    pub(super) server_count: usize,
 }
 
 impl Ensemble {
     pub(super) fn new(hosts: &[String]) -> Self {
-        Ensemble { name: format!("ZooKeeper at {}", hosts.join(",")), servers: hosts.len() }
+        Ensemble { name: format!("ZooKeeper at {}", hosts.join(",")), server_count: hosts.len() }
     }
 
-    /// Returns the error for a request that failed.
-    pub(super) fn explain(&self, error: &RequestError) -> Error {
+    /// Converts a failed request's error into a fencelock error.
+    pub(super) fn translate_error(&self, error: &RequestError) -> Error {
         match error {
             RequestError::NoAuth => Error::new(
                 ErrorKind::AuthFailed,
@@ -114,7 +115,7 @@ mod tests {
     #[test]
     fn g8_only_errors_from_the_leaders_log_acknowledge_a_write() {
         for error in [RequestError::NoNode, RequestError::NodeExists, RequestError::NoAuth] {
-            assert!(error.acknowledges_write());
+            assert!(error.is_acknowledged_write());
         }
         for error in [
             RequestError::ReplyLost,
@@ -122,7 +123,7 @@ mod tests {
             RequestError::AuthFailed,
             RequestError::Unimplemented,
         ] {
-            assert!(!error.acknowledges_write());
+            assert!(!error.is_acknowledged_write());
         }
     }
 }

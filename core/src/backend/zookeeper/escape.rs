@@ -1,9 +1,9 @@
-//! Converts lock names to node names. Only characters that need it are escaped, so a node that
-//! another library made for a lock keeps its name.
+//! Converts lock names to node names. Escaping is minimal, so that a lock maps to the same node as
+//! in other ZooKeeper libraries.
 
 use crate::name::Name;
 
-/// Returns the name as one element of a path. Different names give different elements.
+/// Escapes a lock name for use as one path element. Different names never collide.
 pub(super) fn escape(name: &str) -> String {
     let is_relative = name == "." || name == "..";
     let mut element = String::with_capacity(name.len());
@@ -27,16 +27,16 @@ pub(super) fn is_valid_in_path(character: char) -> bool {
         0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..)
 }
 
-/// Returns the lock name for this element, or `None` if no name gives this element.
+/// Reverses [`escape`]. Returns `None` if `escape` can't have produced this element.
 pub(super) fn unescape(element: &str) -> Option<Name> {
-    let name = decode(element)?;
+    let name = percent_decode(element)?;
     let name = Name::new(&name).ok()?;
     (escape(name.as_str()) == element).then_some(name)
 }
 
-/// Replaces each `%XX` with its byte. Returns `None` if a `%` has no two digits, or if the result
-/// isn't UTF-8.
-pub(super) fn decode(text: &str) -> Option<String> {
+/// Replaces each `%XX` with its byte. Returns `None` if a `%` isn't followed by two hex digits, or
+/// if the result isn't UTF-8.
+pub(super) fn percent_decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&first, tail)) = rest.split_first() {

@@ -1,4 +1,4 @@
-//! The guarantees of an ensemble.
+//! Reports the guarantees that the connected ensemble provides.
 
 use std::time::Duration;
 
@@ -14,8 +14,12 @@ impl ZooKeeperInner {
         let requested = LockOptions::default().ttl;
         let session = self.sessions.get(requested);
         let granted = session.heartbeat().await.map(|heartbeat| heartbeat.session.timeout());
-        let granted = granted.map_err(|error: RequestError| self.ensemble.explain(&error))?;
-        Ok(vec![session_guarantee(requested, granted), outage_guarantee(self.ensemble.servers)])
+        let granted =
+            granted.map_err(|error: RequestError| self.ensemble.translate_error(&error))?;
+        Ok(vec![
+            session_guarantee(requested, granted),
+            outage_guarantee(self.ensemble.server_count),
+        ])
     }
 }
 

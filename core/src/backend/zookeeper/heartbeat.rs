@@ -1,4 +1,4 @@
-//! Keeps one session alive, and calculates how long the session and its leases are certain to live.
+//! Keeps one session alive, and tracks how long its leases are guaranteed to last.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,10 +19,10 @@ use crate::runtime::clock::Instant;
 
 /// The maximum number of nodes that one write checks.
 const MAX_NODES_PER_CHECK: usize = 200;
-/// The maximum number of lock directories in `deletable`.
+/// The maximum number of lock directories for which the DELETE permission is cached.
 const MAX_DELETABLE_DIRECTORIES: usize = 4_096;
-/// The name of a node that never exists. Deleting it still counts as a write.
-pub(super) const MISSING_NODE: &str = "~fl-beat";
+/// The name of a node that never exists. Trying to delete it is a write that changes nothing.
+pub(super) const NONEXISTENT_NODE: &str = "~fl-beat";
 
 /// Owns a session, and keeps it alive with periodic writes.
 pub(super) struct Heartbeat {
@@ -31,20 +31,20 @@ pub(super) struct Heartbeat {
     events: Arc<dyn EventSink>,
     tracker: Mutex<DeadlineTracker>,
     nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
-    beats: watch::Sender<BeatCounts>,
+    beats: watch::Sender<HeartbeatCounts>,
     beat_requested: Notify,
     reconnects: watch::Sender<u64>,
     stop_token: CancellationToken,
-    /// The directories in which this client may delete nodes.
-    deletable: Mutex<HashSet<String>>,
-    /// The leader's wall clock in milliseconds, and the local instant at which it was read. It is
-    /// only for display.
-    wall_clock: Mutex<Option<(i64, Instant)>>,
+    /// The lock directories in which this client is known to have the DELETE permission.
+    deletable_directories: Mutex<HashSet<String>>,
+    /// A sample of the leader's clock in Unix milliseconds, and the local instant of that sample.
+    /// Used only to display waiting times.
+    leader_clock_sample: Mutex<Option<(i64, Instant)>>,
 }
 
 /// Counts heartbeats, so that a caller can wait for one that starts after its call.
 #[derive(Clone, Copy, Default)]
-struct BeatCounts {
+struct HeartbeatCounts {
     started: u64,
     acknowledged: u64,
 }
@@ -56,33 +56,33 @@ impl Heartbeat {
         root: Root,
         events: Arc<dyn EventSink>,
     ) -> Self {
-        let tracker = DeadlineTracker::new(session.opened(), session.timeout(), ttl);
+        let tracker = DeadlineTracker::new(session.requested_at(), session.timeout(), ttl);
         Heartbeat {
             session,
             root,
             events,
             tracker: Mutex::new(tracker),
             nodes: Mutex::default(),
-            beats: watch::Sender::new(BeatCounts::default()),
+            beats: watch::Sender::new(HeartbeatCounts::default()),
             beat_requested: Notify::new(),
             reconnects: watch::Sender::new(0),
             stop_token: CancellationToken::new(),
-            deletable: Mutex::default(),
-            wall_clock: Mutex::default(),
+            deletable_directories: Mutex::default(),
+            leader_clock_sample: Mutex::default(),
         }
     }
 
-    /// Keeps the session alive. Returns when the session has ended.
+    /// Sends heartbeats until the session ends or [`stop`](Self::stop) is called.
     pub(super) async fn run(&self) {
         let mut watcher = self.session.connection_watcher();
         let mut connection_state = self.session.connection_state();
-        let mut next = self.session.opened().plus(self.heartbeat_interval());
+        let mut next = self.session.requested_at().plus(self.heartbeat_interval());
         loop {
             let is_up = connection_state == ConnectionState::Connected;
             let wait = Instant::now().until(next);
             let is_due = tokio::select! {
                 () = self.stop_token.cancelled() => return,
-                changed = watcher.next() => {
+                changed = watcher.next_state() => {
                     connection_state = changed;
                     match connection_state {
                         ConnectionState::SessionEnded => return self.stop(),
@@ -100,7 +100,7 @@ impl Heartbeat {
                 next = Instant::now().plus(self.heartbeat_interval());
                 tokio::select! {
                     () = self.stop_token.cancelled() => return,
-                    () = self.beat() => {}
+                    () = self.send_heartbeat() => {}
                 }
             }
         }
@@ -111,7 +111,7 @@ impl Heartbeat {
         self.stop_token.cancel();
     }
 
-    pub(super) async fn stopped(&self) {
+    pub(super) async fn wait_until_stopped(&self) {
         self.stop_token.cancelled().await;
     }
 
@@ -120,33 +120,34 @@ impl Heartbeat {
             && self.session.connection_state() == ConnectionState::Connected
     }
 
-    /// Abandons this session permanently, because it doesn't contain this client's nodes.
+    /// Logs an error and stops the heartbeat, after the session turned out not to own its nodes.
     pub(super) fn abandon(&self, reason: &str) {
         tracing::error!(session = self.session.id(), reason, "a ZooKeeper session was abandoned");
         self.stop();
     }
 
-    /// Returns a counter that increases with each reconnect.
-    pub(super) fn reconnects(&self) -> watch::Receiver<u64> {
+    /// Returns a receiver that is notified after each reconnect.
+    pub(super) fn subscribe_to_reconnects(&self) -> watch::Receiver<u64> {
         self.reconnects.subscribe()
     }
 
     /// Records that a write sent at `sent` was acknowledged.
     pub(super) fn record_write(&self, sent: Instant) {
-        locked(&self.tracker).record_write(sent);
+        lock_mutex(&self.tracker).record_write(sent);
     }
 
     pub(super) fn heartbeat_interval(&self) -> Duration {
-        locked(&self.tracker).heartbeat_interval()
+        lock_mutex(&self.tracker).heartbeat_interval()
     }
 
-    /// Returns the instant until which the session and its leases are certain to live.
+    /// Returns the instant until which the session and its leases are guaranteed to last.
     pub(super) fn deadline(&self) -> Instant {
-        locked(&self.tracker).deadline()
+        lock_mutex(&self.tracker).deadline()
     }
 
-    /// Returns the deadline as soon as it is far enough away for a new lease. Fails if the session
-    /// ends first.
+    /// Waits until the deadline is at least one heartbeat interval away, and returns it. A new
+    /// lease with less time could expire before the next heartbeat. Fails if the session ends
+    /// first.
     pub(super) async fn wait_for_usable_deadline(&self) -> Result<Instant, RequestError> {
         let interval = self.heartbeat_interval();
         loop {
@@ -157,16 +158,16 @@ impl Heartbeat {
             if Instant::now().until(deadline) >= interval {
                 return Ok(deadline);
             }
-            self.beat_now().await?;
+            self.force_heartbeat().await?;
             if Instant::now().until(self.deadline()) < interval {
-                // Two writes in quick succession don't move the deadline.
+                // Only writes a quarter of the timeout apart extend the deadline, so pause first.
                 tokio::time::sleep(interval / 4).await;
             }
         }
     }
 
     /// Requests a heartbeat, and waits until one that started after this call is acknowledged.
-    pub(super) async fn beat_now(&self) -> Result<(), RequestError> {
+    pub(super) async fn force_heartbeat(&self) -> Result<(), RequestError> {
         let mut beats = self.beats.subscribe();
         let wanted = beats.borrow().started + 1;
         self.beat_requested.notify_one();
@@ -180,34 +181,34 @@ impl Heartbeat {
     }
 
     /// Registers a newly created node, so that heartbeats check it.
-    pub(super) fn register(&self, node: &Arc<LockNode>) {
-        locked(&self.nodes).insert(node.owner(), node.clone());
+    pub(super) fn register_node(&self, node: &Arc<LockNode>) {
+        lock_mutex(&self.nodes).insert(node.owner(), node.clone());
     }
 
-    pub(super) fn unregister(&self, owner: OwnerId) {
-        locked(&self.nodes).remove(&owner);
+    pub(super) fn unregister_node(&self, owner: OwnerId) {
+        lock_mutex(&self.nodes).remove(&owner);
     }
 
-    /// Sends a write that passes through the leader's log. If there are leases, the write checks
-    /// their nodes, and so finds deleted ones.
-    async fn beat(&self) {
+    /// Sends one heartbeat, a write that goes through the leader's log. If the session has leases,
+    /// the write also checks that their nodes still exist.
+    async fn send_heartbeat(&self) {
         let mut number = 0;
         self.beats.send_modify(|beats| {
             beats.started += 1;
             number = beats.started;
         });
-        let held = self.nodes_where(|node| node.is_granted() && !node.is_releasing());
+        let held = self.filter_nodes(|node| node.is_granted() && !node.is_releasing());
         let acknowledged = if held.is_empty() {
-            let missing_node = self.root.child(MISSING_NODE);
+            let missing_node = self.root.child_path(NONEXISTENT_NODE);
             let sent = Instant::now();
             match self.session.delete(&missing_node).await {
                 Ok(()) => Ok(()),
-                Err(error) if error.acknowledges_write() => Ok(()),
+                Err(error) if error.is_acknowledged_write() => Ok(()),
                 Err(error) => Err(error),
             }
             .map(|()| self.record_write(sent))
         } else {
-            let checks = held.chunks(MAX_NODES_PER_CHECK).map(|nodes| self.check(nodes));
+            let checks = held.chunks(MAX_NODES_PER_CHECK).map(|nodes| self.check_held_nodes(nodes));
             join_all(checks).await.into_iter().collect()
         };
         if let Err(error) = acknowledged {
@@ -218,14 +219,15 @@ impl Heartbeat {
         for node in held {
             self.events.on_extended(node.owner(), deadline);
         }
-        // This repeats earlier notices. A lease that has just begun may have missed the first one.
-        for node in self.nodes_where(|node| node.is_deleted_externally() && !node.is_releasing()) {
+        // Report deleted nodes again. The first report is lost if it arrives before the client has
+        // registered the new lease.
+        for node in self.filter_nodes(|node| node.is_deleted_externally() && !node.is_releasing()) {
             self.events.on_revoked(node.owner());
         }
         self.beats.send_modify(|beats| beats.acknowledged = number);
     }
 
-    async fn check(&self, nodes: &[Arc<LockNode>]) -> Result<(), RequestError> {
+    async fn check_held_nodes(&self, nodes: &[Arc<LockNode>]) -> Result<(), RequestError> {
         let mut nodes: Vec<&Arc<LockNode>> = nodes.iter().collect();
         loop {
             let paths: Vec<&str> = nodes.iter().filter_map(|node| node.path()).collect();
@@ -233,7 +235,7 @@ impl Heartbeat {
                 return Ok(());
             }
             let sent = Instant::now();
-            match self.session.check(&paths).await {
+            match self.session.check_nodes_exist(&paths).await {
                 Ok(()) => {
                     self.record_write(sent);
                     return Ok(());
@@ -242,7 +244,7 @@ impl Heartbeat {
                     self.record_write(sent);
                     let node = nodes.remove(index);
                     if error == RequestError::NoNode {
-                        self.revoke_deleted(node);
+                        self.revoke_lease_of_deleted_node(node);
                     }
                 }
                 Err((_, error)) => return Err(error),
@@ -250,22 +252,22 @@ impl Heartbeat {
         }
     }
 
-    /// Ends a lease because its node was deleted.
-    fn revoke_deleted(&self, node: &LockNode) {
+    /// Revokes the lease of a node that another program has deleted.
+    fn revoke_lease_of_deleted_node(&self, node: &LockNode) {
         // The waiter's own release may have deleted the node after the check began.
         if !node.is_releasing() {
-            node.set_deleted_externally();
+            node.mark_deleted_externally();
             self.events.on_revoked(node.owner());
         }
     }
 
-    /// Checks after a reconnect that the session is still the same. Some ZooKeeper-compatible
-    /// servers start another session, and the client crate accepts it silently.
+    /// Checks that the session still owns its nodes after a reconnect. Some ZooKeeper-compatible
+    /// servers start a new session instead, and `zookeeper-client` doesn't report that.
     async fn verify_after_reconnect(&self) {
-        let nodes = self.nodes_where(|node| !node.is_releasing());
-        let paths = match self.session.ephemerals(self.root.path()).await {
+        let nodes = self.filter_nodes(|node| !node.is_releasing());
+        let paths = match self.session.list_ephemerals(self.root.path()).await {
             Ok(paths) => paths.into_iter().collect::<HashSet<_>>(),
-            // Servers before 3.6 don't know this request.
+            // Servers before 3.6 can't list ephemeral nodes, so check each node separately.
             Err(_) => match self.existing_paths(&nodes).await {
                 Ok(paths) => paths,
                 // The connection is down again, or the session has ended. `run` handles both.
@@ -280,11 +282,11 @@ impl Heartbeat {
             }
             return self.abandon("it has none of this client's nodes after a reconnect");
         }
-        missing.into_iter().for_each(|node| self.revoke_deleted(node));
+        missing.into_iter().for_each(|node| self.revoke_lease_of_deleted_node(node));
         self.reconnects.send_modify(|count| *count += 1);
     }
 
-    /// Returns the waiters' nodes that still exist and belong to this session.
+    /// Returns the paths of those `nodes` that still exist and belong to this session.
     async fn existing_paths(
         &self,
         nodes: &[Arc<LockNode>],
@@ -299,35 +301,35 @@ impl Heartbeat {
         Ok(present)
     }
 
-    fn nodes_where(&self, wanted: impl Fn(&LockNode) -> bool) -> Vec<Arc<LockNode>> {
-        locked(&self.nodes).values().filter(|node| wanted(node)).cloned().collect()
+    fn filter_nodes(&self, wanted: impl Fn(&LockNode) -> bool) -> Vec<Arc<LockNode>> {
+        lock_mutex(&self.nodes).values().filter(|node| wanted(node)).cloned().collect()
     }
 
-    pub(super) fn may_delete_in(&self, directory: &str) -> bool {
-        locked(&self.deletable).contains(directory)
+    pub(super) fn can_delete_in(&self, directory: &str) -> bool {
+        lock_mutex(&self.deletable_directories).contains(directory)
     }
 
-    pub(super) fn remember_deletable(&self, directory: &str) {
-        let mut known = locked(&self.deletable);
+    pub(super) fn record_delete_permission(&self, directory: &str) {
+        let mut known = lock_mutex(&self.deletable_directories);
         if known.len() >= MAX_DELETABLE_DIRECTORIES {
             known.clear();
         }
         known.insert(directory.to_owned());
     }
 
-    /// Records the creation time of a node. The request was sent at `sent`.
-    pub(super) fn record_creation_time(&self, stat: NodeStat, sent: Instant) {
-        *locked(&self.wall_clock) = Some((stat.ctime, sent));
+    /// Samples the leader's clock from the creation time of a node that was requested at `sent`.
+    pub(super) fn sample_leader_clock(&self, stat: NodeStat, sent: Instant) {
+        *lock_mutex(&self.leader_clock_sample) = Some((stat.ctime, sent));
     }
 
-    /// Returns the leader's wall clock in milliseconds, if it is known.
-    pub(super) fn wall_clock(&self) -> Option<i64> {
-        let (millis, at) = (*locked(&self.wall_clock))?;
+    /// Estimates the leader's current time in Unix milliseconds. Returns `None` without a sample.
+    pub(super) fn leader_time_ms(&self) -> Option<i64> {
+        let (millis, at) = (*lock_mutex(&self.leader_clock_sample))?;
         Some(millis + i64::try_from(at.until(Instant::now()).as_millis()).ok()?)
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // No code that can panic runs under these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

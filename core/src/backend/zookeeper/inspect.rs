@@ -9,7 +9,7 @@ use super::ZooKeeperInner;
 use super::error::RequestError;
 use super::escape::unescape;
 use super::heartbeat::Heartbeat;
-use super::layout::{NodeData, limit};
+use super::layout::{NodeData, parse_limit};
 use super::sequence::{holder_count, sorted_waiters};
 use super::session::NodeStat;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
@@ -23,7 +23,7 @@ use crate::token::Token;
 const MAX_SHOWN_WAITERS: usize = 1000;
 /// The maximum number of locks that are read at the same time.
 const MAX_CONCURRENT_READS: usize = 100;
-/// The name of a temporary node. Its creation time shows the leader's clock.
+/// The name prefix of a temporary node that is created only to read the leader's clock.
 const CLOCK_NODE_PREFIX: &str = "~fl-clock-";
 
 /// A waiter's node and its content.
@@ -36,20 +36,20 @@ struct ChildNode {
 impl ZooKeeperInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let directory = self.layout.root.directory(name)?;
-        let session = self.sessions.any(LockOptions::default().ttl);
+        let session = self.sessions.get_any(LockOptions::default().ttl);
         let info = async {
             let heartbeat = session.heartbeat().await?;
             sync_with_leader(&heartbeat, &directory).await?;
             let waiters = read_waiters(&heartbeat, &directory).await?;
-            let now = self.wall_clock(&heartbeat, &waiters).await;
+            let now = self.leader_time_ms(&heartbeat, &waiters).await;
             Ok(lock_info(name, waiters, now))
         };
-        info.await.map_err(|error: RequestError| self.ensemble.explain(&error))
+        info.await.map_err(|error: RequestError| self.ensemble.translate_error(&error))
     }
 
     /// Returns all locks that have holders or waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
-        let session = self.sessions.any(LockOptions::default().ttl);
+        let session = self.sessions.get_any(LockOptions::default().ttl);
         let infos = async {
             let heartbeat = &session.heartbeat().await?;
             sync_with_leader(heartbeat, self.layout.root.path()).await?;
@@ -67,7 +67,7 @@ impl ZooKeeperInner {
                 if waiters.is_empty() {
                     return Ok(None);
                 }
-                let now = self.wall_clock(heartbeat, &waiters).await;
+                let now = self.leader_time_ms(heartbeat, &waiters).await;
                 Ok(Some(lock_info(&name, waiters, now)))
             };
             let names: Vec<Name> =
@@ -75,20 +75,20 @@ impl ZooKeeperInner {
             let infos = stream::iter(names).map(read_lock).buffered(MAX_CONCURRENT_READS);
             infos.try_filter_map(|info| std::future::ready(Ok(info))).try_collect().await
         };
-        infos.await.map_err(|error: RequestError| self.ensemble.explain(&error))
+        infos.await.map_err(|error: RequestError| self.ensemble.translate_error(&error))
     }
 
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
         let directory = self.layout.root.directory(name)?;
-        let session = self.sessions.any(LockOptions::default().ttl);
-        let explain = |error: RequestError| self.ensemble.explain(&error);
-        let heartbeat = session.heartbeat().await.map_err(explain)?;
-        sync_with_leader(&heartbeat, &directory).await.map_err(explain)?;
+        let session = self.sessions.get_any(LockOptions::default().ttl);
+        let translate_error = |error: RequestError| self.ensemble.translate_error(&error);
+        let heartbeat = session.heartbeat().await.map_err(translate_error)?;
+        sync_with_leader(&heartbeat, &directory).await.map_err(translate_error)?;
         // If the holders change between the list and the deletions, this retries once.
         for _ in 0..2 {
             let children = match heartbeat.session.list(&directory).await {
                 Err(RequestError::NoNode) => return Ok(false),
-                children => children.map_err(explain)?,
+                children => children.map_err(translate_error)?,
             };
             let mut holders = sorted_waiters(children);
             holders.truncate(holder_count(&holders));
@@ -105,7 +105,7 @@ impl ZooKeeperInner {
                 match deleted {
                     Ok(()) => ended = true,
                     Err(RequestError::NoNode) => {}
-                    Err(error) => return Err(explain(error)),
+                    Err(error) => return Err(translate_error(error)),
                 }
             }
             if ended {
@@ -118,20 +118,20 @@ impl ZooKeeperInner {
         ))
     }
 
-    /// Returns the leader's wall clock in milliseconds. It comes from a node that this session has
-    /// created, if necessary just for this. Without permission to create one, the local clock is
-    /// used.
-    async fn wall_clock(&self, heartbeat: &Heartbeat, waiters: &[ChildNode]) -> i64 {
+    /// Returns the leader's time in Unix milliseconds, estimated from a node's creation time.
+    /// Creates a temporary node if the session has no sample and the lock may have a queue. Falls
+    /// back to the local clock.
+    async fn leader_time_ms(&self, heartbeat: &Heartbeat, waiters: &[ChildNode]) -> i64 {
         let is_needed = waiters.len() > 1;
-        if is_needed && heartbeat.wall_clock().is_none() {
-            let prefix = self.layout.root.child(CLOCK_NODE_PREFIX);
+        if is_needed && heartbeat.leader_time_ms().is_none() {
+            let prefix = self.layout.root.child_path(CLOCK_NODE_PREFIX);
             let sent = crate::runtime::clock::Instant::now();
             if let Ok((path, stat)) = heartbeat.session.create(&prefix, b"").await {
-                heartbeat.record_creation_time(stat, sent);
+                heartbeat.sample_leader_clock(stat, sent);
                 let _ = heartbeat.session.delete(&path).await;
             }
         }
-        heartbeat.wall_clock().unwrap_or_else(|| {
+        heartbeat.leader_time_ms().unwrap_or_else(|| {
             i64::try_from(crate::runtime::clock::unix_micros() / 1000).unwrap_or(i64::MAX)
         })
     }
@@ -143,7 +143,7 @@ async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), Reque
     heartbeat.session.sync(path).await
 }
 
-/// Returns the waiters of a lock, in the order of service. Skips nodes that disappear meanwhile.
+/// Returns a lock's holders and waiters in queue order. Skips nodes that are deleted meanwhile.
 async fn read_waiters(
     heartbeat: &Heartbeat,
     directory: &str,
@@ -161,7 +161,7 @@ async fn read_waiters(
         let (data, stat) = match read {
             Ok((bytes, stat)) => (NodeData::parse(&bytes), stat),
             Err(RequestError::NoNode) => continue,
-            // This client may not read this foreign node.
+            // Another program's ACL hides this node's data, so show only its name.
             Err(RequestError::NoAuth) => {
                 (None, NodeStat { czxid: 0, ephemeral_owner: 0, ctime: 0 })
             }
@@ -178,10 +178,11 @@ fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
     let holders = waiters.into_iter().map(|ChildNode { name, stat, data }| HolderInfo {
         state: if data.is_some() { LockState::Held } else { LockState::Foreign },
         token: data.as_ref().and_then(|_| Token::new(u64::try_from(stat.czxid).ok()?)),
-        // ZooKeeper doesn't record the time of the grant. The node is as old as the waiter's wait.
+        // The hold time is unknown. A node's `ctime` is when its owner began to wait, not when it
+        // got the lock.
         held: None,
         ttl_left: None,
-        limit: reported_limit(limit(&name)),
+        limit: reported_limit(parse_limit(&name)),
         owner: data.as_ref().map_or(name, |data| data.owner.to_string()),
         metadata: data.map(|data| data.metadata),
         ..HolderInfo::default()

@@ -11,8 +11,8 @@ const SEQUENCE_DIGITS: usize = 10;
 
 /// Returns the name of a waiter's node, without the number that the server appends.
 ///
-/// The name contains the limit, so a list of the children shows which of them hold the lock.
-pub(super) fn prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -> String {
+/// The name encodes the waiter's limit, so listing the children is enough to find the holders.
+pub(super) fn node_name_prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -> String {
     let tag = match limit {
         1 => String::new(),
         NO_LIMIT => "-shared".to_owned(),
@@ -28,16 +28,16 @@ pub(super) fn prefix(layout: NodeLayout, owner: OwnerId, limit: u32) -> String {
     }
 }
 
-/// Returns the limit of a waiter by the name of its node. Waiters of other libraries are exclusive,
-/// unless they are readers.
-pub(super) fn limit(node: &str) -> u32 {
+/// Parses a waiter's limit from its node name. Other libraries' nodes are treated as exclusive,
+/// except for their read locks.
+pub(super) fn parse_limit(node: &str) -> u32 {
     let name = node.get(..node.len().saturating_sub(SEQUENCE_DIGITS)).unwrap_or(node);
     if name.ends_with("__READ__") || name.ends_with("__rlock__") {
         return NO_LIMIT;
     }
     let stem = ["-lock-", "__lock__", "-__WRIT__"].iter().find_map(|end| name.strip_suffix(end));
-    // A limit tag comes directly after 32 hexadecimal digits. A UUID has hyphens there, so it has
-    // no tag.
+    // fencelock puts the limit tag right after its 32-digit owner id. Curator's UUIDs contain
+    // hyphens, so they never parse as an owner id and get no tag.
     let tag = stem.and_then(|name| {
         let (owner, tag) = name.strip_prefix("_c_").unwrap_or(name).split_at_checked(32)?;
         owner.parse::<OwnerId>().ok().map(|_| tag)
@@ -104,9 +104,9 @@ mod tests {
     #[test]
     fn g1_each_layout_has_the_prefix_that_its_library_expects() {
         let owner = OwnerId::random();
-        assert_eq!(prefix(NodeLayout::Curator, owner, 1), format!("_c_{owner}-lock-"));
-        assert_eq!(prefix(NodeLayout::Kazoo, owner, 1), format!("{owner}__lock__"));
-        assert_eq!(prefix(NodeLayout::Plain, owner, 1), "");
+        assert_eq!(node_name_prefix(NodeLayout::Curator, owner, 1), format!("_c_{owner}-lock-"));
+        assert_eq!(node_name_prefix(NodeLayout::Kazoo, owner, 1), format!("{owner}__lock__"));
+        assert_eq!(node_name_prefix(NodeLayout::Plain, owner, 1), "");
     }
 
     #[test]
@@ -116,8 +116,8 @@ mod tests {
             [NodeLayout::Curator, NodeLayout::Kazoo, NodeLayout::CuratorRw, NodeLayout::KazooRw]
         {
             for expected in [1, 2, 1_000_000, NO_LIMIT] {
-                let node = format!("{}0000000007", prefix(layout, owner, expected));
-                assert_eq!(limit(&node), expected, "{node}");
+                let node = format!("{}0000000007", node_name_prefix(layout, owner, expected));
+                assert_eq!(parse_limit(&node), expected, "{node}");
             }
         }
         for (node, expected) in [
@@ -132,7 +132,7 @@ mod tests {
             ("0000000001", 1),
             ("é", 1),
         ] {
-            assert_eq!(limit(node), expected, "{node}");
+            assert_eq!(parse_limit(node), expected, "{node}");
         }
     }
 }

@@ -2,12 +2,12 @@
 //! directory*, a container node with the lock's name. The waiters with the lowest numbers hold the
 //! lock.
 //!
-//! All locks of one ttl share a *session* with that timeout. A heartbeat, one write every quarter
-//! of the timeout, keeps the session alive, regardless of the number of leases. `deadline.rs`
-//! calculates how long its leases are certain to last.
+//! All locks with the same ttl share a *session*, whose timeout is that ttl. A heartbeat keeps the
+//! session alive with a write every quarter of the timeout. `deadline.rs` calculates how long the
+//! session's leases are guaranteed to last.
 //!
 //! A task ([`node`]) owns each waiter's node from creation to deletion, so a cancelled call leaves
-//! nothing behind. Only `session.rs` uses the client crate.
+//! nothing behind. Only `session.rs` sends requests through the `zookeeper-client` crate.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -60,7 +60,7 @@ pub(super) struct ZooKeeper {
     inner: Arc<ZooKeeperInner>,
 }
 
-/// The state that requests share. A request may outlive its [`ZooKeeper`].
+/// The backend's state, shared with requests in flight because they may outlive the [`ZooKeeper`].
 struct ZooKeeperInner {
     ensemble: Ensemble,
     layout: PathLayout,
@@ -70,7 +70,7 @@ struct ZooKeeperInner {
 }
 
 impl ZooKeeper {
-    /// Checks the settings, then opens the session of the default ttl.
+    /// Checks the settings, then opens a session for the default ttl.
     pub(super) async fn connect(
         target: &BackendUrl,
         settings: &Settings,
@@ -79,12 +79,12 @@ impl ZooKeeper {
         let zookeeper = Self::new(target, settings, events)?;
         let inner = &zookeeper.inner;
         let session = inner.sessions.get(LockOptions::default().ttl);
-        session.heartbeat().await.map_err(|error| inner.ensemble.explain(&error))?;
+        session.heartbeat().await.map_err(|error| inner.ensemble.translate_error(&error))?;
         drop(session);
         Ok(zookeeper)
     }
 
-    /// Checks the settings. Does no network I/O yet.
+    /// Checks the settings and creates the backend, without connecting.
     pub(super) fn new(
         target: &BackendUrl,
         settings: &Settings,
@@ -117,7 +117,7 @@ impl Backend for ZooKeeper {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let inner = self.inner.clone();
         match inner.find_or_create_node(waiter, mode) {
-            Ok(Some(node)) => Box::pin(async move { inner.attempt(&node).await }),
+            Ok(Some(node)) => Box::pin(async move { inner.wait_for_acquire_reply(&node).await }),
             Ok(None) => Box::pin(std::future::ready(Ok(AcquireReply::Gone))),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
@@ -135,11 +135,11 @@ impl Backend for ZooKeeper {
         let Some(node) = node else {
             return Box::pin(std::future::ready(Ok(ReleaseReply::Unknown)));
         };
-        node.release();
+        node.request_release();
         Box::pin(async move {
             let release_result = node.release_result().await;
-            inner.forget(&node);
-            release_result.map_err(|error| inner.ensemble.explain(&error))
+            inner.untrack_node(&node);
+            release_result.map_err(|error| inner.ensemble.translate_error(&error))
         })
     }
 
@@ -179,7 +179,8 @@ impl Backend for ZooKeeper {
 }
 
 impl ZooKeeperInner {
-    /// Returns the node of this waiter. Creates a missing one, unless the attempt is a poll.
+    /// Returns this waiter's node, or starts creating one. Returns `None` for a poll without a
+    /// node.
     fn find_or_create_node(
         self: &Arc<Self>,
         waiter: &Arc<LockRequest>,
@@ -210,21 +211,22 @@ impl ZooKeeperInner {
         drop(session);
         if node.is_releasing() && !node.is_release_awaited() {
             tokio::time::sleep(RELEASE_RESULT_TTL).await;
-            self.forget(&node);
+            self.untrack_node(&node);
         }
     }
 
-    /// Derives the reply to an attempt from the node's state. The node's task sends the requests.
-    async fn attempt(&self, node: &Arc<LockNode>) -> Result<AcquireReply> {
-        let mut state = node.state();
+    /// Waits until the node's state determines the reply to an acquire attempt.
+    async fn wait_for_acquire_reply(&self, node: &Arc<LockNode>) -> Result<AcquireReply> {
+        let mut state = node.subscribe_to_state();
         loop {
             let current = state.borrow_and_update().clone();
             let reply = match (current, node.heartbeat()) {
                 (NodeState::Queued, Some(heartbeat)) => {
                     if !heartbeat.is_connected() {
-                        // Don't reply during an outage, so that the caller notices it.
+                        // Replying `Queued` would hide the outage. Wait instead, so that the
+                        // caller's request times out.
                         let has_ended = tokio::select! {
-                            connected = heartbeat.session.connected() => connected.is_err(),
+                            connected = heartbeat.session.wait_until_connected() => connected.is_err(),
                             _ = state.changed() => false,
                         };
                         if has_ended {
@@ -255,11 +257,11 @@ impl ZooKeeperInner {
                     }
                 }
                 (NodeState::Busy, _) => AcquireReply::Busy,
-                (NodeState::Full, _) => AcquireReply::Full,
+                (NodeState::CounterExhausted, _) => AcquireReply::Full,
                 (NodeState::Gone, _) => AcquireReply::Gone,
                 (NodeState::Rejected(error), _) => {
-                    self.discard(node);
-                    return Err(self.ensemble.explain(&error));
+                    self.release_and_untrack(node);
+                    return Err(self.ensemble.translate_error(&error));
                 }
                 (NodeState::Creating, _) | (_, None) => {
                     let _ = state.changed().await;
@@ -267,39 +269,40 @@ impl ZooKeeperInner {
                 }
             };
             if matches!(reply, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full) {
-                self.discard(node);
+                self.release_and_untrack(node);
             }
             return Ok(reply);
         }
     }
 
-    /// Deletes and forgets a node after a final reply. The caller doesn't ask for it again.
-    fn discard(&self, node: &Arc<LockNode>) {
-        node.release();
-        self.forget(node);
+    /// Starts deleting a node and stops tracking it, after its acquire attempt has failed.
+    fn release_and_untrack(&self, node: &Arc<LockNode>) {
+        node.request_release();
+        self.untrack_node(node);
     }
 
-    fn forget(&self, node: &Arc<LockNode>) {
+    fn untrack_node(&self, node: &Arc<LockNode>) {
         let mut nodes = self.nodes();
-        // After `AcquireReply::Full`, a new node can have the same owner id.
+        // After `AcquireReply::Full`, the waiter retries with a new node under the same owner id.
+        // Don't remove that newer node.
         if nodes.get(&node.owner()).is_some_and(|known| Arc::ptr_eq(known, node)) {
             nodes.remove(&node.owner());
         }
     }
 
-    /// Sends a write in the lease's session now, and returns the new deadline.
+    /// Renews a lease with an immediate heartbeat, and returns the new deadline.
     async fn renew(&self, owner: OwnerId) -> Result<RenewReply> {
         let node = self.nodes().get(&owner).cloned();
         let Some((node, heartbeat)) = node.and_then(|node| Some((node.clone(), node.heartbeat()?)))
         else {
             return Ok(RenewReply::Lost);
         };
-        match heartbeat.beat_now().await {
+        match heartbeat.force_heartbeat().await {
             Ok(()) if node.is_granted() && !node.is_releasing() => {
                 Ok(RenewReply::Renewed(Validity::Until(heartbeat.deadline())))
             }
             Ok(()) | Err(RequestError::SessionEnded) => Ok(RenewReply::Lost),
-            Err(error) => Err(self.ensemble.explain(&error)),
+            Err(error) => Err(self.ensemble.translate_error(&error)),
         }
     }
 

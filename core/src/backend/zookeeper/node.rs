@@ -1,5 +1,5 @@
-//! A waiter's node, from the request that creates it to the request that deletes it. A background
-//! task owns the node, even if the caller has stopped waiting.
+//! The life cycle of a waiter's node. A background task owns the node from creation to deletion,
+//! even if the caller has stopped waiting.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -36,17 +36,17 @@ pub(super) enum NodeState {
     Queued,
     /// The waiter has a lease.
     Granted(Token),
-    /// The lock isn't free, and the waiter may not wait.
+    /// The lock isn't free, and the attempt is a `try_acquire`.
     Busy,
-    /// The lock directory needs a new sequence counter before it can accept waiters.
-    Full,
+    /// The lock directory's sequence counter must be reset before it can accept waiters.
+    CounterExhausted,
     /// The session has ended, or the node was deleted.
     Gone,
     /// The servers rejected the waiter, and it has no node.
     Rejected(RequestError),
 }
 
-/// The path of the locks, and the layout of their nodes.
+/// The root path and the naming scheme for lock nodes.
 pub(super) struct PathLayout {
     pub(super) root: Root,
     pub(super) naming: NodeLayout,
@@ -57,7 +57,7 @@ pub(super) struct LockNode {
     waiter: Arc<LockRequest>,
     directory: String,
     state: watch::Sender<NodeState>,
-    /// The result of deleting the node, or `None` before that.
+    /// The result of the release, or `None` until it has finished.
     release_result: watch::Sender<Option<Result<ReleaseReply, RequestError>>>,
     /// Cancelled when the caller releases the lease or withdraws.
     releasing: CancellationToken,
@@ -65,8 +65,8 @@ pub(super) struct LockNode {
     deleted_externally: CancellationToken,
     path: OnceLock<String>,
     heartbeat: OnceLock<Weak<Heartbeat>>,
-    /// True after a delete was sent while the session was certain to live.
-    delete_sent_in_time: AtomicBool,
+    /// True if a delete request was sent before the session's deadline, while the lease was valid.
+    delete_sent_before_deadline: AtomicBool,
 }
 
 impl LockNode {
@@ -80,7 +80,7 @@ impl LockNode {
             deleted_externally: CancellationToken::new(),
             path: OnceLock::new(),
             heartbeat: OnceLock::new(),
-            delete_sent_in_time: AtomicBool::new(false),
+            delete_sent_before_deadline: AtomicBool::new(false),
         }
     }
 
@@ -102,12 +102,13 @@ impl LockNode {
         self.path.get().map(String::as_str)
     }
 
-    /// Returns the heartbeat of the node's session, unless there is no session or it has ended.
+    /// Returns the heartbeat of the node's session, or `None` before it opens or after it is
+    /// dropped.
     pub(super) fn heartbeat(&self) -> Option<Arc<Heartbeat>> {
         self.heartbeat.get()?.upgrade()
     }
 
-    pub(super) fn state(&self) -> watch::Receiver<NodeState> {
+    pub(super) fn subscribe_to_state(&self) -> watch::Receiver<NodeState> {
         self.state.subscribe()
     }
 
@@ -123,13 +124,14 @@ impl LockNode {
         self.releasing.is_cancelled()
     }
 
-    /// Makes the waiter's task delete the node, as soon as there is one.
-    pub(super) fn release(&self) {
+    /// Tells the node's task to delete the node. If a create is in flight, the task awaits it
+    /// first.
+    pub(super) fn request_release(&self) {
         self.releasing.cancel();
     }
 
     /// Records that another program has deleted the node.
-    pub(super) fn set_deleted_externally(&self) {
+    pub(super) fn mark_deleted_externally(&self) {
         self.deleted_externally.cancel();
     }
 
@@ -165,7 +167,7 @@ impl LockNode {
         });
     }
 
-    /// Rejects the waiter because of this error, before it has a lease.
+    /// Fails the waiter's acquire with this error. Call this only before the waiter has a lease.
     pub(super) fn reject(&self, error: RequestError) {
         self.state.send_replace(NodeState::Rejected(error));
         self.set_release_result(Ok(ReleaseReply::Lost));
@@ -185,18 +187,18 @@ pub(super) async fn run_task(
     tokio::select! {
         biased;
         () = task.run() => {}
-        () = heartbeat.stopped() => {
-            // The node ends with the session, so there is nothing to delete.
+        () = heartbeat.wait_until_stopped() => {
+            // ZooKeeper deletes ephemeral nodes when their session ends, so no delete is needed.
             if node.is_granted() && !node.is_releasing() {
                 events.on_revoked(node.owner());
             }
             node.set_state(NodeState::Gone, events);
-            let in_time = node.delete_sent_in_time.load(Ordering::Acquire);
+            let in_time = node.delete_sent_before_deadline.load(Ordering::Acquire);
             let reply = if in_time { ReleaseReply::Released } else { ReleaseReply::Lost };
             node.set_release_result(Ok(reply));
         }
     }
-    heartbeat.unregister(node.owner());
+    heartbeat.unregister_node(node.owner());
 }
 
 /// The task that creates a waiter's node, waits for the lock, and deletes the node.
@@ -214,7 +216,7 @@ enum WaitOutcome {
     Granted,
     NodeDeleted,
     Busy,
-    Full,
+    CounterExhausted,
     Rejected(RequestError),
 }
 
@@ -233,19 +235,19 @@ impl NodeTask<'_> {
             Err(error) => return self.node.reject(error),
         };
         let Some(token) = u64::try_from(stat.czxid).ok().and_then(Token::new) else {
-            // Servers before 3.5 don't return this number. They don't support containers either.
-            let _ = self.delete(&path).await;
+            // Servers before 3.5 don't return a `czxid` on create, so there is no token.
+            let _ = self.delete_node(&path).await;
             return self.node.reject(RequestError::Unimplemented);
         };
         let _ = self.node.path.set(path.clone());
-        self.heartbeat.register(self.node);
+        self.heartbeat.register_node(self.node);
         let outcome = tokio::select! {
             biased;
             () = self.node.releasing.cancelled() => None,
             () = self.node.deleted_externally.cancelled() => Some(WaitOutcome::NodeDeleted),
             outcome = self.wait_for_grant(&path, children) => Some(outcome),
         };
-        let is_full = matches!(outcome, Some(WaitOutcome::Full));
+        let is_full = matches!(outcome, Some(WaitOutcome::CounterExhausted));
         let final_state = match outcome {
             Some(WaitOutcome::Granted) => {
                 self.set_state(NodeState::Granted(token));
@@ -263,15 +265,17 @@ impl NodeTask<'_> {
                 self.set_state(NodeState::Gone);
                 None
             }
-            Some(WaitOutcome::Full) if self.mode != AcquireMode::Try => Some(NodeState::Full),
-            Some(WaitOutcome::Full | WaitOutcome::Busy) => Some(NodeState::Busy),
+            Some(WaitOutcome::CounterExhausted) if self.mode != AcquireMode::Try => {
+                Some(NodeState::CounterExhausted)
+            }
+            Some(WaitOutcome::CounterExhausted | WaitOutcome::Busy) => Some(NodeState::Busy),
             Some(WaitOutcome::Rejected(error)) => Some(NodeState::Rejected(error)),
             None => None,
         };
-        self.heartbeat.unregister(self.node.owner());
-        let release_result = self.delete(&path).await;
+        self.heartbeat.unregister_node(self.node.owner());
+        let release_result = self.delete_node(&path).await;
         if is_full {
-            self.restart_counter().await;
+            self.reset_sequence_counter().await;
         }
         self.set_state(final_state.unwrap_or(NodeState::Gone));
         self.node.set_release_result(release_result);
@@ -285,9 +289,10 @@ impl NodeTask<'_> {
         tokio::time::sleep(RETRY_DELAY).await;
     }
 
-    /// Waits for a connection. Never returns if the session has ended: `run_task` handles that.
-    pub(super) async fn connected(&self) {
-        if self.session().connected().await.is_err() {
+    /// Waits until the session is connected. If the session has ended, stays pending until
+    /// `run_task` cancels this task.
+    pub(super) async fn wait_until_connected(&self) {
+        if self.session().wait_until_connected().await.is_err() {
             pending().await
         }
     }
@@ -300,7 +305,7 @@ impl NodeTask<'_> {
             let children = match listed.take() {
                 Some(children) => children,
                 None => {
-                    self.connected().await;
+                    self.wait_until_connected().await;
                     match self.session().list(self.directory).await {
                         Ok(children) => children,
                         Err(RequestError::NoNode) => return WaitOutcome::NodeDeleted,
@@ -314,13 +319,13 @@ impl NodeTask<'_> {
                 }
             };
             match queue_position(own_name, children) {
-                QueuePosition::Holds => return WaitOutcome::Granted,
+                QueuePosition::Granted => return WaitOutcome::Granted,
                 QueuePosition::Missing => return WaitOutcome::NodeDeleted,
-                QueuePosition::Full => return WaitOutcome::Full,
-                QueuePosition::Behind(_) if self.mode == AcquireMode::Try => {
+                QueuePosition::CounterExhausted => return WaitOutcome::CounterExhausted,
+                QueuePosition::BlockedBy(_) if self.mode == AcquireMode::Try => {
                     return WaitOutcome::Busy;
                 }
-                QueuePosition::Behind(children) => {
+                QueuePosition::BlockedBy(children) => {
                     self.set_state(NodeState::Queued);
                     // Keeps the watches on nodes that still block this one.
                     watches.retain(|(child, _)| children.contains(child));
@@ -336,20 +341,20 @@ impl NodeTask<'_> {
                     if let Err(error) = gone {
                         return WaitOutcome::Rejected(error);
                     }
-                    // A deleted node doesn't prove that this waiter may hold the lock. Its waiter
-                    // may have withdrawn behind the holder. An administrator may also have deleted
-                    // this waiter's node. So the next list decides.
+                    // List the children again, because a deleted predecessor doesn't imply a grant.
+                    // It may have been a waiter that withdrew, or an administrator may have deleted
+                    // this waiter's node too.
                 }
             }
         }
     }
 
-    /// Returns when this node is gone. Sets a new watch after each reconnect, because a watch is
-    /// only reliable on its own connection.
+    /// Waits until the node at `path` is deleted. Sets a new watch after each reconnect, because a
+    /// watch is only reliable on the connection that set it.
     async fn wait_until_deleted(&self, path: String) -> Result<(), RequestError> {
-        let mut reconnects = self.heartbeat.reconnects();
+        let mut reconnects = self.heartbeat.subscribe_to_reconnects();
         loop {
-            self.connected().await;
+            self.wait_until_connected().await;
             reconnects.mark_unchanged();
             let watch = match self.session().watch(&path).await {
                 Ok((true, watch)) => watch,
@@ -361,10 +366,10 @@ impl NodeTask<'_> {
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => return Err(error),
             };
-            // This drops the old watch before the next one is set. Otherwise, the request that
-            // removes the old watch would remove the new one too.
+            // Drop the old watch before the loop sets a new one. Dropping sends a request to remove
+            // the path's watch, which would otherwise remove the new one too.
             let is_gone = tokio::select! {
-                is_gone = watch.deleted() => is_gone,
+                is_gone = watch.wait_for_deletion() => is_gone,
                 _ = reconnects.changed() => false,
             };
             if is_gone {
@@ -373,9 +378,9 @@ impl NodeTask<'_> {
         }
     }
 
-    /// Replaces the lock directory to reset its sequence counter. This fails while it has children.
-    async fn restart_counter(&self) {
-        if let Err(error) = self.session().replace(self.directory).await {
+    /// Recreates the lock directory to reset its sequence counter. Only warns if it has children.
+    async fn reset_sequence_counter(&self) {
+        if let Err(error) = self.session().recreate_node(self.directory).await {
             tracing::warn!(
                 node = self.directory,
                 ?error,
@@ -385,13 +390,15 @@ impl NodeTask<'_> {
     }
 
     /// Deletes the node. Retries until a server replies.
-    async fn delete(&self, path: &str) -> Result<ReleaseReply, RequestError> {
+    async fn delete_node(&self, path: &str) -> Result<ReleaseReply, RequestError> {
         loop {
-            self.connected().await;
+            self.wait_until_connected().await;
             let sent = Instant::now();
-            // This is stored before the reply comes, because the session may end first.
+            // Record this before sending, because the session may end before the reply arrives.
+            // `run_task` then needs the flag to report the lease as released or lost.
             let in_time = sent < self.heartbeat.deadline();
-            let tried_before = self.node.delete_sent_in_time.fetch_or(in_time, Ordering::AcqRel);
+            let tried_before =
+                self.node.delete_sent_before_deadline.fetch_or(in_time, Ordering::AcqRel);
             match self.session().delete(path).await {
                 Ok(()) => {
                     self.heartbeat.record_write(sent);

@@ -1,5 +1,4 @@
-//! The sessions of a client: one for each ttl in use. A session opens when it is needed, and closes
-//! when it is idle.
+//! A client's sessions, one for each ttl in use. Sessions open on demand and close when idle.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,13 +16,13 @@ use super::session::SessionConfig;
 use crate::backend::EventSink;
 use crate::runtime::clock::Instant;
 
-/// The shortest time for which an unused session stays open.
+/// The minimum time that an unused session stays open.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result of opening a session, or `None` before that.
+/// The result of opening a session, or `None` while it is still opening.
 type OpenResult = Option<Result<Arc<Heartbeat>, RequestError>>;
 
-/// The sessions of one client.
+/// A pool of ZooKeeper sessions, keyed by ttl.
 pub(super) struct SessionPool {
     config: SessionConfig,
     root: Root,
@@ -43,9 +42,9 @@ struct PoolState {
 struct PoolEntry {
     /// Distinguishes this session from a later one with the same ttl.
     generation: u64,
-    users: usize,
+    ref_count: usize,
     idle_since: Instant,
-    opened: watch::Receiver<OpenResult>,
+    open_result: watch::Receiver<OpenResult>,
 }
 
 /// A reference to a pooled session. A session with references is never idle.
@@ -53,7 +52,7 @@ pub(super) struct SessionRef {
     sessions: Arc<SessionPool>,
     ttl: Duration,
     generation: u64,
-    opened: watch::Receiver<OpenResult>,
+    open_result: watch::Receiver<OpenResult>,
 }
 
 impl Drop for SessionRef {
@@ -62,7 +61,7 @@ impl Drop for SessionRef {
         if let Some(entry) = state.by_ttl.get_mut(&self.ttl)
             && entry.generation == self.generation
         {
-            entry.users -= 1;
+            entry.ref_count -= 1;
             entry.idle_since = Instant::now();
         }
     }
@@ -71,16 +70,16 @@ impl Drop for SessionRef {
 impl SessionRef {
     /// Waits until the session is open, or returns the error that prevented it.
     pub(super) async fn heartbeat(&self) -> Result<Arc<Heartbeat>, RequestError> {
-        let mut opened = self.opened.clone();
-        match opened.wait_for(Option::is_some).await {
-            Ok(opened) => opened.clone().unwrap_or(Err(RequestError::SessionEnded)),
+        let mut open_result = self.open_result.clone();
+        match open_result.wait_for(Option::is_some).await {
+            Ok(open_result) => open_result.clone().unwrap_or(Err(RequestError::SessionEnded)),
             Err(_) => Err(RequestError::SessionEnded),
         }
     }
 }
 
 impl SessionPool {
-    /// Does no I/O yet. Call this on the runtime that will run the sessions.
+    /// Creates an empty pool. Its sessions will run on the current tokio runtime.
     pub(super) fn new(
         config: SessionConfig,
         root: Root,
@@ -96,47 +95,47 @@ impl SessionPool {
         &self.runtime
     }
 
-    /// Returns the session of this ttl, and opens it if necessary.
+    /// Returns the session for this ttl, and opens it if necessary.
     pub(super) fn get(self: &Arc<Self>, ttl: Duration) -> SessionRef {
         let mut state = self.state();
         let state = &mut *state;
         if state.closed {
-            let (_, opened) = watch::channel(Some(Err(RequestError::SessionEnded)));
-            return SessionRef { sessions: self.clone(), ttl, generation: 0, opened };
+            let (_, open_result) = watch::channel(Some(Err(RequestError::SessionEnded)));
+            return SessionRef { sessions: self.clone(), ttl, generation: 0, open_result };
         }
         let entry = state.by_ttl.entry(ttl).or_insert_with(|| {
             state.last_generation += 1;
-            let (sender, opened) = watch::channel(None);
+            let (sender, open_result) = watch::channel(None);
             self.runtime.spawn(self.clone().run_session(ttl, state.last_generation, sender));
             PoolEntry {
                 generation: state.last_generation,
-                users: 0,
+                ref_count: 0,
                 idle_since: Instant::now(),
-                opened,
+                open_result,
             }
         });
-        entry.users += 1;
-        let (generation, opened) = (entry.generation, entry.opened.clone());
-        SessionRef { sessions: self.clone(), ttl, generation, opened }
+        entry.ref_count += 1;
+        let (generation, open_result) = (entry.generation, entry.open_result.clone());
+        SessionRef { sessions: self.clone(), ttl, generation, open_result }
     }
 
-    /// Returns any open session, or else the one of this ttl. This is for requests that work in
-    /// every session.
-    pub(super) fn any(self: &Arc<Self>, ttl: Duration) -> SessionRef {
+    /// Returns any connected session, or the session for `ttl` if there is none. Use this for
+    /// requests that don't depend on the session timeout.
+    pub(super) fn get_any(self: &Arc<Self>, ttl: Duration) -> SessionRef {
         let open = self.state().by_ttl.iter().find_map(|(ttl, entry)| {
             let is_open =
-                matches!(&*entry.opened.borrow(), Some(Ok(heartbeat)) if heartbeat.is_connected());
+                matches!(&*entry.open_result.borrow(), Some(Ok(heartbeat)) if heartbeat.is_connected());
             is_open.then_some(*ttl)
         });
         self.get(open.unwrap_or(ttl))
     }
 
-    /// Runs one session from its opening to its end.
+    /// Opens a session, and keeps it alive until it ends or becomes idle.
     async fn run_session(
         self: Arc<Self>,
         ttl: Duration,
         generation: u64,
-        opened: watch::Sender<OpenResult>,
+        open_result: watch::Sender<OpenResult>,
     ) {
         let opening = timeout(self.connect_timeout, self.config.open(ttl)).await;
         let session = opening.unwrap_or_else(|_| {
@@ -146,34 +145,35 @@ impl SessionPool {
         let session = match session {
             Ok(session) => session,
             Err(error) => {
-                self.remove(ttl, generation);
-                opened.send_replace(Some(Err(error)));
+                self.remove_session(ttl, generation);
+                open_result.send_replace(Some(Err(error)));
                 return;
             }
         };
         let heartbeat = Heartbeat::new(session, ttl, self.root.clone(), self.events.clone());
         let heartbeat = Arc::new(heartbeat);
-        opened.send_replace(Some(Ok(heartbeat.clone())));
+        open_result.send_replace(Some(Ok(heartbeat.clone())));
         if self.state().by_ttl.get(&ttl).is_none_or(|entry| entry.generation != generation) {
-            // The client was closed meanwhile.
+            // The pool was closed while this session was opening.
             heartbeat.stop();
         }
         tokio::select! {
             () = heartbeat.run() => {}
             () = self.wait_until_idle(ttl, generation) => {}
         }
-        self.remove(ttl, generation);
+        self.remove_session(ttl, generation);
         heartbeat.stop();
     }
 
-    /// Returns when the session has been unused for long enough. Removes it from the pool first.
+    /// Waits until the session has been unused for twice its ttl, and at least
+    /// [`MIN_IDLE_TIMEOUT`]. Then removes it from the pool.
     async fn wait_until_idle(&self, ttl: Duration, generation: u64) {
         let limit = (ttl * 2).max(MIN_IDLE_TIMEOUT);
         loop {
             tokio::time::sleep(limit / 4).await;
             let mut state = self.state();
             let is_idle = state.by_ttl.get(&ttl).is_none_or(|entry| {
-                let unused = entry.users == 0 && entry.idle_since.plus(limit) <= Instant::now();
+                let unused = entry.ref_count == 0 && entry.idle_since.plus(limit) <= Instant::now();
                 entry.generation != generation || unused
             });
             if is_idle {
@@ -185,27 +185,27 @@ impl SessionPool {
         }
     }
 
-    fn remove(&self, ttl: Duration, generation: u64) {
+    fn remove_session(&self, ttl: Duration, generation: u64) {
         let mut state = self.state();
         if state.by_ttl.get(&ttl).is_some_and(|entry| entry.generation == generation) {
             state.by_ttl.remove(&ttl);
         }
     }
 
-    /// Closes all sessions, and opens no new ones. The future is ready when the servers have been
-    /// told. The caller should limit the wait, because a server may not reply.
+    /// Closes all sessions, and prevents new ones. The future completes when the close requests
+    /// have been sent. Await it with a timeout, because a server may be unresponsive.
     pub(super) fn close(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut state = self.state();
         state.closed = true;
         let mut watchers = Vec::new();
         for (_, entry) in state.by_ttl.drain() {
-            if let Some(Ok(heartbeat)) = &*entry.opened.borrow() {
+            if let Some(Ok(heartbeat)) = &*entry.open_result.borrow() {
                 watchers.push(heartbeat.session.connection_watcher());
                 heartbeat.stop();
             }
         }
         async move {
-            join_all(watchers.into_iter().map(|watcher| watcher.session_ended())).await;
+            join_all(watchers.into_iter().map(|watcher| watcher.wait_for_session_end())).await;
         }
     }
 

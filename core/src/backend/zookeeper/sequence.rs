@@ -1,54 +1,53 @@
-//! The number at the end of a node's name, and the order of service that follows from it.
+//! Parses the sequence numbers in node names, and derives the queue order from them.
 
-use super::layout::limit;
+use super::layout::parse_limit;
 use crate::protocol::messages::NO_LIMIT;
 
-/// A waiter with this number or a higher one never holds the lock.
+/// The lowest sequence number that is never granted the lock.
 ///
-/// A server counts the children of a node up to 2147483647. After that it appends -2147483648 and
-/// 2147483647 alternately, so the numbers say nothing about the order. Before that, the lock
-/// directory needs a new counter. The numbers in between are for waiters that come while others are
-/// still served in order.
+/// ZooKeeper's counter overflows at 2147483647, and then alternates between -2147483648 and
+/// 2147483647, which breaks the queue order. So the counter must be reset earlier, which requires
+/// an empty directory. The gap above this limit absorbs new waiters while the queue drains.
 const SEQUENCE_LIMIT: u32 = 2_000_000_000;
 
-/// The position of a waiter among the children of a lock directory.
+/// A waiter's position among a lock directory's children.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum QueuePosition {
     /// The waiter has a lease.
-    Holds,
-    /// The waiter can't hold the lock before one of these children is gone.
-    Behind(Vec<String>),
+    Granted,
+    /// The waiter can't get the lock until at least one of these nodes is deleted.
+    BlockedBy(Vec<String>),
     /// The waiter's node isn't among the children.
     Missing,
-    /// The node's number is too close to the end of the counter.
-    Full,
+    /// The node's sequence number is at or above [`SEQUENCE_LIMIT`].
+    CounterExhausted,
 }
 
 /// Returns the number that the server appended to a name, or `None` if the node isn't a waiter's.
 ///
-/// For -2147483648, it returns the digits without the sign. So such a node comes after all others.
-pub(super) fn sequence(name: &str) -> Option<u32> {
+/// Ignores the sign of the overflowed value -2147483648, so such a node sorts after all others.
+pub(super) fn sequence_number(name: &str) -> Option<u32> {
     let digits = name.get(name.len().checked_sub(10)?..)?;
     if digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
-/// Returns the waiters among the children, in the order of service. Nodes with equal numbers are
-/// sorted by name. They exist only if an administrator has recreated the parent node.
+/// Returns the children that are waiters, in queue order. Equal sequence numbers, which occur only
+/// if an administrator has recreated the parent node, are ordered by name.
 pub(super) fn sorted_waiters(children: Vec<String>) -> Vec<String> {
     let mut waiters: Vec<_> =
-        children.into_iter().filter_map(|child| Some((sequence(&child)?, child))).collect();
+        children.into_iter().filter_map(|child| Some((sequence_number(&child)?, child))).collect();
     waiters.sort_unstable();
     waiters.into_iter().map(|(_, child)| child).collect()
 }
 
 /// Returns the number of waiters that hold the lock.
 ///
-/// The holders are the first waiters, as many as the limit of each of them allows. A holder keeps
-/// its lease, because new nodes always come after its own.
+/// The holders are the longest prefix of the queue whose length exceeds none of its members'
+/// limits. New nodes always join at the end, so they never displace a holder.
 pub(super) fn holder_count(waiters: &[String]) -> usize {
     let mut min_limit = NO_LIMIT;
     let holds = |(before, child): &(usize, &String)| {
-        min_limit = min_limit.min(limit(child));
+        min_limit = min_limit.min(parse_limit(child));
         *before < min_limit as usize
     };
     waiters.iter().enumerate().take_while(holds).count()
@@ -59,23 +58,26 @@ pub(super) fn queue_position(own_name: &str, children: Vec<String>) -> QueuePosi
     let mut waiters = sorted_waiters(children);
     match waiters.iter().position(|child| child == own_name) {
         None => QueuePosition::Missing,
-        Some(_) if sequence(own_name) >= Some(SEQUENCE_LIMIT) => QueuePosition::Full,
-        Some(index) if index < holder_count(&waiters) => QueuePosition::Holds,
+        Some(_) if sequence_number(own_name) >= Some(SEQUENCE_LIMIT) => {
+            QueuePosition::CounterExhausted
+        }
+        Some(index) if index < holder_count(&waiters) => QueuePosition::Granted,
         Some(index) => {
             waiters.truncate(index);
-            QueuePosition::Behind(nodes_to_watch(limit(own_name), waiters))
+            QueuePosition::BlockedBy(nodes_to_watch(parse_limit(own_name), waiters))
         }
     }
 }
 
 /// Returns the nodes that a waiter has to watch. `before` contains all earlier waiters.
 ///
-/// If the smallest limit among them all is n, the result has n nodes, including the one with that
-/// limit. While all n exist, the waiter can't get the lock.
+/// Let n be the smallest limit among this waiter and the earlier ones. The result has n nodes,
+/// including one with limit n unless that is the waiter's own limit. The waiter stays blocked while
+/// all n exist, so watching them can't miss a grant.
 fn nodes_to_watch(own_limit: u32, mut before: Vec<String>) -> Vec<String> {
-    let min_limit = before.iter().map(|child| limit(child)).fold(own_limit, u32::min);
+    let min_limit = before.iter().map(|child| parse_limit(child)).fold(own_limit, u32::min);
     if min_limit < own_limit
-        && let Some(strictest) = before.iter().rposition(|child| limit(child) == min_limit)
+        && let Some(strictest) = before.iter().rposition(|child| parse_limit(child) == min_limit)
     {
         let strictest = before.remove(strictest);
         before.push(strictest);
@@ -85,7 +87,7 @@ fn nodes_to_watch(own_limit: u32, mut before: Vec<String>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::layout::prefix;
+    use super::super::layout::node_name_prefix;
     use super::*;
     use crate::options::NodeLayout;
 
@@ -94,7 +96,7 @@ mod tests {
     }
 
     fn behind(predecessor: &str) -> QueuePosition {
-        QueuePosition::Behind(vec![predecessor.to_owned()])
+        QueuePosition::BlockedBy(vec![predecessor.to_owned()])
     }
 
     #[test]
@@ -117,14 +119,14 @@ mod tests {
             ("ééééé", None),
             ("xééééé", None),
         ] {
-            assert_eq!(sequence(name), expected, "{name}");
+            assert_eq!(sequence_number(name), expected, "{name}");
         }
     }
 
     #[test]
     fn g5_waiters_are_ordered_by_number_and_not_by_name() {
         let all = children(&["_c_f-lock-0000000003", "a__lock__0000000001", "0000000002", "foo"]);
-        assert_eq!(queue_position("a__lock__0000000001", all.clone()), QueuePosition::Holds);
+        assert_eq!(queue_position("a__lock__0000000001", all.clone()), QueuePosition::Granted);
         assert_eq!(queue_position("0000000002", all.clone()), behind("a__lock__0000000001"));
         assert_eq!(queue_position("_c_f-lock-0000000003", all.clone()), behind("0000000002"));
         assert_eq!(queue_position("_c_f-lock-0000000004", all.clone()), QueuePosition::Missing);
@@ -134,17 +136,17 @@ mod tests {
     #[test]
     fn g1_no_waiter_holds_with_a_number_close_to_the_end_of_the_counter() {
         let all = children(&["b-2000000000", "a-1999999999", "c--2147483648", "d-2147483647"]);
-        assert_eq!(queue_position("a-1999999999", all.clone()), QueuePosition::Holds);
+        assert_eq!(queue_position("a-1999999999", all.clone()), QueuePosition::Granted);
         for late in ["b-2000000000", "c--2147483648", "d-2147483647"] {
-            assert_eq!(queue_position(late, all.clone()), QueuePosition::Full);
-            assert_eq!(queue_position(late, children(&[late])), QueuePosition::Full);
+            assert_eq!(queue_position(late, all.clone()), QueuePosition::CounterExhausted);
+            assert_eq!(queue_position(late, children(&[late])), QueuePosition::CounterExhausted);
         }
     }
 
     #[test]
     fn g5_equal_numbers_are_ordered_by_name() {
         let all = children(&["b-0000000001", "a-0000000001"]);
-        assert_eq!(queue_position("a-0000000001", all.clone()), QueuePosition::Holds);
+        assert_eq!(queue_position("a-0000000001", all.clone()), QueuePosition::Granted);
         assert_eq!(queue_position("b-0000000001", all), behind("a-0000000001"));
     }
 
@@ -152,7 +154,7 @@ mod tests {
     fn g5_children_that_are_not_waiters_do_not_count() {
         let all = children(&["foo", "x-1", "~fl-beat", "a-0000000001"]);
         assert_eq!(sorted_waiters(all.clone()), ["a-0000000001"]);
-        assert_eq!(queue_position("a-0000000001", all), QueuePosition::Holds);
+        assert_eq!(queue_position("a-0000000001", all), QueuePosition::Granted);
         assert!(sorted_waiters(children(&["foo"])).is_empty());
     }
 
@@ -160,7 +162,7 @@ mod tests {
     fn waiters(limits: &[u32]) -> Vec<String> {
         let name = |(number, &limit): (usize, &u32)| {
             let owner = format!("{number:032x}").parse().unwrap();
-            format!("{}{number:010}", prefix(NodeLayout::Curator, owner, limit))
+            format!("{}{number:010}", node_name_prefix(NodeLayout::Curator, owner, limit))
         };
         limits.iter().enumerate().map(name).collect()
     }
@@ -183,7 +185,7 @@ mod tests {
             for (index, own_name) in all.iter().enumerate() {
                 let position = queue_position(own_name, all.clone());
                 assert_eq!(
-                    position == QueuePosition::Holds,
+                    position == QueuePosition::Granted,
                     index < expected,
                     "{limits:?} {index}"
                 );
@@ -208,7 +210,7 @@ mod tests {
             let expected = watched.iter().map(|&at| all[at].clone()).collect();
             assert_eq!(
                 queue_position(&all[limits.len() - 1], all.clone()),
-                QueuePosition::Behind(expected)
+                QueuePosition::BlockedBy(expected)
             );
         }
     }

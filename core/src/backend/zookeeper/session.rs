@@ -1,11 +1,11 @@
-//! One ZooKeeper session. Only this file uses the client crate, so another crate could replace it.
-//! This file also hides the crate's pitfalls:
+//! A wrapper around one `zookeeper-client` session. All requests go through this file, which keeps
+//! the crate replaceable. Callers must know three things about the crate:
 //!
 //! - Calling a method sends the request, and dropping the future doesn't cancel it. So the methods
-//!   here are plain functions, and the caller has to wait for the reply.
+//!   here aren't `async`, and the caller must await the reply to find out what happened.
 //! - Requests made while the connection is down are sent later. So call
-//!   [`connected`](Session::connected) first.
-//! - The crate's timers and sockets live on a thread of the process. A forked child lacks it.
+//!   [`Session::wait_until_connected`] first.
+//! - The crate's timers and sockets run on a global thread, which doesn't survive a fork.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,16 +21,18 @@ use crate::config::settings::Settings;
 use crate::error::Result;
 use crate::runtime::clock::Instant;
 
-/// The process that has the crate's reactor thread; 0 if there is none yet.
+/// The id of the process that started `zookeeper-client`'s reactor thread, or 0 before it starts. A
+/// different id reveals a forked child, which lacks that thread.
 static REACTOR_PID: AtomicU32 = AtomicU32::new(0);
 
-/// The shortest session timeout that fencelock asks for. With usual settings, no ensemble grants a
-/// shorter one. The crate also stops connecting after this time.
+/// The shortest session timeout that fencelock requests. Typical ensembles grant nothing shorter,
+/// and `zookeeper-client` also uses the session timeout as its time limit for connecting.
 const MIN_SESSION_TIMEOUT: Duration = Duration::from_millis(400);
-/// The longest session timeout that fencelock asks for. With a longer one, the crate could wait for
-/// minutes if a server doesn't reply.
+/// The longest session timeout that fencelock requests. With a longer one, `zookeeper-client` could
+/// wait for minutes on an unresponsive server.
 const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The bounds of the crate's connection timeout. `max_server_silence` can raise the upper one.
+/// The range of `zookeeper-client`'s connection timeout. `server_reply_timeout` can raise the
+/// maximum.
 const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,25 +40,25 @@ const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct SessionConfig {
     address: Address,
     tls: Option<zk::TlsOptions>,
-    /// The longest silence of a server that the client's timeouts allow.
-    max_server_silence: Duration,
+    /// The time that a server may take to reply, derived from the request and connect timeouts.
+    server_reply_timeout: Duration,
 }
 
-/// A session that the ensemble has created.
+/// An established ZooKeeper session.
 pub(super) struct Session {
     client: zk::Client,
-    opened: Instant,
+    requested_at: Instant,
     acls: zk::Acls<'static>,
 }
 
-/// The server's metadata of a node.
+/// The fields of a node's `Stat` that fencelock uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeStat {
     /// The id of the transaction that created the node.
     pub(super) czxid: i64,
-    /// The id of the session that the node ends with; 0 for a permanent node.
+    /// The id of the session that owns this ephemeral node, or 0 for a persistent node.
     pub(super) ephemeral_owner: i64,
-    /// The creation time, in milliseconds of the leader's wall clock.
+    /// The creation time according to the leader's clock, in Unix milliseconds.
     pub(super) ctime: i64,
 }
 
@@ -89,15 +91,15 @@ impl From<zk::SessionState> for ConnectionState {
 pub(super) struct ConnectionWatcher(zk::StateWatcher);
 
 impl ConnectionWatcher {
-    /// Waits for the next change. After several changes at once, it returns only the last one.
-    pub(super) async fn next(&mut self) -> ConnectionState {
+    /// Waits for a state change, and returns the latest state. Intermediate states may be skipped.
+    pub(super) async fn next_state(&mut self) -> ConnectionState {
         self.0.changed().await.into()
     }
 
-    /// Returns when the session has ended and the client has sent its last requests.
-    pub(super) async fn session_ended(mut self) {
+    /// Waits until the session has ended and the client has sent its last requests.
+    pub(super) async fn wait_for_session_end(mut self) {
         while ConnectionState::from(self.0.peek_state()) != ConnectionState::SessionEnded {
-            self.next().await;
+            self.next_state().await;
         }
     }
 }
@@ -107,10 +109,10 @@ pub(super) struct NodeWatch(zk::OneshotWatcher);
 
 impl NodeWatch {
     /// Waits for the first change. Returns true if the node was deleted.
-    pub(super) async fn deleted(self) -> bool {
+    pub(super) async fn wait_for_deletion(self) -> bool {
         match self.0.changed().await.event_type {
             zk::EventType::NodeDeleted => true,
-            // The session has ended, and its heartbeat reports that.
+            // The session has ended. Its heartbeat notices that and cancels the waiting task.
             zk::EventType::Session => std::future::pending().await,
             _ => false,
         }
@@ -121,10 +123,10 @@ impl SessionConfig {
     /// Reads the certificate files. Does no network I/O.
     pub(super) fn new(address: Address, settings: &Settings) -> Result<Self> {
         let files = &settings.tls;
-        let tls = if files.is_empty() { None } else { Some(tls::options(files)?) };
-        // The connect timeout must leave time for another server.
-        let max_server_silence = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
-        Ok(SessionConfig { address, tls, max_server_silence })
+        let tls = if files.is_empty() { None } else { Some(tls::load_options(files)?) };
+        // If one server hangs, the rest of the connect timeout must be enough to try another.
+        let server_reply_timeout = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
+        Ok(SessionConfig { address, tls, server_reply_timeout })
     }
 
     /// Opens a session that ends about `ttl` after the client's last request. Tries each host once.
@@ -135,7 +137,7 @@ impl SessionConfig {
             return Err(RequestError::Forked);
         }
         let timeout = ttl.clamp(MIN_SESSION_TIMEOUT, MAX_SESSION_TIMEOUT);
-        let longest = MAX_CONNECTION_TIMEOUT.max(self.max_server_silence);
+        let longest = MAX_CONNECTION_TIMEOUT.max(self.server_reply_timeout);
         let mut connector = zk::Client::connector()
             .with_fail_eagerly()
             .with_session_timeout(timeout)
@@ -144,7 +146,7 @@ impl SessionConfig {
             connector = connector.with_auth("digest", digest.as_bytes());
         }
         let hosts = self.address.hosts.join(",");
-        let opened = Instant::now();
+        let requested_at = Instant::now();
         let client = match &self.tls {
             Some(tls) => connector.with_tls(tls.clone()).secure_connect(&hosts).await,
             None => connector.connect(&hosts).await,
@@ -172,12 +174,13 @@ impl SessionConfig {
             Some(_) => zk::Acls::creator_all(),
             None => zk::Acls::anyone_all(),
         };
-        let session = Session { client, opened, acls };
+        let session = Session { client, requested_at, acls };
         if self.address.chroot.is_empty() {
             return Ok(session);
         }
         match session.exists("/").await {
-            // Newer servers ask for READ, but only if the node exists (ZOOKEEPER-2590).
+            // `NoAuth` also proves that the chroot exists, because newer servers check the READ
+            // permission only on existing nodes (ZOOKEEPER-2590).
             Ok(Some(_)) | Err(RequestError::NoAuth) => Ok(session),
             Ok(None) => Err(RequestError::NoChroot(self.address.chroot.clone())),
             Err(error) => Err(error),
@@ -192,18 +195,18 @@ impl Session {
         self.client.session_id().0
     }
 
-    /// Returns the data for connecting to this session again.
+    /// Returns the id and password that another client needs to attach to this session.
     #[cfg(test)]
     pub(super) fn info(&self) -> zk::SessionInfo {
         self.client.session().clone()
     }
 
-    /// Returns the instant before the session was requested.
-    pub(super) fn opened(&self) -> Instant {
-        self.opened
+    /// Returns the instant just before the client requested this session.
+    pub(super) fn requested_at(&self) -> Instant {
+        self.requested_at
     }
 
-    /// Returns how long the ensemble keeps the session without a request.
+    /// Returns the session timeout that the ensemble granted.
     pub(super) fn timeout(&self) -> Duration {
         self.client.session_timeout()
     }
@@ -216,8 +219,8 @@ impl Session {
         self.client.state().into()
     }
 
-    /// Returns when requests can be sent. Fails if the session has ended.
-    pub(super) async fn connected(&self) -> Result<(), RequestError> {
+    /// Waits until the session is connected. Fails if the session has ended.
+    pub(super) async fn wait_until_connected(&self) -> Result<(), RequestError> {
         if self.connection_state() == ConnectionState::Connected {
             return Ok(());
         }
@@ -227,14 +230,13 @@ impl Session {
                 ConnectionState::Connected => return Ok(()),
                 ConnectionState::SessionEnded => return Err(RequestError::SessionEnded),
                 ConnectionState::Disconnected => {
-                    watcher.next().await;
+                    watcher.next_state().await;
                 }
             }
         }
     }
 
-    /// Creates a node that ends with this session. The server appends a number to its name. Returns
-    /// the full path.
+    /// Creates an ephemeral sequential node. Returns its full path, including the sequence number.
     pub(super) fn create<'a>(
         &'a self,
         prefix: &'a str,
@@ -250,15 +252,16 @@ impl Session {
             .boxed()
     }
 
-    /// Creates a node that the servers remove some time after its last child.
+    /// Creates a container node, which the servers eventually remove after its last child is
+    /// deleted.
     pub(super) fn create_container<'a>(&'a self, path: &'a str) -> RequestFuture<'a, ()> {
         let options = zk::CreateMode::Container.with_acls(self.acls);
         self.client.create(path, b"", &options).map(|result| Ok(result.map(drop)?)).boxed()
     }
 
-    /// Replaces a node without children, so that their numbers begin at zero again. The new node is
-    /// permanent, because other libraries check only once that it exists.
-    pub(super) async fn replace(&self, path: &str) -> Result<(), RequestError> {
+    /// Atomically deletes and recreates an empty node, which resets its sequence counter. The new
+    /// node is persistent, because other libraries check only once that a lock directory exists.
+    pub(super) async fn recreate_node(&self, path: &str) -> Result<(), RequestError> {
         let mut multi = self.client.new_multi_writer();
         multi.add_delete(path, None)?;
         multi.add_create(path, b"", &zk::CreateMode::Persistent.with_acls(self.acls))?;
@@ -278,7 +281,7 @@ impl Session {
         self.client.check_stat(path).map(|result| Ok(result?.map(NodeStat::from))).boxed()
     }
 
-    /// Sets a watch on a node. Also returns true if the node exists now.
+    /// Sets a watch on a node. Returns whether the node exists, and the watch.
     pub(super) fn watch<'a>(&'a self, path: &'a str) -> RequestFuture<'a, (bool, NodeWatch)> {
         let watched = self.client.check_and_watch_stat(path);
         watched
@@ -299,15 +302,15 @@ impl Session {
             .boxed()
     }
 
-    /// Makes the connected server catch up with the leader. The leader replies without the other
-    /// servers, so the reply doesn't prove that the session lives.
+    /// Makes the connected server catch up with the leader. The leader replies without consulting a
+    /// quorum, so success doesn't prove that the session is alive.
     pub(super) fn sync<'a>(&'a self, path: &'a str) -> RequestFuture<'a, ()> {
         self.client.sync(path).map(|result| Ok(result?)).boxed()
     }
 
-    /// Sends a write that succeeds if all these nodes exist. An error contains the index of the
-    /// first missing one.
-    pub(super) fn check<'a>(
+    /// Sends a transaction that succeeds only if all these nodes exist. If a check fails, the error
+    /// includes the index of its path.
+    pub(super) fn check_nodes_exist<'a>(
         &'a self,
         paths: &[&str],
     ) -> impl Future<Output = Result<(), (Option<usize>, RequestError)>> + Send + 'a {
@@ -326,8 +329,8 @@ impl Session {
         }
     }
 
-    /// Returns the nodes of this session below `path`.
-    pub(super) fn ephemerals<'a>(&'a self, path: &'a str) -> RequestFuture<'a, Vec<String>> {
+    /// Returns this session's ephemeral nodes below `path`.
+    pub(super) fn list_ephemerals<'a>(&'a self, path: &'a str) -> RequestFuture<'a, Vec<String>> {
         self.client.list_ephemerals(path).map(|result| Ok(result?)).boxed()
     }
 }
@@ -342,7 +345,7 @@ impl From<zk::Error> for RequestError {
             E::NoChildrenForEphemerals => RequestError::EphemeralParent,
             E::ConnectionLoss => RequestError::ReplyLost,
             E::SessionExpired | E::SessionMoved | E::ClientClosed => RequestError::SessionEnded,
-            // Without valid credentials, the ACL "creator" is invalid.
+            // The server reports `InvalidAcl` if an unauthenticated client uses the "creator" ACL.
             E::AuthFailed | E::InvalidAcl => RequestError::AuthFailed,
             E::Unimplemented => RequestError::Unimplemented,
             E::BadArguments(what) => {
@@ -352,7 +355,8 @@ impl From<zk::Error> for RequestError {
             E::NotReadOnly | E::QuotaExceeded | E::Throttled => {
                 RequestError::Busy(error.to_string())
             }
-            // The error that ended a connection goes to all requests that were waiting on it.
+            // When a connection fails, all its pending requests get one of these errors. The server
+            // may still have executed them.
             E::Custom(_) | E::UnexpectedError(_) | E::UnmarshalError { .. } => {
                 RequestError::ReplyLost
             }

@@ -10,13 +10,13 @@ use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
 
 /// Reads the certificate files. Does no network I/O.
-pub(super) fn options(files: &TlsFiles) -> Result<TlsOptions> {
-    // The client crate only uses the default provider of the process. If there is none, rustls
-    // installs this one by itself. But rustls panics if another provider is compiled in too. This
-    // call never replaces the program's choice.
+pub(super) fn load_options(files: &TlsFiles) -> Result<TlsOptions> {
+    // `zookeeper-client` needs a process-wide default crypto provider. rustls would pick one
+    // itself, but panics if several are compiled in, so install one here. This does nothing if the
+    // application has already installed a provider.
     let _ = aws_lc_rs::default_provider().install_default();
     let roots = match &files.ca {
-        Some(ca) => read("tls_ca", ca)?,
+        Some(ca) => read_pem_file("tls_ca", ca)?,
         None => system_roots()?,
     };
     let invalid_pem = |option: &str, path: &Path| {
@@ -27,31 +27,31 @@ pub(super) fn options(files: &TlsFiles) -> Result<TlsOptions> {
     match (&files.cert, &files.key) {
         (None, None) => Ok(options),
         (Some(cert), Some(key)) => options
-            .with_pem_identity(&read("tls_cert", cert)?, &read("tls_key", key)?)
+            .with_pem_identity(&read_pem_file("tls_cert", cert)?, &read_pem_file("tls_key", key)?)
             .map_err(|_| invalid_pem("tls_cert or tls_key", cert)),
         (Some(_), None) => Err(Error::invalid("tls_cert is given without tls_key")),
         (None, Some(_)) => Err(Error::invalid("tls_key is given without tls_cert")),
     }
 }
 
-fn read(option: &str, path: &Path) -> Result<String> {
+fn read_pem_file(option: &str, path: &Path) -> Result<String> {
     std::fs::read_to_string(path)
         .map_err(|error| Error::invalid(format!("{option} {path:?} cannot be read: {error}")))
 }
 
-/// Returns the system's certificate authorities. The client crate needs them as PEM.
+/// Returns the system's root certificates as PEM, the format that `zookeeper-client` needs.
 fn system_roots() -> Result<String> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
         return Err(Error::invalid("the system has no certificate authorities; set tls_ca"));
     }
     let pem = |der: &[u8]| {
-        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", base64(der))
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", encode_base64(der))
     };
     Ok(found.certs.iter().map(|certificate| pem(certificate)).collect())
 }
 
-fn base64(bytes: &[u8]) -> String {
+fn encode_base64(bytes: &[u8]) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len() * 3 / 2);
     for (row, group) in bytes.chunks(3).enumerate() {
@@ -82,9 +82,9 @@ mod tests {
         for (bytes, text) in
             [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")]
         {
-            assert_eq!(base64(bytes.as_bytes()), text);
+            assert_eq!(encode_base64(bytes.as_bytes()), text);
         }
-        assert_eq!(base64(&[0xff; 60]).lines().map(str::len).collect::<Vec<_>>(), [64, 16]);
+        assert_eq!(encode_base64(&[0xff; 60]).lines().map(str::len).collect::<Vec<_>>(), [64, 16]);
     }
 
     #[test]
@@ -92,7 +92,7 @@ mod tests {
         let missing = TlsFiles { ca: Some("/nowhere/ca.pem".into()), ..TlsFiles::default() };
         let alone = TlsFiles { cert: Some("/nowhere/cert.pem".into()), ..TlsFiles::default() };
         for files in [missing, alone] {
-            assert_eq!(options(&files).unwrap_err().kind().code(), "INVALID_ARGUMENT");
+            assert_eq!(load_options(&files).unwrap_err().kind().code(), "INVALID_ARGUMENT");
         }
     }
 }

@@ -157,8 +157,8 @@ impl Fixture {
         let name = Name::new("n").unwrap();
         let uncontended = &self.mongo.inner.uncontended;
         // The first call has no effect if the lock was contended since the last release.
-        uncontended.add(&name);
-        uncontended.add(&name);
+        uncontended.record_uncontended_release(&name);
+        uncontended.record_uncontended_release(&name);
         assert!(uncontended.contains(&name));
     }
 

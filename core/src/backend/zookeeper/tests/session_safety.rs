@@ -20,7 +20,7 @@ async fn g2_a_session_counts_from_when_it_was_requested() {
     let zookeeper = expect_soon("a session", connecting).await.unwrap();
     let session = zookeeper.inner.sessions.get(LockOptions::default().ttl);
     let heartbeat = session.heartbeat().await.unwrap();
-    assert!(heartbeat.session.opened() <= asked);
+    assert!(heartbeat.session.requested_at() <= asked);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +50,7 @@ async fn g1_a_session_without_its_nodes_after_a_reconnect_is_abandoned() {
     wait_until("the disconnect", || async { !heartbeat.is_connected() }).await;
     fixture.delete_node_of(&waiter).await;
     fixture.proxy.clear_rule();
-    expect_soon("the end of the session", heartbeat.stopped()).await;
+    expect_soon("the end of the session", heartbeat.wait_until_stopped()).await;
     wait_until("the end of the queue entry", || async {
         fixture.poll(&waiter).await == AcquireReply::Gone
     })
@@ -68,5 +68,5 @@ async fn g1_a_created_node_of_another_session_is_no_grant() {
     fixture.release(&first).await;
     fixture.proxy.once(Frame::Reply(Op::Create), Action::ChangeOwner);
     assert_eq!(fixture.enqueue(&waiter(TTL)).await, AcquireReply::Gone);
-    expect_soon("the end of the session", heartbeat.stopped()).await;
+    expect_soon("the end of the session", heartbeat.wait_until_stopped()).await;
 }

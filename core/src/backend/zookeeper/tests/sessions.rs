@@ -90,7 +90,7 @@ async fn g1_another_session_after_a_reconnect_is_abandoned() {
         }
     });
     fixture.proxy.close_connections();
-    expect_soon("the end of the session", heartbeat.stopped()).await;
+    expect_soon("the end of the session", heartbeat.wait_until_stopped()).await;
     assert_eq!(fixture.poll(&holder).await, AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
     let mut renewed = expect_soon("a renewal", fixture.zookeeper.renew(vec![lease])).await.unwrap();
@@ -122,9 +122,9 @@ async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
     let (session, watcher) = (idle.session.id(), idle.session.connection_watcher());
     let start = Instant::now();
     fixture.release(&unused).await;
-    expect_soon("the end of the heartbeat", idle.stopped()).await;
+    expect_soon("the end of the heartbeat", idle.wait_until_stopped()).await;
     drop(idle);
-    expect_soon("the end of the session", watcher.session_ended()).await;
+    expect_soon("the end of the session", watcher.wait_for_session_end()).await;
     assert!(start.elapsed() >= ms(10_000), "{:?}", start.elapsed());
     assert!(kept.is_connected() && crate::runtime::clock::Instant::now() < kept.deadline());
     let again = fixture.add_waiter(ms(4_000)).await;
