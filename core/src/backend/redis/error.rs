@@ -1,4 +1,4 @@
-//! Errors of Redis and its driver, and their translation into fencelock's errors.
+//! Translates errors from Redis and its driver into fencelock errors.
 
 use std::fmt;
 use std::io;
@@ -13,9 +13,9 @@ use crate::error::{Error, ErrorKind};
 /// The reason why a request failed: no reply came, or the server sent an error.
 #[derive(Clone, Debug)]
 pub(crate) enum RequestError {
-    /// An error of the server or the driver.
+    /// An error from the server or the driver.
     Redis(RedisError),
-    /// The server closed a connection without TLS before it sent anything.
+    /// The server closed a plaintext connection during the handshake, so it may expect TLS.
     ClosedByServer(RedisError),
     /// One side does not accept the other's certificate.
     Certificate(Arc<str>),
@@ -25,15 +25,15 @@ pub(crate) enum RequestError {
     Sentinel { is_auth_failure: bool, text: Arc<str> },
     /// The sentinels name different primaries, as they do for a moment in each failover.
     SentinelsDisagree,
-    /// No node of the cluster has the lock's slot.
+    /// No cluster node serves the lock's slot.
     NoNodeForSlot,
-    /// A server didn't reply within the time limit of one attempt to connect.
+    /// An attempt to connect, or to find the server, timed out after this duration.
     TimedOut(Duration),
-    /// The server did the write, but too few replicas acknowledged it.
+    /// The primary applied the write, but too few replicas acknowledged it.
     Unacknowledged { replicas: u32, timeout_ms: u64 },
     /// The client is closed.
     Closed,
-    /// The runtime that was connecting has shut down.
+    /// The runtime shut down while it was running the connect task.
     RuntimeShutDown,
 }
 
@@ -49,7 +49,7 @@ impl From<io::Error> for RequestError {
     }
 }
 
-/// A cluster node's reply that sends the request to another node.
+/// A MOVED or ASK reply from a cluster node, with the host and port of the target node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Redirection {
     /// The slot has moved permanently.
@@ -62,7 +62,9 @@ impl RequestError {
     /// Returns a one-line description without any part of the URL.
     pub(crate) fn text(&self) -> String {
         match self {
-            RequestError::Redis(error) | RequestError::ClosedByServer(error) => describe(error),
+            RequestError::Redis(error) | RequestError::ClosedByServer(error) => {
+                describe_error(error)
+            }
             RequestError::Certificate(text)
             | RequestError::TlsHandshake(text)
             | RequestError::Sentinel { text, .. } => text.to_string(),
@@ -82,11 +84,11 @@ impl RequestError {
         }
     }
 
-    /// Adds a hint at the sentinel options if a sentinel rejected the credentials. Other errors
-    /// stay unchanged.
+    /// Turns a sentinel's authentication error into one that names the sentinel credential options.
+    /// Returns other errors unchanged.
     pub(crate) fn with_sentinel_hint(self) -> Self {
         let is_auth_failure = matches!(&self, RequestError::Redis(error)
-            if matches!(code(error), "AUTH" | "NOAUTH" | "WRONGPASS" | "NOPERM"));
+            if matches!(error_code(error), "AUTH" | "NOAUTH" | "WRONGPASS" | "NOPERM"));
         if is_auth_failure {
             let text = format!(
                 "a sentinel rejected the client ({}); credentials for the sentinels are fl.sentinel_user and fl.sentinel_password",
@@ -97,16 +99,16 @@ impl RequestError {
         self
     }
 
-    /// Returns true if the server is a replica, with or without its primary.
+    /// Returns true if the server rejected the request because it is a replica.
     pub(crate) fn is_from_replica(&self) -> bool {
-        matches!(self, RequestError::Redis(error) if matches!(code(error), "READONLY" | "MASTERDOWN"))
+        matches!(self, RequestError::Redis(error) if matches!(error_code(error), "READONLY" | "MASTERDOWN"))
     }
 
     /// Returns true if the server sent no usable reply, and so may be dead.
     pub(crate) fn suggests_dead_server(&self) -> bool {
         match self {
             RequestError::Redis(error) => {
-                matches!(code(error), "IO" | "PARSE" | "CLUSTERDOWN" | "READONLY")
+                matches!(error_code(error), "IO" | "PARSE" | "CLUSTERDOWN" | "READONLY")
             }
             RequestError::ClosedByServer(_)
             | RequestError::TlsHandshake(_)
@@ -117,10 +119,10 @@ impl RequestError {
         }
     }
 
-    /// Returns true if the server is down or starting, and nothing points to a wrong setting.
+    /// Returns true if the error suggests a temporary outage rather than a misconfiguration.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
-            RequestError::Redis(error) => code(error) == "IO",
+            RequestError::Redis(error) => error_code(error) == "IO",
             other => matches!(other, RequestError::NoNodeForSlot | RequestError::TimedOut(_)),
         }
     }
@@ -142,21 +144,21 @@ impl RequestError {
         Some(if moved { Redirection::Moved(host, port) } else { Redirection::Ask(host, port) })
     }
 
-    /// Returns true if an immediate retry is safe and may succeed. The server did nothing, because
-    /// it doesn't know the script or is a replica. After a replica's error, the retry connects to
-    /// the new primary.
+    /// Returns true if the server rejected the call without running it, and an immediate retry may
+    /// succeed. After NOSCRIPT, the retry sends the script's source. After READONLY, it reconnects
+    /// to reach the new primary.
     pub(crate) fn is_retryable(&self) -> bool {
-        matches!(self, RequestError::Redis(error) if matches!(code(error), "NOSCRIPT" | "READONLY"))
+        matches!(self, RequestError::Redis(error) if matches!(error_code(error), "NOSCRIPT" | "READONLY"))
     }
 
     /// Returns true if the key has the wrong Redis type (`WRONGTYPE`).
     pub(crate) fn is_wrong_type(&self) -> bool {
-        matches!(self, RequestError::Redis(error) if code(error) == "WRONGTYPE")
+        matches!(self, RequestError::Redis(error) if error_code(error) == "WRONGTYPE")
     }
 
     /// Returns true if the user lacks the permission for this command or key (`NOPERM`).
     pub(crate) fn is_permission_denied(&self) -> bool {
-        matches!(self, RequestError::Redis(error) if code(error) == "NOPERM")
+        matches!(self, RequestError::Redis(error) if error_code(error) == "NOPERM")
     }
 }
 
@@ -169,8 +171,8 @@ pub(crate) struct ServerName {
 }
 
 impl ServerName {
-    /// Returns the name of one server of a quorum.
-    pub(crate) fn of_quorum_node(address: &ConnectionAddr) -> Self {
+    /// Creates the name for one quorum server.
+    pub(crate) fn for_quorum_node(address: &ConnectionAddr) -> Self {
         ServerName { name: format!("Redis at {address}").into(), kind: DeploymentKind::Single }
     }
 
@@ -189,10 +191,12 @@ impl ServerName {
     }
 
     /// Translates a request's error into an error that tells the user what happened and what to do.
-    pub(crate) fn explain(&self, error: &RequestError) -> Error {
+    pub(crate) fn translate_error(&self, error: &RequestError) -> Error {
         let text = || error.text();
         match error {
-            RequestError::Redis(error) => self.explain_redis(error).with_source(error.clone()),
+            RequestError::Redis(error) => {
+                self.translate_redis_error(error).with_source(error.clone())
+            }
             RequestError::ClosedByServer(error) => self
                 .unavailable(&format!(
                     "closed the connection at once ({}); if it expects TLS, the URL begins with rediss",
@@ -218,11 +222,11 @@ impl ServerName {
         }
     }
 
-    fn explain_redis(&self, error: &RedisError) -> Error {
-        let text = describe(error);
+    fn translate_redis_error(&self, error: &RedisError) -> Error {
+        let text = describe_error(error);
         let auth_failed =
             |what: &str| Error::new(ErrorKind::AuthFailed, format!("{self} {what} ({text})"));
-        match code(error) {
+        match error_code(error) {
             "WRONGTYPE" => Error::new(
                 ErrorKind::Conflict,
                 "the lock's key has another Redis type; it was left untouched",
@@ -234,7 +238,7 @@ impl ServerName {
             "READONLY" if self.kind == DeploymentKind::Single => {
                 self.unavailable("is a read-only replica; locks need the primary").mark_permanent()
             }
-            "READONLY" => self.demoted(),
+            "READONLY" => self.demoted_error(),
             "OOM" => self
                 .unavailable("is out of memory and rejects writes (maxmemory, noeviction)")
                 .mark_permanent(),
@@ -282,7 +286,7 @@ impl ServerName {
     }
 
     /// Returns the error for a primary that has become a replica.
-    pub(crate) fn demoted(&self) -> Error {
+    pub(crate) fn demoted_error(&self) -> Error {
         self.unavailable("has become a replica; fencelock is looking for the new primary")
     }
 
@@ -290,7 +294,7 @@ impl ServerName {
         Error::unavailable(format!("{self} {what}"))
     }
 
-    /// Returns the error for a reply that no version of the scripts gives.
+    /// Returns the error for a malformed reply. `what` names the request.
     pub(crate) fn unexpected_reply(&self, what: &str) -> Error {
         Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply to {what}"))
     }
@@ -310,9 +314,9 @@ pub(crate) fn mentions_missing_permission(text: &str) -> bool {
         .any(|pattern| text.contains(pattern))
 }
 
-/// Returns the code of an error. Redis before version 7 wraps an error inside a script in `ERR
-/// Error running script …`.
-fn code(error: &RedisError) -> &str {
+/// Returns the error code, such as `OOM`. Before version 7, Redis wraps script errors in a generic
+/// `ERR`, so this also searches the message.
+fn error_code(error: &RedisError) -> &str {
     match error.kind() {
         RedisKind::Io => return "IO",
         RedisKind::Parse => return "PARSE",
@@ -340,7 +344,7 @@ fn code(error: &RedisError) -> &str {
 }
 
 /// Returns a one-line description of the error.
-fn describe(error: &RedisError) -> String {
+fn describe_error(error: &RedisError) -> String {
     match (error.code(), error.detail()) {
         (Some(code), Some(detail)) => format!("{code} {detail}"),
         (Some(code), None) => code.to_owned(),

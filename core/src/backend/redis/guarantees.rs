@@ -1,4 +1,4 @@
-//! The guarantees of a single server, of replicas and of a cluster.
+//! Derives the safety guarantees from the configuration of each Redis server.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
-/// The difference in microseconds below which two clocks count as equal.
+/// The clock skew, in microseconds, below which the server's clock is reported as in sync.
 const CLOCK_TOLERANCE_MICROS: u64 = 500_000;
 
 /// The fields of a reply to `INFO`.
@@ -38,7 +38,7 @@ impl RedisInner {
         let mut all = Vec::new();
         for manager in self.managers().await? {
             let info = self.server_info(&manager).await?;
-            // Managed servers reject CONFIG, so this ignores errors.
+            // Ignore errors, because managed Redis services often disable CONFIG.
             let mut config: Cmd = cmd("CONFIG");
             config.arg("GET").arg("appendfsync");
             let fsync = manager.send(&config).await.ok();
@@ -46,8 +46,10 @@ impl RedisInner {
             all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned())));
             all.push(memory_guarantee(&info));
             all.push(self.failover_guarantee(&info));
-            let time =
-                manager.send(&cmd("TIME")).await.map_err(|error| self.server.explain(&error))?;
+            let time = manager
+                .send(&cmd("TIME"))
+                .await
+                .map_err(|error| self.server.translate_error(&error))?;
             all.extend(from_redis_value::<(u64, u64)>(time).ok().map(|(seconds, micros)| {
                 clock_guarantee(seconds * 1_000_000 + micros, unix_micros())
             }));
@@ -72,14 +74,18 @@ impl RedisInner {
             Route::Single(manager) => Ok(vec![manager.clone()]),
             Route::Cluster(cluster) => {
                 let primaries = cluster.primaries().await;
-                let primaries = primaries.map_err(|error| self.server.explain(&error))?;
+                let primaries = primaries.map_err(|error| self.server.translate_error(&error))?;
                 Ok(primaries.into_iter().map(|(manager, _)| manager).collect())
             }
         }
     }
 
     async fn server_info(&self, manager: &ConnectionManager) -> Result<ServerInfo> {
-        match manager.send(&cmd("INFO")).await.map_err(|error| self.server.explain(&error))? {
+        match manager
+            .send(&cmd("INFO"))
+            .await
+            .map_err(|error| self.server.translate_error(&error))?
+        {
             Value::BulkString(text) => Ok(ServerInfo::parse(&String::from_utf8_lossy(&text))),
             Value::VerbatimString { text, .. } => Ok(ServerInfo::parse(&text)),
             _ => Err(self.server.unexpected_reply("INFO")),

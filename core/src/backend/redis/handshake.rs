@@ -12,41 +12,44 @@ use super::{RedisInner, Route, scripts};
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::clock::{Instant, with_timeout};
 
-/// The oldest supported major version. Older servers lack the commands that remove a waiter from
-/// its queue. Their replication also doesn't allow scripts to ask for the time.
+/// The oldest supported major version of Redis. Older servers replicate scripts verbatim, so a
+/// script that writes can't call TIME. They also lack commands that the queue needs.
 const MIN_MAJOR_VERSION: u32 = 5;
 
 impl RedisInner {
-    /// Connects, and checks the server's version and this user's permissions. This takes one
-    /// request, and in a cluster one request per node that has slots. The caller limits the time.
+    /// Connects, and checks the server's version and the user's permissions. In a cluster, this
+    /// checks each primary. The caller must apply a timeout.
     pub(super) async fn handshake(&self) -> Result<()> {
         let cluster = match &self.route {
             Route::Single(manager) => {
-                return self.check_server(manager, &self.prefix.probe_key()).await;
+                return self.check_server(manager, &self.prefix.permission_test_key()).await;
             }
             Route::Cluster(cluster) => cluster,
         };
         let primaries = retry_until_reply(|| cluster.primaries())
             .await
-            .map_err(|error| self.server.explain(&error))?;
-        let Some(probe_keys) =
-            primaries.iter().map(|(_, s)| self.prefix.probe_key_in(*s)).collect()
+            .map_err(|error| self.server.translate_error(&error))?;
+        let Some(test_keys) =
+            primaries.iter().map(|(_, s)| self.prefix.permission_test_key_in_slot(*s)).collect()
         else {
             // The prefix puts all keys in one slot, so only the node of that slot needs a check.
-            let probe_key = self.prefix.probe_key();
-            let manager = cluster.manager_for_slot(slot(probe_key.as_bytes())).await;
+            let permission_test_key = self.prefix.permission_test_key();
+            let manager = cluster.manager_for_slot(slot(permission_test_key.as_bytes())).await;
             return self
-                .check_server(&manager.map_err(|error| self.server.explain(&error))?, &probe_key)
+                .check_server(
+                    &manager.map_err(|error| self.server.translate_error(&error))?,
+                    &permission_test_key,
+                )
                 .await;
         };
-        let probe_keys: Vec<String> = probe_keys;
+        let test_keys: Vec<String> = test_keys;
         let checks = primaries
             .iter()
-            .zip(&probe_keys)
+            .zip(&test_keys)
             .map(|((manager, _), key)| self.check_server(manager, key));
         let mut checks: FuturesUnordered<_> = checks.collect();
-        // A node that is down or silent may be replaced soon, so one reachable node is enough. All
-        // other errors are permanent.
+        // One reachable node is enough, because a failover may soon replace an unavailable node.
+        // Any other kind of error is permanent and fails the handshake.
         let (mut is_any_up, mut last_error, mut deadline) = (false, None, Instant::NEVER);
         while let Some(Some(result)) =
             with_timeout(Instant::now().until(deadline), checks.next()).await
@@ -60,9 +63,13 @@ impl RedisInner {
         last_error.filter(|_| !is_any_up).map_or(Ok(()), Err)
     }
 
-    async fn check_server(&self, manager: &ConnectionManager, probe_key: &str) -> Result<()> {
+    async fn check_server(
+        &self,
+        manager: &ConnectionManager,
+        permission_test_key: &str,
+    ) -> Result<()> {
         let mut permissions = scripts::CHECK_PERMISSIONS.call(1);
-        permissions.arg(probe_key).arg(self.prefix.channel(self.client));
+        permissions.arg(permission_test_key).arg(self.prefix.channel(self.client));
         let mut commands = redis::pipe();
         commands.cmd("INFO").arg("server");
         commands.add_command(scripts::CHECK_PERMISSIONS.with_source(&permissions));
@@ -71,20 +78,21 @@ impl RedisInner {
         }
         let replies = retry_until_reply(|| manager.send_all(&commands))
             .await
-            .map_err(|error| self.server.explain(&error))?;
+            .map_err(|error| self.server.translate_error(&error))?;
         let mut replies = replies.into_iter();
         let (Some(info), Some(permissions)) = (replies.next(), replies.next()) else {
             return Err(self.server.unexpected_reply("the handshake"));
         };
         match info {
             Ok(info) => self.check_version(info)?,
-            // The version only improves an error message, so the permission for INFO is optional.
+            // The version check only gives a clearer error, so the user doesn't need permission for
+            // INFO.
             Err(error) if error.is_permission_denied() => {}
-            Err(error) => return Err(self.server.explain(&error)),
+            Err(error) => return Err(self.server.translate_error(&error)),
         }
         self.check_permissions(permissions)?;
         match replies.next() {
-            Some(Err(error)) => Err(self.server.explain(&error)),
+            Some(Err(error)) => Err(self.server.translate_error(&error)),
             _ => Ok(()),
         }
     }
@@ -108,11 +116,11 @@ impl RedisInner {
     }
 
     fn check_permissions(&self, reply: Result<Value, RequestError>) -> Result<()> {
-        let rejected = reply.map_err(|error| self.server.explain(&error))?;
+        let rejected = reply.map_err(|error| self.server.translate_error(&error))?;
         let rejected: Vec<String> = from_redis_value(rejected)
             .map_err(|_| self.server.unexpected_reply("the handshake"))?;
-        // Other errors, such as a full or read-only server, may be gone before the first acquire.
-        // If not, that acquire reports them.
+        // Report only missing permissions. Other problems, such as a full or read-only server, may
+        // clear up before the first acquire.
         let missing: Vec<&str> = rejected
             .iter()
             .map(String::as_str)
@@ -134,8 +142,8 @@ impl RedisInner {
 
 /// Retries a request while it times out, or while the sentinels disagree.
 ///
-/// With Sentinel and Cluster, one try is much shorter than the connect timeout. So the client
-/// quickly moves on from a server that doesn't reply.
+/// With Sentinel and Cluster, each attempt has a much shorter timeout than the whole handshake. A
+/// retry can therefore reach another server if the first one hangs.
 async fn retry_until_reply<T, F>(request: impl Fn() -> F) -> Result<T, RequestError>
 where
     F: Future<Output = Result<T, RequestError>>,

@@ -1,4 +1,5 @@
-//! Information about locks, for people and tools. fencelock never bases a decision on it.
+//! Inspects and lists locks. The results are for diagnostics only, and locking never depends on
+//! them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use redis::{Cmd, Value, from_redis_value};
 
 use super::owner_value::LockValue;
-use super::replies::{bytes, newer_layout_error, remaining_time, unsigned};
+use super::replies::{bytes, newer_layout_error, parse_pttl, unsigned};
 use super::transport::manager::ConnectionManager;
 use super::{MAX_BATCH_SIZE, RedisInner, scripts};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
@@ -15,12 +16,13 @@ use crate::name::Name;
 use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
-/// The maximum number of bytes that an inspection reads of a foreign value. fencelock's own values
-/// are shorter.
+/// The length at which an inspection truncates a lock's value. Only foreign values can be this
+/// long.
 const MAX_VALUE_BYTES: usize = 1024;
 /// The maximum number of waiters, and of leases, that an inspection reads.
 const MAX_ENTRIES: usize = 1000;
-/// Up to this many keys, listing the locks costs the server a few hundredths of a second.
+/// The largest database that is cheap to list. Scanning this many keys takes the server tens of
+/// milliseconds.
 const MAX_KEYS_FOR_CHEAP_LIST: u64 = 100_000;
 /// The number of keys that the server examines in one SCAN call.
 const SCAN_COUNT: usize = 500;
@@ -34,10 +36,10 @@ impl RedisInner {
         if parsed.is_newer() {
             return Err(newer_layout_error());
         }
-        Ok(parsed.info(name))
+        Ok(parsed.to_lock_info(name))
     }
 
-    /// Returns the complete values of all holders of this name.
+    /// Returns the untruncated owner value of each holder of the lock.
     pub(super) async fn holder_values(&self, name: &Name) -> Result<Vec<Vec<u8>>> {
         let keys = self.prefix.keys(name);
         let mut get = redis::cmd("GET");
@@ -64,13 +66,13 @@ impl RedisInner {
     /// Returns the locks that are held or have waiters. With an empty prefix, any string key could
     /// be a foreign lock. Then a foreign lock is listed only if it has waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
-        let names: Vec<Name> = self.names().await?.into_iter().collect();
+        let names: Vec<Name> = self.scan_all_names().await?.into_iter().collect();
         let mut infos = Vec::new();
         for batch in names.chunks(MAX_BATCH_SIZE) {
-            let mut calls = self.batch(batch.len());
+            let mut calls = self.new_batch(batch.len());
             for name in batch {
                 let (call, slot) = self.inspect_call(name);
-                self.add(&mut calls, call, slot);
+                self.add_to_batch(&mut calls, call, slot);
             }
             let replies = self.run_all(&scripts::INSPECT, &calls, None).await;
             for (name, reply) in batch.iter().zip(replies) {
@@ -78,11 +80,11 @@ impl RedisInner {
                     Ok(reply) => reply,
                     // The key isn't a string, so it isn't a lock.
                     Err(error) if error.is_wrong_type() => continue,
-                    Err(error) => return Err(self.server.explain(&error)),
+                    Err(error) => return Err(self.server.translate_error(&error)),
                 };
                 let parsed = InspectReply::parse(&reply)
                     .ok_or_else(|| self.server.unexpected_reply("an inspection"))?;
-                let info = parsed.info(name);
+                let info = parsed.to_lock_info(name);
                 let may_be_other_data = info.state == LockState::Foreign && self.prefix.is_empty();
                 if if may_be_other_data { !info.queue.is_empty() } else { info.is_in_use() } {
                     infos.push(info);
@@ -92,11 +94,11 @@ impl RedisInner {
         Ok(infos)
     }
 
-    /// Returns true if each server has so few keys that listing the locks is cheap.
-    pub(super) async fn has_few_keys(&self) -> Result<bool> {
+    /// Returns true if no server has more than `MAX_KEYS_FOR_CHEAP_LIST` keys.
+    pub(super) async fn is_listing_cheap(&self) -> Result<bool> {
         for manager in self.managers().await? {
             let size = manager.send(&redis::cmd("DBSIZE")).await;
-            let size = size.map_err(|error| self.server.explain(&error))?;
+            let size = size.map_err(|error| self.server.translate_error(&error))?;
             if unsigned(&size).is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LIST) {
                 return Ok(false);
             }
@@ -104,18 +106,22 @@ impl RedisInner {
         Ok(true)
     }
 
-    /// Returns the names of all lock keys and queues, on all nodes of a cluster.
-    async fn names(&self) -> Result<BTreeSet<Name>> {
+    /// Scans every primary, and returns the names that have a lock key or a queue key.
+    async fn scan_all_names(&self) -> Result<BTreeSet<Name>> {
         let mut names = BTreeSet::new();
         for manager in self.managers().await? {
-            self.scan(&manager, &mut names).await?;
+            self.scan_names(&manager, &mut names).await?;
         }
         Ok(names)
     }
 
     /// Adds the lock names of one server to `names`. SCAN may return a key twice, and may miss a
     /// new key.
-    async fn scan(&self, manager: &ConnectionManager, names: &mut BTreeSet<Name>) -> Result<()> {
+    async fn scan_names(
+        &self,
+        manager: &ConnectionManager,
+        names: &mut BTreeSet<Name>,
+    ) -> Result<()> {
         let mut cursor = "0".to_owned();
         loop {
             let mut scan = redis::cmd("SCAN");
@@ -124,10 +130,11 @@ impl RedisInner {
                 .arg(self.prefix.scan_pattern())
                 .arg("COUNT")
                 .arg(SCAN_COUNT);
-            let reply = manager.send(&scan).await.map_err(|error| self.server.explain(&error))?;
+            let reply =
+                manager.send(&scan).await.map_err(|error| self.server.translate_error(&error))?;
             let (next, keys): (String, Vec<Vec<u8>>) =
                 from_redis_value(reply).map_err(|_| self.server.unexpected_reply("SCAN"))?;
-            names.extend(keys.iter().filter_map(|key| self.prefix.name_of(key)));
+            names.extend(keys.iter().filter_map(|key| self.prefix.parse_lock_name(key)));
             if next == "0" {
                 return Ok(());
             }
@@ -170,8 +177,8 @@ impl<'a> InspectReply<'a> {
         };
         Some(InspectReply {
             value: bytes(value),
-            remaining: remaining_time(remaining)?,
-            token: bytes(record).and_then(token_of),
+            remaining: parse_pttl(remaining)?,
+            token: bytes(record).and_then(parse_record_token),
             queue,
             now: unsigned(now)?,
             leases,
@@ -182,14 +189,14 @@ impl<'a> InspectReply<'a> {
         self.value.is_some_and(|value| LockValue::parse(value) == LockValue::Newer)
     }
 
-    fn info(&self, name: &Name) -> LockInfo {
+    fn to_lock_info(&self, name: &Name) -> LockInfo {
         LockInfo::new(name.as_str(), self.holders(), self.waiters())
     }
 
     fn holders(&self) -> Vec<HolderInfo> {
         match self.value {
             Some(value) if LockValue::parse(value) == LockValue::Group => self.shared_holders(),
-            Some(value) => vec![self.holder(value, self.token, self.remaining)],
+            Some(value) => vec![self.holder_info(value, self.token, self.remaining)],
             None => Vec::new(),
         }
     }
@@ -202,21 +209,26 @@ impl<'a> InspectReply<'a> {
             let id = value.strip_prefix(b"fl1:")?.get(..32)?;
             let left = expiry.checked_sub(self.now / 1000).filter(|left| *left > 0)?;
             let token = tokens.get(id).copied().and_then(Token::new);
-            Some(self.holder(value, token, Some(Duration::from_millis(left))))
+            Some(self.holder_info(value, token, Some(Duration::from_millis(left))))
         };
         let mut holders: Vec<_> = entries.iter().filter_map(holder).collect();
         holders.sort_by_key(|holder| holder.token);
         holders
     }
 
-    fn holder(&self, value: &[u8], token: Option<Token>, left: Option<Duration>) -> HolderInfo {
+    fn holder_info(
+        &self,
+        value: &[u8],
+        token: Option<Token>,
+        left: Option<Duration>,
+    ) -> HolderInfo {
         match LockValue::parse(value) {
             LockValue::Lease { owner, ttl, limit, text } => HolderInfo {
                 state: if ttl == 0 { LockState::Cooldown } else { LockState::Held },
                 owner: owner.to_string(),
                 token,
                 // A token is the server's time at the grant, or slightly higher.
-                held: token.map(|token| self.since(token.get())),
+                held: token.map(|token| self.elapsed_since(token.get())),
                 ttl_left: left,
                 limit: reported_limit(limit),
                 metadata: text.map(str::to_owned),
@@ -235,13 +247,14 @@ impl<'a> InspectReply<'a> {
     fn waiters(&self) -> Vec<WaiterInfo> {
         let waiter = |entry: &[Value]| {
             let (value, order) = member_and_score(entry)?;
-            // This skips heartbeats and tombstones, which have no owner value.
+            // Skip heartbeats and tombstones, which share the queue's sorted set but aren't owner
+            // values.
             let LockValue::Lease { owner, text, .. } = LockValue::parse(value) else {
                 return None;
             };
             Some(WaiterInfo {
                 owner: owner.to_string(),
-                waiting: self.since(order),
+                waiting: self.elapsed_since(order),
                 metadata: text.map(str::to_owned),
                 ..WaiterInfo::default()
             })
@@ -249,7 +262,7 @@ impl<'a> InspectReply<'a> {
         self.queue.chunks(2).filter_map(waiter).collect()
     }
 
-    fn since(&self, micros: u64) -> Duration {
+    fn elapsed_since(&self, micros: u64) -> Duration {
         Duration::from_micros(self.now.saturating_sub(micros))
     }
 }
@@ -262,7 +275,7 @@ fn member_and_score(entry: &[Value]) -> Option<(&[u8], u64)> {
 }
 
 /// Returns the token in a token record.
-fn token_of(record: &[u8]) -> Option<Token> {
+fn parse_record_token(record: &[u8]) -> Option<Token> {
     let text = std::str::from_utf8(record).ok()?;
     Token::new(text.split(' ').next()?.parse().ok()?)
 }

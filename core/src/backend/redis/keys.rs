@@ -11,12 +11,12 @@ use crate::protocol::owner::ClientId;
 use crate::runtime::fork::ForkSafeLazy;
 
 pub(super) const SLOTS: u16 = 16_384;
-/// The start of all helper keys. The `1` is the version of the layout.
+/// The prefix of all helper keys. The `1` is the version of the storage layout.
 const HELPER_PREFIX: &str = "~fl1:";
-/// The start of the helper keys of all versions.
+/// The prefix that is reserved for helper keys, in every layout version.
 const RESERVED_PREFIX: &str = "~fl";
 
-/// The validated text that all keys and channels begin with.
+/// The user's key prefix, validated. All keys and channel names begin with it.
 #[derive(Clone, Debug)]
 pub(super) struct Prefix(String);
 
@@ -29,9 +29,9 @@ impl Prefix {
                 "prefix is {prefix:?}; expected text without NUL that has no braces, or exactly one cluster hash tag such as {{app}}"
             )));
         }
-        // Creates the table of tags now. Otherwise, all threads that acquire their first lock
-        // together would create it.
-        let _ = TAGS.len();
+        // Build `SLOT_HASH_TAGS` now. Otherwise, threads that acquire their first lock concurrently
+        // would each build their own copy.
+        let _ = SLOT_HASH_TAGS.len();
         Ok(Prefix(prefix.to_owned()))
     }
 
@@ -43,14 +43,20 @@ impl Prefix {
         [&self.0, name.as_str()].concat()
     }
 
-    /// Returns all keys of one name.
+    /// Returns the Redis keys that store the lock with this name.
     pub(super) fn keys(&self, name: &Name) -> Keys<'_> {
         let lock = self.lock(name);
         let slot = slot(lock.as_bytes());
-        Keys { prefix: &self.0, name_offset: self.0.len(), tag: tag(slot), slot, lock }
+        Keys {
+            prefix: &self.0,
+            name_offset: self.0.len(),
+            tag: hash_tag_for_slot(slot),
+            slot,
+            lock,
+        }
     }
 
-    /// Returns the start of every client's channel name.
+    /// Returns the prefix of all pub/sub channel names. The client id follows it.
     pub(super) fn channel_prefix(&self) -> String {
         [&self.0, HELPER_PREFIX, "w:"].concat()
     }
@@ -59,19 +65,21 @@ impl Prefix {
         format!("{}{client}", self.channel_prefix())
     }
 
-    /// Returns the key that tells if a server of a quorum may vote.
-    pub(super) fn quorum_status(&self) -> String {
+    /// Returns the key that stores a quorum server's service state.
+    pub(super) fn quorum_status_key(&self) -> String {
         [&self.0, HELPER_PREFIX, "m"].concat()
     }
 
-    /// Returns a key that never exists. The handshake tests permissions with it.
-    pub(super) fn probe_key(&self) -> String {
+    /// Returns a key that is never written. The handshake runs commands on it to test permissions.
+    pub(super) fn permission_test_key(&self) -> String {
         [&self.0, HELPER_PREFIX, "n"].concat()
     }
 
-    /// Returns a probe key in this slot, or `None` if the prefix keeps all keys in one slot.
-    pub(super) fn probe_key_in(&self, slot: u16) -> Option<String> {
-        (!self.0.contains('{')).then(|| [&self.0, HELPER_PREFIX, "n:{", &tag(slot), "}"].concat())
+    /// Returns a permission test key that hashes to `slot`. Returns `None` if the prefix has a hash
+    /// tag, which pins all keys to one slot.
+    pub(super) fn permission_test_key_in_slot(&self, slot: u16) -> Option<String> {
+        (!self.0.contains('{'))
+            .then(|| [&self.0, HELPER_PREFIX, "n:{", &hash_tag_for_slot(slot), "}"].concat())
     }
 
     /// Returns the SCAN pattern for exactly the keys that begin with this prefix.
@@ -87,8 +95,8 @@ impl Prefix {
         pattern
     }
 
-    /// Returns the name that belongs to a lock key or a queue key, or `None` for any other key.
-    pub(super) fn name_of(&self, key: &[u8]) -> Option<Name> {
+    /// Extracts the lock name from a lock key or a queue key. Returns `None` for any other key.
+    pub(super) fn parse_lock_name(&self, key: &[u8]) -> Option<Name> {
         let rest = std::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
         if !rest.starts_with(RESERVED_PREFIX) {
             return Name::new(rest).ok();
@@ -99,10 +107,10 @@ impl Prefix {
     }
 }
 
-/// The keys of one name, all in the cluster slot of its lock key.
+/// The Redis keys that store one lock. They all hash to the same cluster slot.
 pub(super) struct Keys<'a> {
     prefix: &'a str,
-    /// The position of the name in `lock`.
+    /// The byte offset at which the lock name begins in `lock`.
     name_offset: usize,
     tag: String,
     /// The cluster slot of all these keys.
@@ -116,7 +124,7 @@ impl Keys<'_> {
         self.helper_key("q:{")
     }
 
-    /// Returns the key of the leases that share the lock.
+    /// Returns the key of the sorted set that stores the lock's shared leases.
     pub(super) fn leases(&self) -> String {
         self.helper_key("l:{")
     }
@@ -146,17 +154,17 @@ fn hashed_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns the hash tag of a slot.
-fn tag(slot: u16) -> String {
-    base36(TAGS[usize::from(slot)])
+/// Returns a hash tag that maps a key to `slot`.
+fn hash_tag_for_slot(slot: u16) -> String {
+    base36(SLOT_HASH_TAGS[usize::from(slot)])
 }
 
 /// For each slot, the smallest number whose base-36 text hashes to that slot.
 ///
-/// This table is part of the layout, so every version must derive the same tags. The text uses the
-/// digits `0`–`9` and `a`–`z`. The most significant digit comes first, without leading zeros. Each
-/// process creates the table once, in a few milliseconds.
-static TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
+/// Stored keys contain these tags, so every fencelock version must compute the same table. The text
+/// uses the digits `0`–`9` and `a`–`z`. The most significant digit comes first, without leading
+/// zeros. Each process builds the table once, in a few milliseconds.
+static SLOT_HASH_TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
     const NONE: u32 = u32::MAX;
     let mut tags = vec![NONE; usize::from(SLOTS)].into_boxed_slice();
     let mut missing = tags.len();

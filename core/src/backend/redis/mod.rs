@@ -59,10 +59,10 @@ mod transport;
 /// The maximum number of calls in one pipeline. Larger pipelines save round trips, but delay other
 /// requests.
 const MAX_BATCH_SIZE: usize = 500;
-/// The maximum number of pipelines that one renewal sends at once. This is enough to hide a round
-/// trip of 50 ms. With a limit, an acquire doesn't wait for the renewal of all leases.
+/// The maximum number of renewal pipelines in flight. This is enough to hide a round trip of 50 ms.
+/// Without a limit, an acquire could queue behind the renewals of all leases.
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
-/// The timeout for connecting to the primary that the sentinels name.
+/// The timeout for connecting to the primary that the sentinels report.
 const PRIMARY_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) use self::quorum::Quorum;
@@ -76,16 +76,17 @@ pub(super) struct Redis {
 struct RedisInner {
     server: ServerName,
     prefix: Prefix,
-    /// The start of every client's channel name.
+    /// The prefix of all pub/sub channel names. The client id follows it.
     channel_prefix: String,
     client: ClientId,
     route: Route,
     subscription: Subscription,
-    /// The number of replicas that must have a grant before it counts.
+    /// The number of replicas that must acknowledge a grant or a renewal.
     replicas: u32,
     request_timeout: Duration,
-    /// The highest token that this client has seen. New tokens are higher, even after a failover.
-    /// The new primary may have missed the last grants, and its clock may be behind.
+    /// The highest token that this client has seen. Acquires send it as a lower bound, so that
+    /// tokens keep rising after a failover. The new primary may have missed the last grants, and
+    /// its clock may be behind.
     highest_token: AtomicU64,
 }
 
@@ -102,7 +103,7 @@ struct Batch {
 }
 
 impl Redis {
-    /// Checks the settings, then connects with one handshake within the connect timeout.
+    /// Validates the settings, connects, and runs the handshake within the connect timeout.
     pub(super) async fn connect(
         target: &BackendUrl,
         settings: &Settings,
@@ -116,7 +117,7 @@ impl Redis {
         }
     }
 
-    /// Checks the settings without any I/O.
+    /// Validates the settings and creates the backend without connecting.
     pub(super) fn new(
         target: &BackendUrl,
         settings: &Settings,
@@ -148,7 +149,8 @@ impl Redis {
                 let sentinels =
                     Sentinels::new(&service, addresses, &Connector::new(credentials, tls, limit));
                 let endpoint = Endpoint::Primary(Arc::new(sentinels));
-                // A frozen or unreachable primary must not delay the next query to the sentinels.
+                // Give up quickly on a frozen or unreachable primary, because the sentinels may
+                // soon report a new one.
                 let connector = connector.with_max_timeout(PRIMARY_CONNECT_TIMEOUT);
                 (Route::Single(ConnectionManager::new(endpoint.clone(), connector)), endpoint)
             }
@@ -256,7 +258,7 @@ impl Backend for Redis {
 
     fn is_listing_cheap(&self) -> ReplyFuture<bool> {
         let inner = self.inner.clone();
-        Box::pin(async move { inner.has_few_keys().await })
+        Box::pin(async move { inner.is_listing_cheap().await })
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
@@ -274,7 +276,7 @@ impl Backend for Redis {
 
 impl RedisInner {
     async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
-        let (mut call, slot) = self.call_for(&scripts::ACQUIRE, waiter);
+        let (mut call, slot) = self.build_call(&scripts::ACQUIRE, waiter);
         call.arg(&self.channel_prefix).arg(millis(waiter.ttl)).arg(match mode {
             AcquireMode::Enqueue => "enqueue",
             AcquireMode::Poll => "poll",
@@ -286,16 +288,16 @@ impl RedisInner {
         }
         let replica_wait = self.replica_wait(waiter.ttl);
         let (reply, acknowledged) =
-            self.run_and_wait(&scripts::ACQUIRE, &call, slot, replica_wait).await?;
-        let reply =
-            replies::acquire(&reply).ok_or_else(|| self.server.unexpected_reply("an acquire"))?;
+            self.run_with_replica_wait(&scripts::ACQUIRE, &call, slot, replica_wait).await?;
+        let reply = replies::parse_acquire(&reply)
+            .ok_or_else(|| self.server.unexpected_reply("an acquire"))?;
         let granted = matches!(
             reply,
             replies::AcquireScriptReply::Reply(AcquireReply::Granted(..))
                 | replies::AcquireScriptReply::AlreadyGranted(_)
         );
         if granted && let Err(error) = acknowledged {
-            return Err(self.server.explain(&error).mark_applied());
+            return Err(self.server.translate_error(&error).mark_applied());
         }
         match reply {
             replies::AcquireScriptReply::Reply(reply) => {
@@ -312,7 +314,7 @@ impl RedisInner {
             replies::AcquireScriptReply::AlreadyGranted(token) => {
                 self.observe_token(token.get());
                 if mode == AcquireMode::Poll {
-                    self.subscription.check_after_polled_grant();
+                    self.subscription.verify_if_message_missing();
                 }
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
@@ -329,17 +331,17 @@ impl RedisInner {
     ) -> Result<ReleaseReply> {
         let token = token.map_or(0, Token::get);
         self.observe_token(token);
-        let (mut call, slot) = self.call_for(&scripts::RELEASE, waiter);
+        let (mut call, slot) = self.build_call(&scripts::RELEASE, waiter);
         call.arg(&self.channel_prefix).arg(token).arg(u8::from(tombstone));
         if let Some(cooldown) = cooldown {
             call.arg(millis(cooldown).max(1));
         }
         let reply = self.run(&scripts::RELEASE, &call, slot).await?;
-        replies::release(&reply).ok_or_else(|| self.server.unexpected_reply("a release"))
+        replies::parse_release(&reply).ok_or_else(|| self.server.unexpected_reply("a release"))
     }
 
     async fn renew(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
-        let mut batch = self.batch(leases.len());
+        let mut batch = self.new_batch(leases.len());
         for Renewal { waiter, token, ttl } in leases {
             self.observe_token(token.get());
             let keys = self.prefix.keys(&waiter.name);
@@ -352,7 +354,7 @@ impl RedisInner {
             call.arg(owner_value::owner_value(waiter, self.client))
                 .arg(millis(*ttl))
                 .arg(token.get());
-            self.add(&mut batch, call, keys.slot);
+            self.add_to_batch(&mut batch, call, keys.slot);
         }
         // The replicas must have the renewal too. Otherwise, a new primary would end the lease
         // early.
@@ -360,32 +362,31 @@ impl RedisInner {
         let replica_wait = self.replica_wait(shortest);
         let replies = self.run_all(&scripts::RENEW, &batch, replica_wait).await;
         let renewed = |reply: Result<Value, RequestError>| match reply {
-            Ok(value) => {
-                replies::renew(&value).ok_or_else(|| self.server.unexpected_reply("a renewal"))
-            }
-            Err(error) => Err(self.server.explain(&error)),
+            Ok(value) => replies::parse_renew(&value)
+                .ok_or_else(|| self.server.unexpected_reply("a renewal")),
+            Err(error) => Err(self.server.translate_error(&error)),
         };
         replies.into_iter().map(renewed).collect()
     }
 
     async fn force_release(&self, name: &Name) -> Result<bool> {
-        // If the lock gets new holders between the read and the release, this tries once more.
+        // Retry once, because the lock may change hands between the read and the release.
         for _ in 0..2 {
             let values = self.holder_values(name).await?;
             if values.is_empty() {
                 return Ok(false);
             }
             let keys = self.prefix.keys(name);
-            let mut batch = self.batch(values.len());
+            let mut batch = self.new_batch(values.len());
             for value in values {
                 let mut call = scripts::FORCE_RELEASE.call(4);
                 call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(keys.leases());
                 call.arg(value).arg(&self.channel_prefix);
-                self.add(&mut batch, call, keys.slot);
+                self.add_to_batch(&mut batch, call, keys.slot);
             }
             let mut has_released = false;
             for result in self.run_all(&scripts::FORCE_RELEASE, &batch, None).await {
-                match result.map_err(|error| self.server.explain(&error))? {
+                match result.map_err(|error| self.server.translate_error(&error))? {
                     Value::Int(released) => has_released |= released == 1,
                     _ => return Err(self.server.unexpected_reply("a forced release")),
                 }
@@ -399,7 +400,7 @@ impl RedisInner {
         ))
     }
 
-    /// Closes the connections for requests.
+    /// Closes the request connections, but not the subscription.
     fn close(&self) {
         match &self.route {
             Route::Single(manager) => manager.close(),
@@ -407,9 +408,9 @@ impl RedisInner {
         }
     }
 
-    /// Returns a call with all keys of a name and the owner value, and the slot of the keys. Most
-    /// scripts begin with these arguments.
-    fn call_for(&self, script: &Script, waiter: &LockRequest) -> (Cmd, u16) {
+    /// Starts a script call with the lock's keys and the waiter's owner value. Returns the call and
+    /// its cluster slot.
+    fn build_call(&self, script: &Script, waiter: &LockRequest) -> (Cmd, u16) {
         let keys = self.prefix.keys(&waiter.name);
         let mut call = script.call(4);
         call.arg(&keys.lock)
@@ -420,7 +421,7 @@ impl RedisInner {
         (call, keys.slot)
     }
 
-    /// Raises `highest_token` to this token.
+    /// Updates `highest_token` if `token` is higher.
     fn observe_token(&self, token: u64) {
         self.highest_token.fetch_max(token, Ordering::Relaxed);
     }
@@ -438,11 +439,11 @@ impl RedisInner {
     }
 
     async fn run(&self, script: &Script, call: &Cmd, slot: u16) -> Result<Value> {
-        Ok(self.run_and_wait(script, call, slot, None).await?.0)
+        Ok(self.run_with_replica_wait(script, call, slot, None).await?.0)
     }
 
     /// Runs one call, and waits for the replicas if `replica_wait` is set.
-    async fn run_and_wait(
+    async fn run_with_replica_wait(
         &self,
         script: &Script,
         call: &Cmd,
@@ -456,18 +457,18 @@ impl RedisInner {
             Route::Cluster(cluster) => Box::pin(cluster.run(slot, runner, call)).await,
         };
         reply.map_err(|error| {
-            // After a token, this address is known to lead to primaries. So it will soon lead to
-            // the new primary.
+            // If this client has seen a token, the address used to point to a primary. A replica's
+            // error then means a failover, not a wrong URL.
             let demoted = error.is_from_replica() && self.highest_token.load(Ordering::Relaxed) > 0;
-            if demoted { self.server.demoted() } else { self.server.explain(&error) }
+            if demoted { self.server.demoted_error() } else { self.server.translate_error(&error) }
         })
     }
 
-    fn batch(&self, size: usize) -> Batch {
+    fn new_batch(&self, size: usize) -> Batch {
         Batch { calls: Pipeline::with_capacity(size), slots: Vec::new() }
     }
 
-    fn add(&self, batch: &mut Batch, call: Cmd, slot: u16) {
+    fn add_to_batch(&self, batch: &mut Batch, call: Cmd, slot: u16) {
         batch.calls.add_command(call);
         if matches!(self.route, Route::Cluster(_)) {
             batch.slots.push(slot);

@@ -11,18 +11,19 @@ use std::fmt::Write;
 use crate::protocol::messages::LockRequest;
 use crate::protocol::owner::{ClientId, OwnerId};
 
-/// The maximum number of bytes before the metadata: `fl1:`, both ids, a ttl of up to 8 digits (24
-/// h), and three colons.
+/// The maximum length of an owner value without its metadata: `fl1:`, both ids, the ttl and three
+/// colons. The longest ttl, 24 h, has 8 digits.
 const MAX_HEADER_BYTES: usize = 4 + 32 + 1 + 16 + 1 + 8 + 1;
-/// The number of bytes that the calling task adds to the metadata, without a trace id.
-const CALLER_BYTES: usize = 1 + 16 + 1 + 16;
-/// The start of a lock key's value while several leases share the lock.
+/// The extra capacity for the part of the metadata that identifies the calling task. A trace id
+/// isn't included.
+const TASK_METADATA_BYTES: usize = 1 + 16 + 1 + 16;
+/// The prefix of the lock key's value while shared leases hold the lock.
 const GROUP_PREFIX: &[u8] = b"fl1:limit:";
 
 /// Returns the owner value of a waiter.
 pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
     let mut value =
-        String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len() + CALLER_BYTES);
+        String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len() + TASK_METADATA_BYTES);
     // Writing to a string never fails.
     let _ = write!(value, "fl1:{}:{client}:{}:", waiter.owner, waiter.ttl.as_millis());
     if waiter.limit > 1 {
@@ -40,7 +41,7 @@ pub(super) enum LockValue<'a> {
     Lease { owner: OwnerId, ttl: u64, limit: u32, text: Option<&'a str> },
     /// Several leases share the lock.
     Group,
-    /// A lease of a layout that this version doesn't know.
+    /// A lease written by a newer fencelock version, in an unknown storage layout.
     Newer,
     /// Any other value: another kind of client holds the lock.
     Foreign,
@@ -74,7 +75,8 @@ impl<'a> LockValue<'a> {
             Some((ttl, text)) => (ttl, Some(text)),
             None => (rest, None),
         };
-        // The text contains no tabs. More fields may follow it.
+        // Metadata never contains a tab, so a tab separates fields. Fields after the metadata are
+        // ignored.
         let (limit, text) = match text.and_then(|text| text.split_once('\t')) {
             Some((limit, text)) => (limit.parse().ok()?, text.split('\t').next()),
             None => (1, text),

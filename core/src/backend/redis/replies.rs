@@ -13,12 +13,12 @@ use crate::token::Token;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AcquireScriptReply {
     Reply(AcquireReply),
-    /// An earlier call granted the lock, so the subscription should have delivered a message.
+    /// The waiter already held the lock, through a handover or a request whose reply was lost.
     AlreadyGranted(Token),
     NewerLayout,
 }
 
-pub(super) fn acquire(reply: &Value) -> Option<AcquireScriptReply> {
+pub(super) fn parse_acquire(reply: &Value) -> Option<AcquireScriptReply> {
     if let Some(token) = bytes(reply) {
         let token = Token::new(std::str::from_utf8(token).ok()?.parse().ok()?)?;
         return Some(AcquireScriptReply::Reply(AcquireReply::Granted(token, Validity::FullTtl)));
@@ -32,10 +32,10 @@ pub(super) fn acquire(reply: &Value) -> Option<AcquireScriptReply> {
             return Some(AcquireScriptReply::AlreadyGranted(Token::new(unsigned(token)?)?));
         }
         (b"queued", [remaining, min_token, first, foreign]) => AcquireReply::Queued(Queued {
-            remaining: remaining_time(remaining)?,
+            remaining: parse_pttl(remaining)?,
             min_token: unsigned(min_token)?,
-            first: flag(first)?,
-            foreign: flag(foreign)?,
+            first: parse_flag(first)?,
+            foreign: parse_flag(foreign)?,
         }),
         (b"busy", []) => AcquireReply::Busy,
         (b"gone", []) => AcquireReply::Gone,
@@ -45,7 +45,7 @@ pub(super) fn acquire(reply: &Value) -> Option<AcquireScriptReply> {
     Some(AcquireScriptReply::Reply(parsed))
 }
 
-pub(super) fn release(reply: &Value) -> Option<ReleaseReply> {
+pub(super) fn parse_release(reply: &Value) -> Option<ReleaseReply> {
     match bytes(reply)? {
         b"released" => Some(ReleaseReply::Released),
         b"lost" => Some(ReleaseReply::Lost),
@@ -54,8 +54,8 @@ pub(super) fn release(reply: &Value) -> Option<ReleaseReply> {
     }
 }
 
-pub(super) fn renew(reply: &Value) -> Option<RenewReply> {
-    flag(reply).map(|is_renewed| {
+pub(super) fn parse_renew(reply: &Value) -> Option<RenewReply> {
+    parse_flag(reply).map(|is_renewed| {
         if is_renewed { RenewReply::Renewed(Validity::FullTtl) } else { RenewReply::Lost }
     })
 }
@@ -68,7 +68,7 @@ pub(super) fn newer_layout_error() -> Error {
 }
 
 /// Parses the reply to PTTL: -1 means no expiry, and -2 means no such key.
-pub(super) fn remaining_time(reply: &Value) -> Option<Option<Duration>> {
+pub(super) fn parse_pttl(reply: &Value) -> Option<Option<Duration>> {
     match reply {
         Value::Int(-1) => Some(None),
         Value::Int(-2) => Some(Some(Duration::ZERO)),
@@ -91,7 +91,7 @@ pub(super) fn unsigned(reply: &Value) -> Option<u64> {
     }
 }
 
-fn flag(reply: &Value) -> Option<bool> {
+fn parse_flag(reply: &Value) -> Option<bool> {
     match reply {
         Value::Int(0) => Some(false),
         Value::Int(1) => Some(true),
@@ -113,17 +113,17 @@ mod tests {
     fn g1_malformed_replies_are_not_grants() {
         let token = Token::new(7).unwrap();
         let text = |text: &str| Value::BulkString(text.into());
-        let granted = acquire(&text("0000000000000007"));
+        let granted = parse_acquire(&text("0000000000000007"));
         assert_eq!(
             granted,
             Some(AcquireScriptReply::Reply(AcquireReply::Granted(token, Validity::FullTtl)))
         );
         assert_eq!(
-            acquire(&reply("granted", &[7])),
+            parse_acquire(&reply("granted", &[7])),
             Some(AcquireScriptReply::AlreadyGranted(token))
         );
         for malformed in ["", "0", "-1", "7 H 6", "granted"] {
-            assert_eq!(acquire(&text(malformed)), None, "{malformed:?}");
+            assert_eq!(parse_acquire(&text(malformed)), None, "{malformed:?}");
         }
         for (kind, numbers) in [
             ("granted", &[0][..]),
@@ -134,16 +134,16 @@ mod tests {
             ("busy", &[1]),
             ("", &[]),
         ] {
-            assert_eq!(acquire(&reply(kind, numbers)), None, "{kind} {numbers:?}");
+            assert_eq!(parse_acquire(&reply(kind, numbers)), None, "{kind} {numbers:?}");
         }
-        assert_eq!(acquire(&Value::Nil), None);
-        assert_eq!(release(&Value::Okay), None);
-        assert_eq!(renew(&Value::Int(2)), None);
+        assert_eq!(parse_acquire(&Value::Nil), None);
+        assert_eq!(parse_release(&Value::Okay), None);
+        assert_eq!(parse_renew(&Value::Int(2)), None);
     }
 
     #[test]
     fn g4_a_key_without_expiry_differs_from_an_expired_key() {
-        let queued = |pttl| match acquire(&reply("queued", &[pttl, 9, 1, 0])) {
+        let queued = |pttl| match parse_acquire(&reply("queued", &[pttl, 9, 1, 0])) {
             Some(AcquireScriptReply::Reply(AcquireReply::Queued(queued))) => queued.remaining,
             other => panic!("{other:?}"),
         };

@@ -54,7 +54,7 @@ impl Script {
         command
     }
 
-    /// Returns the same call with the script's source, for a server that doesn't know the script.
+    /// Converts an EVALSHA call into an EVAL call, for a server that hasn't cached the script.
     pub(crate) fn with_source(&self, call: &Cmd) -> Cmd {
         let mut command = redis::cmd("EVAL");
         command.arg(self.source);

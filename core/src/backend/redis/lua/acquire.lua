@@ -12,8 +12,8 @@ highest_seen = tonumber(ARGV[5])
 
 local holder = redis.call('GET', LOCK)
 if holder == caller then
-  -- Granted by a handover, or by an earlier request whose reply was lost. This request may be
-  -- late, so it must not undo a longer renewal.
+  -- The caller already holds the lock, through a handover or a request whose reply was lost. This
+  -- request may be late, so it must not shorten an expiry that a renewal has set.
   read_record()
   ttl = math.max(ttl, redis.call('PTTL', LOCK))
   redis.call('PEXPIRE', LOCK, ttl)
@@ -44,7 +44,8 @@ end
 
 local rank
 if mode == 'poll' or redis.call('ZSCORE', QUEUE, id) then
-  -- A poll never adds the waiter, because its owner id may have ended.
+  -- A poll never enqueues. It may arrive after the waiter has withdrawn, and would then leave a
+  -- dead entry.
   rank = redis.call('ZRANK', QUEUE, caller)
   if not rank then
     return {'gone'}
@@ -59,7 +60,7 @@ if not holder or min_limit then
   if min_limit then
     load_group(min_limit)
   end
-  -- The queue goes first, even if there is room for a newcomer.
+  -- Queued waiters get the lock before a new caller does, even if there is room for the caller.
   local caller_token
   caller_token, stop_reason = hand_over(caller, ttl)
   if not caller_token and not stop_reason and (not group or group.has_room(limit)) then
@@ -88,15 +89,15 @@ if not rank then
     rank = redis.call('ZRANK', QUEUE, caller)
   end
 end
--- This comes before ZADD, because a full server rejects a script that begins with ZADD. A queued
--- waiter must keep its queue entry.
+-- PEXPIRE comes first, because a server that is out of memory rejects a script whose first write is
+-- ZADD. The waiter would then miss its heartbeat and lose its queue entry.
 redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 if rank then
   redis.call('ZADD', QUEUE, ID_SCORE_BASE + now() + math.min(ttl, MAX_WAITER_TTL) * 1000, id)
   first = rank == 0
 end
 if stop_reason == 'more' then
-  -- The next poll continues the handover, so it must come at once.
+  -- The handover stopped at MAX_HANDOVER_STEPS. Tell the waiter to poll at once, which resumes it.
   first, remaining = true, 0
 end
 return {

@@ -3,7 +3,7 @@
 -- KEYS and ARGV: see common.lua, queue.lua and acquire.lua.
 if ARGV[4] ~= 'poll' and not ARGV[6] and redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
   local time, record = redis.call('TIME'), redis.call('GET', KEYS[3])
-  -- Tokens have 16 digits, so their texts compare like numbers.
+  -- Tokens are padded to 16 digits, so string comparison gives their numeric order.
   local token = string.format('%010d%06d', time[1], time[2])
   if token <= ARGV[5] then
     token = string.format('%016.0f', ARGV[5] + 1)
@@ -12,7 +12,8 @@ if ARGV[4] ~= 'poll' and not ARGV[6] and redis.call('EXISTS', KEYS[1], KEYS[2]) 
   if string.sub(record, 17, 19) == ' R ' and token > record then
     redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[3])
     if string.sub(record, 1, 8) == string.sub(time[1], 1, 8) and tonumber(ARGV[3]) < 100000 then
-      -- The record is less than 100 s old, so it outlives this lease without a new expiry.
+      -- The token record was written within the last 100 s, with a ttl of ten minutes. It outlives
+      -- this lease, so it needs no new expiry.
       redis.call('SETRANGE', KEYS[3], '0', token .. ' H')
     else
       redis.call('SET', KEYS[3], token .. ' H ' .. string.sub(record, 20), 'PX', 600000 + ARGV[3])

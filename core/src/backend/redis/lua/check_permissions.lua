@@ -1,5 +1,5 @@
 -- Tests if this user may run every command that the scripts use. The client runs this when it
--- connects. So a missing permission shows before the first acquire, and not at a release.
+-- connects. A missing permission then fails the connect instead of a later release.
 -- KEYS: a helper key that does not exist.  ARGV: 1 this client's channel
 -- This writes nothing: no command finds anything to change, and clients ignore the empty message.
 -- Returns one text for each command that the server rejected.

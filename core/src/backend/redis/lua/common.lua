@@ -20,17 +20,17 @@
 -- All times are the server's. Reads come before writes if a key of another type could raise an
 -- error. A release begins with a write that a full server still allows.
 local LOCK, QUEUE, RECORD = KEYS[1], KEYS[2], KEYS[3]
--- Redis gets all numbers as text, so a number in text form costs less to send.
+-- QUEUE_TTL is a string, which saves a conversion each time it is passed to redis.call.
 local QUEUE_TTL, RECORD_TTL, ID_SCORE_BASE = '120000', 600000, 1e16
 local CLAIM_WINDOW, MAX_WAITER_TTL, MAX_HANDOVER_STEPS = 5000, 6000, 100
 
--- Returns client id, ttl and limit of an owner value, or nothing for any other value.
+-- Returns the client id, ttl and limit in an owner value, or nothing if `value` isn't one.
 local function parse_owner(value)
   local owner, client, ttl, suffix = string.match(value, '^fl1:(%x+):(%x+):(%d+)(.?%d*\t?)')
   if not owner or #owner ~= 32 or #client ~= 16 then
     return
   elseif suffix == ':' or suffix == '' then
-    -- The usual case: the text begins with a letter, so the limit is 1.
+    -- The usual case: no number precedes the metadata, so the limit is 1.
     return client, tonumber(ttl), 1
   elseif string.sub(suffix, 1, 1) == ':' then
     return client, tonumber(ttl), tonumber(string.match(suffix, '^:(%d+)\t') or 1)
@@ -42,7 +42,7 @@ local function cooldown_value(owner)
   return (string.gsub(owner, '^(fl1:%x+:%x+):%d+', '%1:0'))
 end
 
--- Returns the server's time in microseconds. The script asks for it only once.
+-- Returns the server's time in microseconds. The value is cached for the rest of the script.
 local micros
 local function now()
   if not micros then
@@ -75,7 +75,7 @@ local function add_tombstone(id)
   redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 end
 
--- The token record. token stays nil if there is no record.
+-- The fields of the token record, set by read_record. They stay nil if there is no record.
 local token, flag, lost_token
 local function read_record()
   local text = redis.call('GET', RECORD)
@@ -85,7 +85,7 @@ local function read_record()
   end
 end
 
--- Writes the token record. The format is %.0f, because Lua's own conversion would round tokens.
+-- Writes the token record. It uses %.0f, because Lua's default format would round 16-digit tokens.
 local function write_record(lease_ttl)
   local text = string.format('%016.0f %s %016.0f', token, flag, lost_token)
   redis.call('SET', RECORD, text, 'PX', RECORD_TTL + lease_ttl)

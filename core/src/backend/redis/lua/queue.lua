@@ -9,9 +9,10 @@
 --                   has no fl1:limit:, all leases here have ended
 local LEASES, NO_LIMIT = KEYS[4], 4294967295
 
--- The highest token that the calling client has seen. A new primary may not know it.
+-- The highest token that the calling client has seen. After a failover, it may be higher than the
+-- stored token.
 local highest_seen = 0
--- True after this call has granted the lock, and so has written the record.
+-- True once this script has granted the lock, which also writes the token record.
 local has_granted = false
 
 -- The leases that share the lock, or nil if there are none.
@@ -50,13 +51,14 @@ local function load_group(min_limit)
     end
     count = redis.call('ZCARD', LEASES) / 2
     if not token then
-      -- The record was deleted, so this rebuilds it with tokens that no lease has.
+      -- The token record was deleted. Rebuild it with tokens above those of all current leases, so
+      -- that no lease is mistaken for a lost one.
       local newest = tonumber(redis.call('ZRANGE', LEASES, -1, -1, 'WITHSCORES')[2])
       token, flag, lost_token = newest + 2, 'R', newest + 1
     end
   else
     min_limit = NO_LIMIT
-    -- These leases are left over from a deleted lock.
+    -- The lock key is gone, so any leases that are still stored were lost.
     local newest = redis.call('ZRANGE', LEASES, -1, -1, 'WITHSCORES')[2]
     if newest then
       record_loss(tonumber(newest))
@@ -66,10 +68,10 @@ local function load_group(min_limit)
 
   group = {}
 
-  -- Returns true if one more lease with this limit may exist.
+  -- Returns true if the group can admit another lease with this limit.
   function group.has_room(limit)
     if count >= min_limit and count < limit then
-      -- The lease with the smallest limit may have ended, so the smallest limit may be higher now.
+      -- Recompute min_limit, because the lease that set it may have ended.
       min_limit = NO_LIMIT
       for _, owner in ipairs(redis.call('ZRANGE', LEASES, 0, count - 1)) do
         local _, _, lease_limit = parse_owner(owner)
@@ -90,7 +92,7 @@ local function load_group(min_limit)
     return redis.call('ZRANGE', LEASES, index, index, 'WITHSCORES')[2] - ms
   end
 
-  -- Makes the lock, the leases and the record last as long as the longest lease.
+  -- Sets the expiry of the lock, the leases key and the token record to cover the longest lease.
   function group.save(force)
     if has_changed or force then
       local left = redis.call('ZRANGE', LEASES, count - 1, count - 1, 'WITHSCORES')[2] - ms
@@ -101,7 +103,7 @@ local function load_group(min_limit)
   end
 end
 
--- Grants the lock for ttl ms. There must be room. Read the record before this call.
+-- Grants the lock for ttl ms. The caller must first check for room and call read_record.
 local function grant(owner, ttl, limit)
   if limit > 1 and not group then
     load_group()
@@ -113,7 +115,7 @@ local function grant(owner, ttl, limit)
   lost_token = lost_token or token - 1
   has_granted = true
   if limit > 1 then
-    -- Shared leases don't use flag H, because LEASES shows if they were released.
+    -- Flag H tracks only exclusive leases. A shared lease is tracked by its entry in LEASES.
     flag = 'R'
     group.add(owner, ttl, limit)
   else

@@ -28,7 +28,8 @@ if layout and layout ~= '1' then
 end
 if holder ~= caller then
   if mode == 'poll' then
-    -- A poll never adds the waiter, because its owner id may have ended.
+    -- A poll never enqueues. It may arrive after the waiter has withdrawn, and would then leave a
+    -- dead entry.
     if not redis.call('ZRANK', QUEUE, caller) then
       return {'gone', now()}
     end
@@ -40,23 +41,25 @@ end
 -- Adds the waiter to the queue, or renews its heartbeat there.
 local function enqueue()
   if mode == 'poll' then
-    -- This comes first, because a full server rejects a script that begins with ZADD.
+    -- PEXPIRE comes first, because a server that is out of memory rejects a script whose first
+    -- write is ZADD.
     redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
   end
   local alive_until = ID_SCORE_BASE + now() + math.min(ttl, MAX_WAITER_TTL) * 1000
-  redis.call('ZADD', QUEUE, ticket(caller), caller, alive_until, id)
+  redis.call('ZADD', QUEUE, parse_ticket(caller), caller, alive_until, id)
   redis.call('PEXPIRE', QUEUE, QUEUE_TTL)
 end
 
 read_record()
 if holder == caller then
-  -- This request may be late, so it must not undo a longer renewal.
+  -- This request may be late, so it must not shorten an expiry that a renewal has set.
   local left = math.max(ttl, redis.call('PTTL', LOCK))
   if token and token >= min_token then
     redis.call('PEXPIRE', LOCK, left)
     return {'granted', now(), token}
   end
-  -- The waiter has given this vote back. An earlier waiter gets it, or `caller` gets a new vote.
+  -- The vote's token is below min_token, so the caller has given the vote up. Pass it to an earlier
+  -- waiter if there is one. Otherwise, vote for the caller with a new token.
   local head = first_waiter()
   if head and head < caller then
     redis.call('DEL', LOCK)
@@ -78,7 +81,8 @@ if holder == caller then
   return {'granted', now(), token}
 end
 
--- Makes a holder with a later ticket poll. If that holder hasn't won, it gives the vote back.
+-- If a later waiter has the vote, tell it to poll. Unless it has already won a majority, its poll
+-- gives the vote back.
 local client = holder and parse_owner(holder)
 if mode == 'enqueue' and client and caller < holder then
   redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. holder)

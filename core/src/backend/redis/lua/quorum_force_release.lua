@@ -1,13 +1,13 @@
--- Takes the vote from a lease that an inspection showed, even from a foreign one. It never takes
--- the vote from the next lease.
--- ARGV: 1 the shown value, 2 channel prefix
+-- Revokes the vote for the lease with the given value, even a foreign one. If the vote has changed
+-- hands since the client read that value, this does nothing.
+-- ARGV: 1 the holder's value, 2 channel prefix
 -- Returns 1, or 0 if the vote has another value now.
 if redis.call('GET', LOCK) ~= ARGV[1] then
   return 0
 end
 read_record()
 redis.call('DEL', LOCK)
--- The record's flag stays H, so this lease counts as lost.
+-- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(ARGV[1])
 if client then
   redis.call('PUBLISH', ARGV[2] .. client, 'lost ' .. ARGV[1])

@@ -12,11 +12,11 @@ local STATUS, STATUS_TTL = KEYS[#KEYS], 2592000000
 local NO_INFO_ERROR =
   'NOPERM a quorum needs the INFO command to notice restarts; allow it with +info'
 
-local function ticket(owner)
+local function parse_ticket(owner)
   return tonumber(string.sub(owner, 5, 17), 16)
 end
 
-local function info(section, field)
+local function info_field(section, field)
   local text = redis.pcall('INFO', section)
   local start = type(text) == 'string' and string.find(text, field, 1, true)
   return start and string.match(text, '^%x+', start + #field)
@@ -28,7 +28,8 @@ local run_id, state, since
 
 -- Reads the status. Returns true if there is one, even one of another run.
 local function read_status()
-  local process_id, promotion_id = info('server', 'run_id:'), info('replication', 'master_replid2:')
+  local process_id = info_field('server', 'run_id:')
+  local promotion_id = info_field('replication', 'master_replid2:')
   local status = redis.call('GET', STATUS)
   local stored_state, time, stored_run = string.match(status or '', '^(%a+) (%d+) (%x+)$')
   run_id = process_id and process_id .. (promotion_id or '') or nil
@@ -50,12 +51,15 @@ local function is_in_service()
   return state == 'in' or state == 'out' and since <= now()
 end
 
--- Votes for this waiter, even if another one had the vote. Read the record before this call.
+-- Gives the vote to `owner`, replacing any current vote. Call read_record first.
 local function grant(owner, ttl, min_token)
-  -- Without a record, the last token is unknown. It was at most one second ahead of the clock.
-  local next_token = math.max(token and token + 1 or now() - 1000000, ticket(owner), min_token or 0)
+  -- Without a token record, the last token is unknown. The ticket and the server's clock, less the
+  -- allowed skew of one second, serve as lower bounds.
+  local next_token =
+    math.max(token and token + 1 or now() - 1000000, parse_ticket(owner), min_token or 0)
   if state == 'out' then
-    -- The record may be an older copy that lacks the last tokens.
+    -- The server was out of service, so its token record may be stale. Continue from the time at
+    -- which it returned to service.
     next_token = math.max(next_token, since - 1000000)
   end
   if flag == 'H' or not lost_token then
@@ -66,8 +70,9 @@ local function grant(owner, ttl, min_token)
   write_record(ttl)
 end
 
--- Gives the free vote to the first live waiter, and removes the dead ones before it. This works
--- as in queue.lua, but a ticket isn't a heartbeat, because it isn't in this server's time.
+-- Gives the free vote to the first live waiter, and removes the dead ones before it. Unlike in
+-- queue.lua, an entry's score can't serve as a heartbeat, because tickets don't use this server's
+-- clock.
 local function hand_over(caller, caller_ttl, min_token)
   for _ = 1, MAX_HANDOVER_STEPS do
     local owner = first_waiter()

@@ -20,7 +20,7 @@ end
 local released = is_holder
   or token and (caller_token == token and flag == 'R'
     or caller_token < token and caller_token > lost_token)
--- The next token must be higher than this one, even if the lease had no vote here.
+-- Record the lease's token even if the lease had no vote here, so that the next token is higher.
 local must_record = is_holder and math.max(token or 0, caller_token) > 0
   or not holder and caller_token > (token or 0)
 if must_record then

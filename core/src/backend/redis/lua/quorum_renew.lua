@@ -9,7 +9,7 @@ end
 local left = math.max(tonumber(ARGV[2]), redis.call('PTTL', KEYS[1]))
 local record, record_ttl = redis.call('GET', KEYS[2]), 600000 + left
 redis.call('PEXPIRE', KEYS[1], left)
--- Texts of 16 digits compare like numbers.
+-- Tokens are padded to 16 digits, so string comparison gives their numeric order.
 if record and string.sub(record, 1, 16) >= ARGV[3] then
   redis.call('PEXPIRE', KEYS[2], record_ttl)
 else

@@ -11,8 +11,8 @@ local id = string.sub(caller, 5, 36)
 local is_holder = holder == caller
 local min_limit = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
 read_record()
--- For a lease that shares the lock: its token, and true if it hasn't expired. The token of an
--- expired lease stays until a script loads the group.
+-- These two are set only for a shared lease. An expired lease keeps its token in LEASES until
+-- load_group removes it.
 local lease_token, is_live
 if not is_holder and select(3, parse_owner(caller)) > 1 then
   lease_token = tonumber(redis.call('ZSCORE', LEASES, id) or nil)
@@ -53,7 +53,7 @@ else
   reply = redis.call('ZSCORE', QUEUE, ARGV[3]) and 'released' or 'unknown'
 end
 
--- This comes before the next grant, which would otherwise count this lease as lost.
+-- Mark the lease as released before the handover. Otherwise, `grant` would record it as lost.
 if is_holder then
   if token then
     token, flag = math.max(token, caller_token), 'R'
@@ -72,8 +72,8 @@ if group then
 elseif is_holder and token and not has_granted then
   write_record(cooldown)
 end
--- The record says nothing about leases older than a lost one, so a repeated release needs a
--- receipt.
+-- The token record can't tell if a lease older than lost_token was released. Store a receipt, so
+-- that a retry of this release also returns 'released'.
 if is_live and caller_token == lease_token and caller_token < (lost_token or 0) then
   add_tombstone(ARGV[3])
 end

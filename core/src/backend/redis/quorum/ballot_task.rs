@@ -20,15 +20,15 @@ use crate::token::Token;
 pub(super) struct BallotTask {
     pub(super) waiter: Arc<LockRequest>,
     state: Mutex<TaskState>,
-    /// Wakes the task, because a request may be due.
-    work_available: Notify,
-    /// Wakes the callers of `wait_for_result`, because the [`BallotState`] may have changed.
+    /// Wakes the task when a request may have become due.
+    request_due: Notify,
+    /// Wakes the callers of `wait_for_result` when the [`BallotState`] may have changed.
     state_changed: Notify,
 }
 
 struct TaskState {
     ballot: Ballot,
-    /// The last error of each node.
+    /// For each node, the error from its last request, if that request failed.
     errors: Vec<Option<(ErrorKind, String)>>,
     is_running: bool,
     is_stopped: bool,
@@ -41,7 +41,7 @@ impl BallotTask {
         BallotTask {
             waiter,
             state: Mutex::new(state),
-            work_available: Notify::new(),
+            request_due: Notify::new(),
             state_changed: Notify::new(),
         }
     }
@@ -91,7 +91,7 @@ impl BallotTask {
                     self.lock().errors[node] = error.map(|error| (error.kind(), error.to_string()));
                     self.update(&quorum, |ballot, now| ballot.on_reply(node, reply, now));
                 }
-                () = self.work_available.notified() => {}
+                () = self.request_due.notified() => {}
                 () = sleep(Instant::now().until(wakeup)) => self.state_changed.notify_waiters(),
             }
         }
@@ -110,7 +110,7 @@ impl BallotTask {
         let has_won = matches!(state.ballot.state(now), BallotState::Won(..));
         let is_lost = state.ballot.is_lost(now);
         drop(state);
-        self.work_available.notify_one();
+        self.request_due.notify_one();
         self.state_changed.notify_waiters();
         if is_lost {
             quorum.events.on_revoked(self.waiter.owner);
@@ -130,7 +130,7 @@ impl BallotTask {
         loop {
             let mut state_changed = std::pin::pin!(self.state_changed.notified());
             state_changed.as_mut().enable();
-            if let Some(result) = self.result(quorum) {
+            if let Some(result) = self.try_result(quorum) {
                 return result;
             }
             tokio::select! {
@@ -140,7 +140,7 @@ impl BallotTask {
         }
     }
 
-    fn result(&self, quorum: &QuorumInner) -> Option<Result<AcquireReply>> {
+    fn try_result(&self, quorum: &QuorumInner) -> Option<Result<AcquireReply>> {
         let state = self.lock();
         match state.ballot.state(Instant::now()) {
             BallotState::Won(token, until) => Token::new(token)
@@ -160,7 +160,7 @@ impl BallotTask {
     pub(super) fn stop(&self) -> Vec<(usize, bool)> {
         let mut state = self.lock();
         state.is_stopped = true;
-        self.work_available.notify_one();
+        self.request_due.notify_one();
         state.ballot.nodes_to_release()
     }
 
@@ -170,7 +170,8 @@ impl BallotTask {
     }
 }
 
-/// Creates an error from its kind and text, because several callers may get the same error.
+/// Rebuilds an error from its stored kind and message. Several callers may need the error, and
+/// `Error` can't be cloned.
 pub(super) fn rebuild_error((kind, text): &(ErrorKind, String)) -> Error {
     Error::new(*kind, text.clone())
 }

@@ -1,13 +1,13 @@
-//! The quorum clock: the median of the servers' clocks. It orders waiters, and reveals a server
-//! with a clock that has jumped ahead.
+//! The quorum clock, which is the median of the servers' clocks. fencelock uses it to order
+//! waiters, and to detect a server whose clock has jumped ahead.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::runtime::clock::Instant;
 
-/// The maximum lead of a server's clock. A server further ahead gives no votes, because it would
-/// end leases early.
+/// The most that a server's clock may be ahead of the quorum clock. A server that exceeds this is
+/// taken out of service, because its votes would expire early.
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// A time in microseconds.
@@ -17,7 +17,8 @@ pub(super) struct QuorumClock {
     nodes: Mutex<Vec<OffsetEstimate>>,
 }
 
-/// The offset of one node's clock from this machine's clock, measured by the node's quickest reply.
+/// The offset between a node's clock and the local clock, taken from the reply with the shortest
+/// round trip.
 #[derive(Clone, Copy, Default)]
 struct OffsetEstimate {
     offset: Option<i64>,
@@ -29,9 +30,10 @@ impl QuorumClock {
         QuorumClock { nodes: Mutex::new(vec![OffsetEstimate::default(); nodes]) }
     }
 
-    /// Records the time in a reply. Returns false if the node's clock is too far ahead. A clock
-    /// that is behind is accepted, because a delayed reply looks the same.
-    pub(super) fn observe(
+    /// Records the server time from a reply. Returns false if it is more than `MAX_CLOCK_SKEW`
+    /// ahead of the quorum clock. A lagging clock is accepted, because it can't be told apart from
+    /// a delayed reply.
+    pub(super) fn record_sample(
         &self,
         node: usize,
         time: Micros,
@@ -42,32 +44,32 @@ impl QuorumClock {
         let round_trip = sent.until(received);
         let middle = sent.plus(round_trip / 2);
         let estimate = &mut nodes[node];
-        // Ages the estimate, so that newer replies eventually replace it. Clocks run at different
-        // rates.
+        // Inflate the stored round trip, so that a newer reply eventually replaces the estimate.
+        // Otherwise, clock drift would go unnoticed.
         estimate.round_trip += estimate.round_trip / 1000;
         if estimate.offset.is_none() || round_trip <= estimate.round_trip {
-            *estimate = OffsetEstimate { offset: Some(offset_from(time, middle)), round_trip };
+            *estimate = OffsetEstimate { offset: Some(clock_offset(time, middle)), round_trip };
         }
         let median = median_offset(&nodes).unwrap_or_default();
-        offset_from(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
+        clock_offset(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
     }
 
-    /// Returns false if the time in a pushed message is too far ahead of the quorum clock. A push
-    /// has no round trip, so it doesn't improve the estimate.
+    /// Returns false if a pushed message's time is more than `MAX_CLOCK_SKEW` ahead of the quorum
+    /// clock. A push has no measurable round trip, so it doesn't update the estimate.
     pub(super) fn is_plausible(&self, time: Micros, received: Instant) -> bool {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let median = median_offset(&nodes).unwrap_or_default();
-        offset_from(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
+        clock_offset(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
     }
 
     /// Returns the quorum clock's time at this instant, or `None` before any node has replied.
-    pub(super) fn at(&self, instant: Instant) -> Option<Micros> {
+    pub(super) fn time_at(&self, instant: Instant) -> Option<Micros> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         median_offset(&nodes)?.checked_add_unsigned(micros(instant))?.try_into().ok()
     }
 
-    /// Returns the nodes with clocks that agree with the quorum clock.
-    pub(super) fn agreeing_nodes(&self) -> Vec<usize> {
+    /// Returns the nodes whose clocks are within `MAX_CLOCK_SKEW` of the quorum clock.
+    pub(super) fn nodes_in_sync(&self) -> Vec<usize> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(median) = median_offset(&nodes) else { return Vec::new() };
         let agrees = |estimate: &OffsetEstimate| {
@@ -85,7 +87,7 @@ fn median_offset(nodes: &[OffsetEstimate]) -> Option<i64> {
     known.get(known.len().checked_sub(1)? / 2).copied()
 }
 
-fn offset_from(time: Micros, instant: Instant) -> i64 {
+fn clock_offset(time: Micros, instant: Instant) -> i64 {
     time as i64 - micros(instant) as i64
 }
 
@@ -104,28 +106,28 @@ mod tests {
     #[test]
     fn g5_the_quorum_clock_is_the_median_of_each_nodes_quickest_reply() {
         let clock = QuorumClock::new(3);
-        assert_eq!(clock.at(at(0)), None);
-        assert!(clock.observe(0, 5_000_000, at(0), at(10)));
-        assert_eq!(clock.at(at(5)), Some(5_000_000));
+        assert_eq!(clock.time_at(at(0)), None);
+        assert!(clock.record_sample(0, 5_000_000, at(0), at(10)));
+        assert_eq!(clock.time_at(at(5)), Some(5_000_000));
         // A slower reply is less exact, so it doesn't replace the estimate.
-        assert!(clock.observe(0, 5_900_000, at(0), at(100)));
-        assert_eq!(clock.at(at(5)), Some(5_000_000));
-        assert!(clock.observe(1, 5_300_000, at(0), at(10)));
-        assert!(clock.observe(2, 5_100_000, at(0), at(10)));
-        assert_eq!(clock.at(at(5)), Some(5_100_000));
+        assert!(clock.record_sample(0, 5_900_000, at(0), at(100)));
+        assert_eq!(clock.time_at(at(5)), Some(5_000_000));
+        assert!(clock.record_sample(1, 5_300_000, at(0), at(10)));
+        assert!(clock.record_sample(2, 5_100_000, at(0), at(10)));
+        assert_eq!(clock.time_at(at(5)), Some(5_100_000));
     }
 
     #[test]
     fn g1_only_a_clock_that_jumped_ahead_is_rejected() {
         let clock = QuorumClock::new(3);
         for node in 0..3 {
-            assert!(clock.observe(node, 100_000_000, at(0), at(2)));
+            assert!(clock.record_sample(node, 100_000_000, at(0), at(2)));
         }
-        assert!(clock.observe(0, 101_000_000, at(1_000), at(1_002)));
-        assert!(!clock.observe(0, 132_000_000, at(2_000), at(2_002)));
+        assert!(clock.record_sample(0, 101_000_000, at(1_000), at(1_002)));
+        assert!(!clock.record_sample(0, 132_000_000, at(2_000), at(2_002)));
         assert!(!clock.is_plausible(132_000_000, at(2_002)));
-        assert!(clock.observe(1, 72_000_000, at(2_000), at(2_002)));
+        assert!(clock.record_sample(1, 72_000_000, at(2_000), at(2_002)));
         assert!(clock.is_plausible(100_500_000, at(60_000)), "a push that was long on its way");
-        assert_eq!(clock.agreeing_nodes(), [2]);
+        assert_eq!(clock.nodes_in_sync(), [2]);
     }
 }

@@ -1,5 +1,4 @@
-//! Combines the lock info of all servers, for people and tools. fencelock never bases a decision on
-//! it.
+//! Merges the lock info from all quorum servers, for diagnostics and forced releases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +37,7 @@ impl QuorumInner {
         Ok(infos.filter(LockInfo::is_in_use).collect())
     }
 
-    /// Ends the lease that has the votes of a majority.
+    /// Force-releases the lease that holds a majority of the votes.
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
         let RedisInner { prefix, channel_prefix, .. } = &self.nodes[0].redis;
         let keys = prefix.keys(name);
@@ -54,7 +53,7 @@ impl QuorumInner {
             return Err(newer_layout_error());
         }
         let mut call = scripts::quorum::FORCE_RELEASE.call(4);
-        call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(prefix.quorum_status());
+        call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(prefix.quorum_status_key());
         call.arg(holder).arg(channel_prefix);
         let replies = self
             .query_all(|node| node.redis.run(&scripts::quorum::FORCE_RELEASE, &call, 0))
@@ -62,8 +61,8 @@ impl QuorumInner {
         Ok(replies.iter().filter(|reply| **reply == Value::Int(1)).count() > self.minority())
     }
 
-    /// Returns the guarantees of the quorum. A restart is safe, because the server gives no votes
-    /// at first. So only the memory and the clocks of single servers matter.
+    /// Returns the quorum's guarantees. Only memory and clock findings are kept from each server.
+    /// Restarts and failovers are safe, because the server then doesn't vote for `longest_ttl`.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
         let (outage, per_node) =
             tokio::join!(self.outage_guarantee(), self.query_all(|node| node.redis.guarantees()));
@@ -73,13 +72,13 @@ impl QuorumInner {
         Ok(Guarantee::worst_per_subject(all))
     }
 
-    /// Returns a guarantee that names the servers that give no votes. This also takes a restarted
-    /// server out of service, as the next acquire would.
+    /// Returns the "outage" guarantee, which lists the servers that can't vote. As a side effect, a
+    /// restarted server is taken out of service, as it would be by the next acquire.
     async fn outage_guarantee(&self) -> Guarantee {
         let problems = self.nodes.iter().map(|node| async move {
             let error = match with_timeout(
                 self.request_timeout / 2,
-                node.status("guard", self.longest_ttl),
+                node.run_status_script("guard", self.longest_ttl),
             )
             .await
             {
@@ -107,7 +106,8 @@ impl QuorumInner {
         Ok(per_node.into_iter().flatten().next())
     }
 
-    /// Returns the replies of a majority, and those that arrive shortly after.
+    /// Queries all servers, and returns the successful replies. Once a majority has replied, the
+    /// others get only a short grace period.
     async fn query_all<'a, T, F: Future<Output = Result<T>> + 'a>(
         &'a self,
         query: impl Fn(&'a Node) -> F,
@@ -134,9 +134,9 @@ impl QuorumInner {
         }
     }
 
-    /// Combines the replies into the view of a majority. A waiter with only a minority of the votes
-    /// shows as waiting. A waiter that only a minority knows is left out, because it has just
-    /// arrived or left.
+    /// Merges the servers' lock info into the view that a majority shares. A waiter with a minority
+    /// of the votes is shown as waiting. A waiter known to only a minority is omitted, because it
+    /// is just joining or leaving.
     fn majority_view(&self, infos: Vec<LockInfo>) -> LockInfo {
         let majority_shows = |shows: &dyn Fn(&LockInfo) -> bool| {
             infos.iter().filter(|i| shows(i)).count() >= self.majority()
@@ -152,7 +152,8 @@ impl QuorumInner {
         let holders = infos.iter().flat_map(|info| &info.holders);
         let holder =
             holders.map(|holder| (holder, votes(holder))).find_map(|(holder, mut tokens)| {
-                // A majority knows the token of a lease. Single votes may have another token.
+                // Individual votes may have different tokens. The lease's token is the highest one
+                // that a majority has reached.
                 tokens.sort_unstable_by(|a, b| b.cmp(a));
                 Some(HolderInfo { token: *tokens.get(self.majority() - 1)?, ..holder.clone() })
             });

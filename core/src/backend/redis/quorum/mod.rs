@@ -49,9 +49,8 @@ mod clock;
 mod inspect;
 mod node;
 
-/// If a server has been in service for less than this, another client may still be setting up the
-/// new quorum.
-const SETUP_WINDOW: Duration = Duration::from_secs(5);
+/// The time that a client may take to put all servers of a new quorum in service.
+const INITIALIZATION_WINDOW: Duration = Duration::from_secs(5);
 
 /// A quorum of Redis servers.
 pub(crate) struct Quorum {
@@ -71,19 +70,19 @@ struct QuorumInner {
 }
 
 impl Quorum {
-    /// Checks the settings, then asks all servers for their service state.
+    /// Validates the settings, connects, and reads each server's service state.
     pub(crate) async fn connect(
         target: &BackendUrl,
         settings: &Settings,
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let quorum = Self::new(target, settings, events)?;
-        // This is less than the connect timeout, so that the error can name the servers.
+        // Time out before the caller does, so that the error can name the servers that failed.
         quorum.inner.handshake(settings.connect_timeout * 4 / 5).await?;
         Ok(quorum)
     }
 
-    /// Checks the settings without any I/O.
+    /// Validates the settings and creates the backend without connecting.
     pub(crate) fn new(
         target: &BackendUrl,
         settings: &Settings,
@@ -97,7 +96,7 @@ impl Quorum {
         let client = ClientId::random();
         let inner = Arc::new_cyclic(|quorum| {
             let new_node = |(node, address)| {
-                let server = ServerName::of_quorum_node(&address);
+                let server = ServerName::for_quorum_node(&address);
                 let endpoint = Endpoint::Fixed(address);
                 let listener = Arc::new(NodeListener { quorum: quorum.clone(), node });
                 let subscription = Subscription::new(
@@ -138,7 +137,7 @@ impl Quorum {
 impl Backend for Quorum {
     /// Creates an owner id that begins with the ticket, so that all servers see the same order.
     fn new_owner_id(&self) -> OwnerId {
-        self.inner.clock.at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
+        self.inner.clock.time_at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
     }
 
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
@@ -213,7 +212,7 @@ impl QuorumInner {
         self.nodes.len() / 2 + 1
     }
 
-    /// Returns the number of servers that may fail.
+    /// Returns the number of servers that can fail while a majority remains.
     fn minority(&self) -> usize {
         self.nodes.len() - self.majority()
     }
@@ -223,8 +222,8 @@ impl QuorumInner {
         let checks = self.nodes.iter().enumerate().map(|(index, node)| async move {
             node.redis.handshake().await?;
             let sent = Instant::now();
-            let (state, time) = node.status("read", self.longest_ttl).await?;
-            self.clock.observe(index, time, sent, Instant::now());
+            let (state, time) = node.run_status_script("read", self.longest_ttl).await?;
+            self.clock.record_sample(index, time, sent, Instant::now());
             Ok::<_, Error>(state)
         });
         let mut checks: FuturesUnordered<_> =
@@ -239,9 +238,12 @@ impl QuorumInner {
                 }
                 Some(None) | None => break,
             }
-            // Only the setup of a new quorum needs all servers. Otherwise, a majority is enough.
+            // Initializing a new quorum needs a reply from every server. If the quorum is already
+            // initialized, a majority is enough.
             let replied = states.iter().flatten();
-            if replied.clone().count() >= self.majority() && replied.clone().any(is_established) {
+            if replied.clone().count() >= self.majority()
+                && replied.clone().any(is_past_initialization)
+            {
                 break;
             }
         }
@@ -249,7 +251,7 @@ impl QuorumInner {
         if replied.len() < self.majority() {
             return Err(self.no_majority_error(&errors));
         }
-        if self.clock.agreeing_nodes().len() < self.majority() {
+        if self.clock.nodes_in_sync().len() < self.majority() {
             return Err(Error::unavailable(format!(
                 "the clocks of {} are more than 1 s apart; votes expire by these clocks",
                 self.name
@@ -258,11 +260,12 @@ impl QuorumInner {
         if replied.len() == self.nodes.len()
             && replied.iter().all(|state| **state == ServiceState::Uninitialized)
         {
-            join_all(self.nodes.iter().map(|node| node.status("in", self.longest_ttl))).await;
+            let requests = self.nodes.iter().map(|node| node.run_status_script("in", self.longest_ttl));
+join_all(requests).await;
         } else if replied.iter().any(|state| **state == ServiceState::Uninitialized)
-            && replied.iter().any(
-                |state| matches!(state, ServiceState::InServiceFor(age) if *age < SETUP_WINDOW),
-            )
+            && replied.iter().any(|state| {
+                matches!(state, ServiceState::InServiceFor(age) if *age < INITIALIZATION_WINDOW)
+            })
         {
             // Another client is putting the servers in service right now.
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -276,15 +279,15 @@ impl QuorumInner {
         mode: AcquireMode,
     ) -> Result<AcquireReply> {
         let owner = waiter.owner;
-        let limit = self.request_limit(&waiter);
+        let limit = self.request_timeout_for(&waiter);
         let existing = self.tasks().get(&owner).cloned();
         let task = match existing {
             Some(task) => task,
             None => {
-                // An owner id from before the first reply has no valid ticket. `Gone` makes the
-                // waiter start over with a new owner id.
+                // The ticket is invalid if the owner id was created before the quorum clock was
+                // known. `Gone` makes the waiter start over with a new owner id.
                 let now = Instant::now();
-                let skew = self.clock.at(now).map(|time| owner.ticket().abs_diff(time));
+                let skew = self.clock.time_at(now).map(|time| owner.ticket().abs_diff(time));
                 if skew.is_none_or(|skew| u128::from(skew) > clock::MAX_CLOCK_SKEW.as_micros()) {
                     return Ok(AcquireReply::Gone);
                 }
@@ -297,7 +300,7 @@ impl QuorumInner {
             }
         };
         task.ensure_running(self);
-        // This is less than the request timeout, so that the error can name the servers.
+        // Time out before the caller does, so that the error can name the servers that failed.
         let reply = task.wait_for_result(self, limit * 4 / 5).await;
         if matches!(reply, Ok(AcquireReply::Busy)) {
             // Removes the queue entries of the failed `try_acquire`. An entry on a silent server
@@ -321,9 +324,11 @@ impl QuorumInner {
             None => (0..self.nodes.len()).map(|node| (node, tombstone)).collect(),
         };
         let mut pending = self.nodes.len();
-        let releases = nodes_to_release.into_iter().map(|(node, may_arrive)| {
+        let releases = nodes_to_release.into_iter().map(|(node, has_unanswered_request)| {
             let (quorum, waiter) = (self.clone(), waiter.clone());
-            async move { quorum.nodes[node].release(&waiter, token, may_arrive, cooldown).await }
+            async move {
+                quorum.nodes[node].release(&waiter, token, has_unanswered_request, cooldown).await
+            }
         });
         let mut releases: FuturesUnordered<_> = releases.collect();
         let (mut replies, mut released, mut last_error) = (0, 0, None);
@@ -352,7 +357,7 @@ impl QuorumInner {
     async fn renew(self: &Arc<Self>, leases: Arc<[Renewal]>) -> Vec<Result<RenewReply>> {
         let renewals = (0..self.nodes.len()).map(|node| {
             let (quorum, leases) = (self.clone(), leases.clone());
-            async move { quorum.renew_at(node, &leases).await }
+            async move { quorum.renew_on_node(node, &leases).await }
         });
         let mut renewals: FuturesUnordered<_> = renewals.collect();
         let mut votes = vec![RenewalTally::default(); leases.len()];
@@ -371,8 +376,8 @@ impl QuorumInner {
             }
             replies += 1;
             if replies == self.majority() {
-                // One lease may need the vote of a silent server. The other leases must not wait
-                // for it.
+                // An undecided lease may depend on an unresponsive server. Limit the wait, so that
+                // it doesn't delay the results for the other leases.
                 deadline = Instant::now().plus(self.request_timeout / 4);
             }
         }
@@ -391,9 +396,9 @@ impl QuorumInner {
         votes.into_iter().map(to_reply).collect()
     }
 
-    /// Renews the votes of one node. For each lease, it returns whether the node still votes for
-    /// it, and until when a majority does.
-    async fn renew_at(
+    /// Renews the leases on one node. Each result says if the node still votes for the lease, and
+    /// gives the lease's new deadline. A failed request yields `None`.
+    async fn renew_on_node(
         self: &Arc<Self>,
         node: usize,
         leases: &[Renewal],
@@ -403,7 +408,7 @@ impl QuorumInner {
         let received = Instant::now();
         let to_reply = |(lease, result): (&Renewal, Result<(bool, clock::Micros)>)| {
             let (has_vote, time) = result.ok()?;
-            let has_vote = has_vote && self.clock.observe(node, time, sent, received);
+            let has_vote = has_vote && self.clock.record_sample(node, time, sent, received);
             let renewed =
                 |ballot: &mut Ballot, now| ballot.on_renewal(node, has_vote, sent, lease.ttl, now);
             let until = self.update_ballot(Some(lease.waiter.owner), renewed).flatten();
@@ -424,8 +429,8 @@ impl QuorumInner {
         reply
     }
 
-    /// Sends a request to one node. If the node's clock is too far ahead, this takes the node out
-    /// of service.
+    /// Sends a request to one node. If the reply's time is more than `MAX_CLOCK_SKEW` ahead, this
+    /// takes the node out of service.
     async fn send_with_timeout(
         self: &Arc<Self>,
         index: usize,
@@ -445,17 +450,17 @@ impl QuorumInner {
             return Err(node.redis.server.unavailable("does not reply"));
         };
         if node.set_silent(false) {
-            self.update_all_ballots(|ballot, now| ballot.on_changed(index, now));
+            self.update_all_ballots(|ballot, now| ballot.on_node_changed(index, now));
         }
         let (reply, time) = reply?;
-        if time.is_none_or(|time| self.clock.observe(index, time, sent, Instant::now())) {
+        if time.is_none_or(|time| self.clock.record_sample(index, time, sent, Instant::now())) {
             return Ok(reply);
         }
         tracing::warn!(
             server = %node.redis.server,
             "its clock is ahead of the others; it gives no votes for a while"
         );
-        node.status("out", self.longest_ttl).await?;
+        node.run_status_script("out", self.longest_ttl).await?;
         Ok(NodeReply::OutOfService)
     }
 
@@ -463,12 +468,12 @@ impl QuorumInner {
         self.nodes[node].may_send(now, PollSchedule::FAST.poll_interval(waiter.ttl))
     }
 
-    fn request_limit(&self, waiter: &LockRequest) -> Duration {
+    fn request_timeout_for(&self, waiter: &LockRequest) -> Duration {
         PollSchedule::FAST.request_timeout(waiter.ttl, self.request_timeout)
     }
 
-    /// Subscribes to the messages of the servers. A server sends one when it gives a vote or wants
-    /// it back.
+    /// Subscribes to this client's channel on every server. A server publishes there when it grants
+    /// a vote or wants one back.
     fn subscribe(&self) {
         self.nodes.iter().for_each(|node| node.redis.subscription.start());
     }
@@ -498,7 +503,7 @@ impl QuorumInner {
         }
     }
 
-    /// Returns the error that explains the missing majority.
+    /// Builds the error for a request that didn't reach a majority, from the errors of the nodes.
     fn no_majority_error(&self, errors: &[Option<(ErrorKind, String)>]) -> Error {
         let failures = errors.iter().flatten();
         if let Some(failure) = failures.clone().find(|(kind, _)| *kind != ErrorKind::Unavailable) {
@@ -521,7 +526,7 @@ impl QuorumInner {
     }
 }
 
-/// Counts the replies of the nodes to the renewal of one lease.
+/// The nodes' replies to one lease's renewal, counted by outcome.
 #[derive(Clone, Copy, Default)]
 struct RenewalTally {
     renewed: usize,
@@ -537,19 +542,19 @@ impl RenewalTally {
                 self.until = self.until.max(until);
             }
             Some((false, _)) => self.lost += 1,
-            // A renewed vote that doesn't extend the lease isn't counted, so the wait for the other
-            // nodes continues.
+            // The request failed, or the renewed vote didn't extend the lease. The outcome then
+            // depends on the other nodes.
             Some((true, None)) | None => {}
         }
     }
 }
 
-/// Returns true if the server has been in service for so long that the quorum's setup is over.
-fn is_established(state: &ServiceState) -> bool {
-    matches!(state, ServiceState::InServiceFor(age) if *age >= SETUP_WINDOW)
+/// Returns true if the server has been in service for at least `INITIALIZATION_WINDOW`.
+fn is_past_initialization(state: &ServiceState) -> bool {
+    matches!(state, ServiceState::InServiceFor(age) if *age >= INITIALIZATION_WINDOW)
 }
 
-/// Completes requests in the background if their replies are no longer needed.
+/// Lets the remaining requests finish in a background task, and discards their replies.
 fn finish_in_background<T: Send + 'static>(
     mut requests: impl Stream<Item = T> + Send + Unpin + 'static,
 ) {

@@ -10,9 +10,9 @@ use super::QuorumInner;
 use super::ballot::{NodeReply, NodeRequest, Queued};
 use super::clock::Micros;
 use crate::backend::redis::owner_value::owner_value;
-use crate::backend::redis::replies::{bytes, newer_layout_error, remaining_time, unsigned};
+use crate::backend::redis::replies::{bytes, newer_layout_error, parse_pttl, unsigned};
 use crate::backend::redis::scripts::{self, Script};
-use crate::backend::redis::transport::subscription::{Listener, owner_id_of};
+use crate::backend::redis::transport::subscription::{Listener, parse_owner_id};
 use crate::backend::redis::{RedisInner, millis};
 use crate::error::{Error, Result};
 use crate::protocol::messages::{LockRequest, Renewal};
@@ -21,15 +21,17 @@ use crate::token::Token;
 
 pub(super) struct Node {
     pub(super) redis: RedisInner,
-    /// The server hasn't replied to a request in time, so it only gets occasional probes.
+    /// True if a request is overdue. The server then gets only one request per poll interval until
+    /// it replies.
     is_silent: AtomicBool,
     /// The last request failed or got no reply.
     is_unreachable: AtomicBool,
-    /// The time of the last request to the silent server, in nanoseconds of [`Instant`].
-    last_probe_at: AtomicU64,
+    /// The time of the last request that was let through while `is_silent` was set, in [`Instant`]
+    /// nanoseconds.
+    last_retry_at: AtomicU64,
 }
 
-/// Tells if a server may vote.
+/// The state that determines if a server may vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServiceState {
     InServiceFor(Duration),
@@ -44,27 +46,28 @@ impl Node {
             redis,
             is_silent: AtomicBool::new(false),
             is_unreachable: AtomicBool::new(false),
-            last_probe_at: AtomicU64::new(0),
+            last_retry_at: AtomicU64::new(0),
         }
     }
 
-    /// Returns true if the server may get a request. A silent server gets only one per
-    /// `probe_interval`, because a frozen server would later run all of them.
-    pub(super) fn may_send(&self, now: Instant, probe_interval: Duration) -> bool {
+    /// Returns true if a request may be sent now. A silent server gets only one per
+    /// `retry_interval`. Otherwise, requests would pile up on a frozen server, and all run when it
+    /// resumes.
+    pub(super) fn may_send(&self, now: Instant, retry_interval: Duration) -> bool {
         if !self.is_silent.load(Ordering::Acquire) {
             return true;
         }
-        let last_probe_at = self.last_probe_at.load(Ordering::Acquire);
-        let is_due = Instant::from_nanos(last_probe_at).plus(probe_interval) <= now;
-        let (old, new) = (last_probe_at, now.as_nanos());
+        let last_retry_at = self.last_retry_at.load(Ordering::Acquire);
+        let is_due = Instant::from_nanos(last_retry_at).plus(retry_interval) <= now;
+        let (old, new) = (last_retry_at, now.as_nanos());
         is_due
             && self
-                .last_probe_at
+                .last_retry_at
                 .compare_exchange(old, new, Ordering::AcqRel, Ordering::Acquire)
                 .is_ok()
     }
 
-    /// Records if the server is silent. Returns true if it was silent before.
+    /// Sets `is_silent`, and returns its previous value.
     pub(super) fn set_silent(&self, is_silent: bool) -> bool {
         self.is_silent.swap(is_silent, Ordering::AcqRel)
     }
@@ -98,7 +101,7 @@ impl Node {
     ) -> Result<(NodeReply, Option<Micros>)> {
         match request {
             NodeRequest::Vote { is_queued, min_token } => {
-                let mut call = self.call(&scripts::quorum::ACQUIRE, waiter);
+                let mut call = self.build_call(&scripts::quorum::ACQUIRE, waiter);
                 call.arg(&self.redis.channel_prefix).arg(millis(waiter.ttl));
                 call.arg(if is_queued { "poll" } else { "enqueue" });
                 call.arg(min_token).arg(millis(longest_ttl));
@@ -113,8 +116,8 @@ impl Node {
                 let (has_vote, time) = self.parse_renewal(&reply)?;
                 Ok((if has_vote { NodeReply::Raised } else { NodeReply::Lost }, Some(time)))
             }
-            NodeRequest::Forget { min_token } => {
-                let mut call = self.call(&scripts::quorum::RELEASE, waiter);
+            NodeRequest::Withdraw { min_token } => {
+                let mut call = self.build_call(&scripts::quorum::RELEASE, waiter);
                 call.arg(&self.redis.channel_prefix).arg(0).arg(0).arg(0).arg(min_token);
                 self.redis.run(&scripts::quorum::RELEASE, &call, 0).await?;
                 Ok((NodeReply::Lost, None))
@@ -131,7 +134,7 @@ impl Node {
         tombstone: bool,
         cooldown: Option<Duration>,
     ) -> Result<bool> {
-        let mut call = self.call(&scripts::quorum::RELEASE, waiter);
+        let mut call = self.build_call(&scripts::quorum::RELEASE, waiter);
         call.arg(&self.redis.channel_prefix)
             .arg(token.map_or(0, Token::get))
             .arg(u8::from(tombstone));
@@ -146,27 +149,28 @@ impl Node {
 
     /// Renews the server's votes for these leases.
     pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<(bool, Micros)>> {
-        let mut batch = self.redis.batch(leases.len());
+        let mut batch = self.redis.new_batch(leases.len());
         for Renewal { waiter, token, ttl } in leases {
             let call = self.renew_call(waiter, *ttl, token.get());
-            self.redis.add(&mut batch, call, 0);
+            self.redis.add_to_batch(&mut batch, call, 0);
         }
         let replies = self.redis.run_all(&scripts::quorum::RENEW, &batch, None).await;
         let renewed = |reply: std::result::Result<Value, _>| match reply {
             Ok(reply) => self.parse_renewal(&reply),
-            Err(error) => Err(self.redis.server.explain(&error)),
+            Err(error) => Err(self.redis.server.translate_error(&error)),
         };
         replies.into_iter().map(renewed).collect()
     }
 
-    /// Returns the service state of the server. `quorum_status.lua` lists the values of `kind`.
-    pub(super) async fn status(
+    /// Runs `quorum_status.lua`, which lists the values of `action`. Returns the resulting service
+    /// state and the server's time.
+    pub(super) async fn run_status_script(
         &self,
         action: &str,
         out_for: Duration,
     ) -> Result<(ServiceState, Micros)> {
         let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(self.redis.prefix.quorum_status()).arg(action).arg(millis(out_for));
+        call.arg(self.redis.prefix.quorum_status_key()).arg(action).arg(millis(out_for));
         let reply = self.redis.run(&scripts::quorum::STATUS, &call, 0).await?;
         let service = |reply: &Value| match reply {
             Value::Int(-2) => Some(ServiceState::OutOfService),
@@ -183,13 +187,13 @@ impl Node {
         parsed.ok_or_else(|| self.redis.server.unexpected_reply("the handshake"))
     }
 
-    fn call(&self, script: &Script, waiter: &LockRequest) -> Cmd {
+    fn build_call(&self, script: &Script, waiter: &LockRequest) -> Cmd {
         let keys = self.redis.prefix.keys(&waiter.name);
         let mut call = script.call(4);
         call.arg(&keys.lock)
             .arg(keys.queue())
             .arg(keys.record())
-            .arg(self.redis.prefix.quorum_status())
+            .arg(self.redis.prefix.quorum_status_key())
             .arg(owner_value(waiter, self.redis.client));
         call
     }
@@ -216,15 +220,15 @@ impl Node {
     }
 }
 
-/// Parses the reply of `quorum_acquire.lua`. The inner `None` means that a newer layout holds the
-/// lock.
+/// Parses the reply of `quorum_acquire.lua`. The inner `None` means that a newer fencelock version
+/// holds the lock.
 fn parse_vote_reply(reply: &Value) -> Option<(Option<NodeReply>, Micros)> {
     let Value::Array(fields) = reply else { return None };
     let [kind, time, fields @ ..] = fields.as_slice() else { return None };
     let reply = match (bytes(kind)?, fields) {
         (b"granted", [token]) => NodeReply::Vote(unsigned(token)?),
         (b"queued", [remaining, min_token, first, foreign, earlier]) => NodeReply::Queued(Queued {
-            remaining: remaining_time(remaining)?,
+            remaining: parse_pttl(remaining)?,
             min_token: unsigned(min_token)?,
             is_first: unsigned(first)? == 1,
             is_foreign: unsigned(foreign)? == 1,
@@ -247,22 +251,24 @@ pub(super) struct NodeListener {
 impl Listener for NodeListener {
     fn on_subscribed(&self) {
         if let Some(quorum) = self.quorum.upgrade() {
-            quorum.update_all_ballots(|ballot, now| ballot.on_changed(self.node, now));
+            quorum.update_all_ballots(|ballot, now| ballot.on_node_changed(self.node, now));
         }
     }
 
     fn on_message(&self, message: &[u8]) {
         let Some(quorum) = self.quorum.upgrade() else { return };
         if let Some(value) = message.strip_prefix(b"poll ") {
-            quorum
-                .update_ballot(owner_id_of(value), |ballot, now| ballot.on_changed(self.node, now));
+            quorum.update_ballot(parse_owner_id(value), |ballot, now| {
+                ballot.on_node_changed(self.node, now)
+            });
         } else if let Some(value) = message.strip_prefix(b"lost ") {
-            quorum
-                .update_ballot(owner_id_of(value), |ballot, now| ballot.on_revoked(self.node, now));
+            quorum.update_ballot(parse_owner_id(value), |ballot, now| {
+                ballot.on_revoked(self.node, now)
+            });
         } else if let Some((value, token, time)) = parse_push(message)
             && quorum.clock.is_plausible(time, Instant::now())
         {
-            quorum.update_ballot(owner_id_of(value), |ballot, now| {
+            quorum.update_ballot(parse_owner_id(value), |ballot, now| {
                 ballot.on_push(self.node, token, now)
             });
         }

@@ -58,10 +58,10 @@ fn g1_all_keys_of_a_name_share_a_slot_and_no_two_are_alike() {
                 assert_eq!(slot(key.as_bytes()), slot(keys.lock.as_bytes()), "{key:?}");
                 assert_eq!(seen.insert(key.clone(), name.clone()), None, "{key:?}");
             }
-            assert_eq!(prefix.name_of(keys.lock.as_bytes()).as_ref(), Some(name));
-            assert_eq!(prefix.name_of(helpers[0].as_bytes()).as_ref(), Some(name));
+            assert_eq!(prefix.parse_lock_name(keys.lock.as_bytes()).as_ref(), Some(name));
+            assert_eq!(prefix.parse_lock_name(helpers[0].as_bytes()).as_ref(), Some(name));
             for helper in &helpers[1..] {
-                assert_eq!(prefix.name_of(helper.as_bytes()), None);
+                assert_eq!(prefix.parse_lock_name(helper.as_bytes()), None);
             }
         }
     }

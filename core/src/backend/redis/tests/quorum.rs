@@ -24,7 +24,7 @@ impl QuorumNode {
     /// Returns the ms for which the server has been in service, or a negative number.
     fn status(&mut self, action: &str, out_ms: u64) -> i64 {
         let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(self.prefix.quorum_status()).arg(action).arg(out_ms);
+        call.arg(self.prefix.quorum_status_key()).arg(action).arg(out_ms);
         scripts::quorum::STATUS.with_source(&call).query::<(i64, u64)>(&mut self.raw).unwrap().0
     }
 
@@ -46,7 +46,10 @@ impl QuorumNode {
     fn call(&self, script: &scripts::Script, owner: &str) -> redis::Cmd {
         let keys = self.prefix.keys(&Name::new("n").unwrap());
         let mut call = script.call(4);
-        call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(self.prefix.quorum_status());
+        call.arg(&keys.lock)
+            .arg(keys.queue())
+            .arg(keys.record())
+            .arg(self.prefix.quorum_status_key());
         call.arg(owner).arg(self.prefix.channel_prefix());
         call
     }
@@ -178,7 +181,7 @@ fn g4_a_server_returns_to_service_and_stays_there_while_it_is_used() {
     let mut server = QuorumNode::start();
     server.status("out", 0);
     assert!(server.status("read", 0) >= 0);
-    let status = server.prefix.quorum_status();
+    let status = server.prefix.quorum_status_key();
     server.run::<()>(&["EXPIRE", &status, "3600"]);
     server.vote(&server.owner_value(1), 0);
     assert!(server.run::<u64>(&["TTL", &status]) > 3_600);

@@ -1,4 +1,4 @@
-//! Redis Cluster: finds the node of each name, and follows names that move to another node.
+//! Redis Cluster: routes each call to the node that serves its slot, and follows redirections.
 //!
 //! fencelock routes requests itself, over one [`ConnectionManager`] per node. The driver's cluster
 //! client doesn't guarantee three things that locks need:
@@ -7,8 +7,8 @@
 //! - A WAIT follows on the same connection.
 //! - A late request is never sent again on its own, because its caller may have withdrawn.
 //!
-//! A call goes to a second node only if the first one rejected it. A node rejects a call before it
-//! runs anything.
+//! A call is resent to another node only after a redirection. A node redirects before it runs
+//! anything, so no call runs twice.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,9 +30,10 @@ use crate::runtime::clock::Instant;
 
 /// The timeout for one node's reply, when another node can be asked instead.
 pub(crate) const NODE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The minimum interval between two refreshes of the layout. It doubles while no node replies.
+/// The minimum interval between layout refreshes. The interval doubles after each failed refresh.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
-/// The range of the random first `next_index`, in nanoseconds. Any large range works.
+/// The range from which the initial `next_index` is drawn. It is a `Duration` only because
+/// `OwnerId::jitter` supplies the random number.
 const START_INDEX_RANGE: Duration = Duration::from_millis(1);
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -40,7 +41,7 @@ pub(crate) struct Cluster {
     seeds: Vec<NodeAddress>,
     connector: Connector,
     table: Mutex<RoutingTable>,
-    /// The index of the node for the next refresh or subscription. It rotates through the nodes.
+    /// A round-robin counter that picks the node for the next refresh or subscription.
     next_index: AtomicUsize,
     /// A request was dropped without a reply, so its node may be dead and the layout stale.
     may_be_stale: AtomicBool,
@@ -79,7 +80,7 @@ impl Cluster {
             seeds: seeds.iter().filter_map(address).collect(),
             connector,
             table: Mutex::new(table),
-            // Each client begins at a random node.
+            // Start at a random node, to spread the clients over the cluster.
             next_index: AtomicUsize::new(
                 OwnerId::random().jitter(START_INDEX_RANGE).as_nanos() as usize
             ),
@@ -87,7 +88,7 @@ impl Cluster {
         }
     }
 
-    /// Runs one call on the node that has the slot.
+    /// Runs one call on the node that serves `slot`, and follows at most one redirection.
     pub(crate) async fn run(
         self: &Arc<Self>,
         slot: u16,
@@ -176,7 +177,7 @@ impl Cluster {
         for &i in indexes {
             match self.route(slots[i]).await {
                 Ok((node, manager)) => {
-                    match groups.iter_mut().find(|group| group.1.is_same(&manager)) {
+                    match groups.iter_mut().find(|group| group.1.shares_connection_with(&manager)) {
                         Some(group) => group.2.push(i),
                         None => groups.push((node, manager, vec![i])),
                     }
@@ -201,12 +202,12 @@ impl Cluster {
         results
     }
 
-    /// Returns the index of the node that has the slot, or 0 if that node isn't known.
+    /// Returns the index of the node that serves `slot`, or 0 if that node is unknown.
     pub(crate) fn shard(&self, slot: u16) -> usize {
         self.table().layout.owner(slot).unwrap_or_default()
     }
 
-    /// Returns a connection to each node that has slots, and one of its slots.
+    /// Returns each primary's connection manager, along with one slot that the primary serves.
     pub(crate) async fn primaries(
         self: &Arc<Self>,
     ) -> Result<Vec<(ConnectionManager, u16)>, RequestError> {
@@ -219,7 +220,7 @@ impl Cluster {
             .collect())
     }
 
-    /// Returns the connection to the node that has the slot.
+    /// Returns the connection manager for the node that serves `slot`.
     pub(crate) async fn manager_for_slot(
         self: &Arc<Self>,
         slot: u16,
@@ -246,7 +247,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the node that has the slot, and the connection to it.
+    /// Returns the address and connection manager of the node that serves `slot`.
     async fn route(
         self: &Arc<Self>,
         slot: u16,
@@ -282,12 +283,12 @@ impl Cluster {
         (if host.is_empty() { node.0.clone() } else { host }, port)
     }
 
-    /// Records the new node of a slot, and returns its connection. Other slots may have moved too,
-    /// so this also refreshes the layout.
+    /// Records that `slot` has moved to `address`, and returns that node's connection manager.
+    /// Other slots may have moved too, so this also starts a layout refresh.
     fn record_move(self: &Arc<Self>, slot: u16, address: NodeAddress) -> ConnectionManager {
         let manager = {
             let mut table = self.table();
-            let node = table.layout.add(address);
+            let node = table.layout.add_node(address);
             table.layout.set_owner(slot, node);
             table.manager(node, &self.connector)
         };
@@ -297,11 +298,10 @@ impl Cluster {
 
     fn manager(&self, address: &NodeAddress) -> ConnectionManager {
         let mut table = self.table();
-        let node = table.layout.add(address.clone());
+        let node = table.layout.add_node(address.clone());
         table.manager(node, &self.connector)
     }
 
-    /// Refreshes the layout in the background.
     fn refresh_in_background(self: &Arc<Self>) {
         drop(self.start_refresh());
     }
@@ -323,8 +323,8 @@ impl Cluster {
             _ => {
                 let (result, outcome) = watch::channel(None);
                 table.refresh = Some(outcome.clone());
-                // The refresh gets its own task, because other callers wait for it too. The timeout
-                // of one caller must not cancel it.
+                // Spawn a task, so that one caller's timeout can't cancel a refresh that other
+                // callers are waiting for.
                 tokio::spawn(self.clone().run_refresh(table.next_refresh_at, result));
                 outcome
             }
@@ -346,13 +346,13 @@ impl Cluster {
             (table.refresh_interval * 2).min(MAX_REFRESH_INTERVAL)
         };
         table.next_refresh_at = Instant::now().plus(table.refresh_interval);
-        let outcome = fetched.map(|layout| table.replace(layout));
+        let outcome = fetched.map(|layout| table.replace_layout(layout));
         drop(table);
         result.send_replace(Some(outcome));
     }
 
-    /// Queries one node after the other until one replies. Each refresh begins at a different node,
-    /// because a partitioned node still reports its old layout.
+    /// Asks the nodes for the slot layout, one at a time, until one replies. Each refresh starts at
+    /// a different node, so that a partitioned node can't keep supplying a stale layout.
     async fn fetch_layout(&self) -> Result<SlotLayout, RequestError> {
         let mut nodes = self.table().layout.nodes().to_vec();
         nodes.extend(
@@ -360,7 +360,7 @@ impl Cluster {
         );
         let next_index = self.next_index.fetch_add(1, Ordering::Relaxed) % nodes.len();
         nodes.rotate_left(next_index);
-        let limit = NODE_REPLY_TIMEOUT.min(self.connector.limit() / 2);
+        let limit = NODE_REPLY_TIMEOUT.min(self.connector.timeout() / 2);
         let (mut last_error, mut has_timed_out) = (RequestError::NoNodeForSlot, false);
         for node in nodes {
             match timeout(limit, self.fetch_layout_from(&node)).await {
@@ -369,7 +369,8 @@ impl Cluster {
                 Err(_) => has_timed_out = true,
             }
         }
-        // A timeout is worth a retry, but a wrong password or TLS setting is not.
+        // Prefer the timeout, which callers retry, unless the last error points to a wrong password
+        // or TLS setting.
         Err(if has_timed_out && last_error.is_outage() {
             RequestError::TimedOut(limit)
         } else {
@@ -378,8 +379,8 @@ impl Cluster {
     }
 
     async fn fetch_layout_from(&self, node: &NodeAddress) -> Result<SlotLayout, RequestError> {
-        // A node outside the layout gets a temporary connection. It may be a seed with an address
-        // that no node announces.
+        // A node outside the layout gets a temporary connection. For example, a seed's address may
+        // differ from the one that the node announces.
         let manager = {
             let mut table = self.table();
             match table.layout.index_of(node) {
@@ -416,7 +417,7 @@ impl RoutingTable {
     }
 
     /// Replaces the layout. Nodes that are still there keep their connections.
-    fn replace(&mut self, layout: SlotLayout) {
+    fn replace_layout(&mut self, layout: SlotLayout) {
         let managers = layout.nodes().iter().map(|node| {
             self.layout.index_of(node).and_then(|old| self.managers.get(old).cloned().flatten())
         });

@@ -9,10 +9,10 @@ use crate::error::{Error, Result};
 
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
-const ALLOWED: &str = "expected redis://[user:password@]host[:port][/database], redis+unix:///path[?db=&username=&password=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
+const URL_SYNTAX_HINT: &str = "expected redis://[user:password@]host[:port][/database], redis+unix:///path[?db=&username=&password=], redis-cluster://[user:password@]host:port,host:port, redis-sentinel://[user:password@]host:port,host:port/service[/database] and redis-quorum://[user:password@]host:port,host:port,host:port[/database]; with rediss in place of redis they use TLS";
 
-/// Options of redis-py, go-redis, Lettuce, ioredis and Celery that locks don't need. An option that
-/// selects the server, the database or the keys must not be here.
+/// URL options from redis-py, go-redis, Lettuce, ioredis and Celery that fencelock accepts and
+/// ignores. Never add an option that selects the server, the database or the keys.
 const IGNORED_OPTIONS: &[&str] = &[
     "allowusernameinuri",
     "client_name",
@@ -52,7 +52,7 @@ const IGNORED_OPTIONS: &[&str] = &[
     "timeout",
     "write_timeout",
 ];
-/// Options with a value that matches fencelock's own behaviour, so a URL may contain them.
+/// URL options that are accepted only with these values, which match what fencelock does anyway.
 const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
     ("skip_verify", "false"),
     ("ssl_cert_reqs", "cert_required"),
@@ -61,7 +61,7 @@ const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
     ("verifypeer", "full"),
 ];
 
-/// The servers that a URL names, and the settings to connect to them.
+/// The servers in a Redis URL, and the settings for connecting to them.
 pub(crate) struct Deployment {
     pub(crate) kind: DeploymentKind,
     /// At least one address: the server, the sentinels, the quorum's servers, or the cluster's seed
@@ -97,18 +97,18 @@ impl Deployment {
             "redis" | "rediss" => parse_single(&format!("redis:{rest}"))?,
             "redis-cluster" | "rediss-cluster" => {
                 let parts = MultiHostUrl::parse(rest)?;
-                let (addresses, info) = parts.servers(REDIS_PORT, parts.tail)?;
+                let (addresses, info) = parts.parse_servers(REDIS_PORT, parts.tail)?;
                 (DeploymentKind::Cluster, addresses, info)
             }
             "redis-sentinel" | "rediss-sentinel" => {
                 let parts = MultiHostUrl::parse(rest)?;
                 let (service, tail) = split_service(parts.tail)?;
-                let (addresses, info) = parts.servers(SENTINEL_PORT, &tail)?;
+                let (addresses, info) = parts.parse_servers(SENTINEL_PORT, &tail)?;
                 (DeploymentKind::Sentinel(service), addresses, info)
             }
             "redis-quorum" | "rediss-quorum" => {
                 let parts = MultiHostUrl::parse(rest)?;
-                let (addresses, info) = parts.servers(REDIS_PORT, parts.tail)?;
+                let (addresses, info) = parts.parse_servers(REDIS_PORT, parts.tail)?;
                 if !matches!(addresses.len(), 3 | 5) {
                     return Err(invalid_url(&format!(
                         "it names {} servers; a quorum has 3 or 5",
@@ -122,7 +122,7 @@ impl Deployment {
             }
             _ => parse_single(&target.url)?,
         };
-        let settings = with_options(info.redis_settings().clone(), target)?;
+        let settings = apply_query_options(info.redis_settings().clone(), target)?;
         if settings.db() < 0 {
             return Err(invalid_url("the database number is negative"));
         }
@@ -153,12 +153,12 @@ pub(crate) fn sentinel_settings(user: &SentinelCredentials) -> Result<RedisConne
 }
 
 fn invalid_url(reason: &str) -> Error {
-    Error::invalid(format!("the Redis URL is not valid: {reason}; {ALLOWED}"))
+    Error::invalid(format!("the Redis URL is not valid: {reason}; {URL_SYNTAX_HINT}"))
 }
 
-/// Adds the options after the question mark. A database there overrides the one in the path, as in
-/// redis-py. Credentials before the host take precedence.
-fn with_options(
+/// Applies the URL's query options to `settings`. As in redis-py, a database in the query overrides
+/// the one in the path. Credentials before the host override those in the query.
+fn apply_query_options(
     mut settings: RedisConnectionInfo,
     target: &BackendUrl,
 ) -> Result<RedisConnectionInfo> {
@@ -186,8 +186,8 @@ fn with_options(
                     "{name} would skip a check, but the server's certificate is always checked"
                 )));
             }
-            // The error doesn't show the name, which may be part of a password with a question
-            // mark.
+            // Keep the option's name out of the error. If a password contains an unescaped `?`, the
+            // name is part of that password.
             _ => {
                 return Err(invalid_url(
                     "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore",
@@ -218,7 +218,7 @@ fn parse_with_driver(url: &str) -> Result<ConnectionInfo> {
 
 /// The parts of `//[user:password@]host[:port],host[:port]/tail?query`.
 struct MultiHostUrl<'a> {
-    /// The credentials with the `@`, or an empty text.
+    /// The credentials including the trailing `@`, or an empty string.
     user: &'a str,
     hosts: &'a str,
     /// Path and query.
@@ -236,7 +236,7 @@ impl<'a> MultiHostUrl<'a> {
     }
 
     /// Returns the addresses, and the driver's settings from the credentials and `tail`.
-    fn servers(
+    fn parse_servers(
         &self,
         default_port: u16,
         tail: &str,
@@ -260,7 +260,8 @@ impl<'a> MultiHostUrl<'a> {
     }
 }
 
-/// Splits `/service[/database][?query]` into the service and the tail of a URL for one server.
+/// Splits `/service[/database][?query]` into the service name and the remaining
+/// `/[database][?query]`.
 fn split_service(tail: &str) -> Result<(String, String)> {
     let (path, query) = tail.split_at(tail.find(['?', '#']).unwrap_or(tail.len()));
     let path = path.strip_prefix('/').unwrap_or_default();

@@ -12,9 +12,10 @@ use crate::backend::redis::error::RequestError;
 #[derive(Clone)]
 pub(crate) enum Endpoint {
     Fixed(ConnectionAddr),
-    /// The primary that the sentinels name.
+    /// The current primary, as reported by the sentinels.
     Primary(Arc<Sentinels>),
-    /// A node of the cluster, a different one each time. All nodes receive a published message.
+    /// Any cluster node, chosen round-robin. This suits subscriptions, because a cluster broadcasts
+    /// published messages to all nodes.
     AnyNode(Arc<Cluster>),
 }
 
@@ -28,9 +29,9 @@ impl Endpoint {
     }
 
     /// Waits until a failover has replaced the server at this address.
-    pub(crate) async fn replaced(&self, address: &ConnectionAddr) {
+    pub(crate) async fn wait_until_replaced(&self, address: &ConnectionAddr) {
         match self {
-            Endpoint::Primary(sentinels) => sentinels.replaced(address).await,
+            Endpoint::Primary(sentinels) => sentinels.wait_until_replaced(address).await,
             Endpoint::Fixed(_) | Endpoint::AnyNode(_) => std::future::pending().await,
         }
     }

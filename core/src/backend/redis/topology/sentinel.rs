@@ -1,9 +1,9 @@
 //! Redis Sentinel: finds the primary of a service.
 //!
-//! A replaced primary keeps its connections and accepts writes until Sentinel demotes it, about ten
-//! seconds later. So a request needs a recent confirmation from the sentinels. fencelock queries
-//! them instead of waiting for `+switch-master`, because a client can miss that message without
-//! noticing.
+//! After a failover, the old primary accepts writes until Sentinel demotes it, about ten seconds
+//! later. So a request is sent only if the sentinels confirmed the primary within
+//! `PRIMARY_CACHE_TTL`. fencelock queries them instead of subscribing to `+switch-master`, because
+//! a client can miss that message without noticing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,27 +24,28 @@ use crate::runtime::engine::Engine;
 
 /// The timeout for one sentinel's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The shorter timeout for confirming the primary of an open connection. It leaves time for the
-/// releases when the process exits.
+/// The timeout for confirming that an open connection still leads to the primary. It is shorter
+/// than `REPLY_TIMEOUT`, so that an exiting process still has time to release its locks.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a confirmation of the primary is valid, counted from before the query.
+/// The time for which a confirmation of the primary stays valid, measured from the start of the
+/// query.
 pub(crate) const PRIMARY_CACHE_TTL: Duration = Duration::from_millis(100);
 
-/// The sentinels of one service.
+/// The sentinels that monitor one service.
 pub(crate) struct Sentinels {
     members: Vec<Arc<Sentinel>>,
     /// The timeout for one sentinel's reply.
     limit: Duration,
-    /// The primary that the sentinels named last.
+    /// The primary's address from the last successful query.
     last_primary: watch::Sender<Option<ConnectionAddr>>,
 }
 
 struct Sentinel {
     service: String,
     manager: ConnectionManager,
-    /// After a failure, confirmations don't wait for this sentinel until this [`Instant`], in
-    /// nanoseconds. The period is short, because otherwise a minority could decide long after an
-    /// outage.
+    /// The end of the period after a failure in which confirmations don't wait for this sentinel,
+    /// in [`Instant`] nanoseconds. The period is short, so that a stale minority can't decide alone
+    /// once this sentinel has recovered.
     skipped_until: AtomicU64,
 }
 
@@ -60,28 +61,29 @@ impl Sentinels {
         };
         Sentinels {
             members: addresses.into_iter().map(sentinel).collect(),
-            limit: REPLY_TIMEOUT.min(connector.limit() / 2),
+            limit: REPLY_TIMEOUT.min(connector.timeout() / 2),
             last_primary: watch::Sender::new(None),
         }
     }
 
-    /// Returns the address that more than half of the sentinels name. Without such a majority, all
-    /// sentinels that reply within the time limit must agree. A sentinel that is cut off may still
-    /// name a primary that the others have replaced.
+    /// Returns the primary's address, as reported by a majority of the sentinels. Without a
+    /// majority, all sentinels that reply in time must agree. One reply isn't trusted over another,
+    /// because a partitioned sentinel may still report the old primary.
     pub(crate) async fn primary(&self) -> Result<ConnectionAddr, RequestError> {
         self.query_all(self.limit, |_| true).await
     }
 
     /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that have just failed.
-    pub(crate) async fn primary_without_delay(&self) -> Result<ConnectionAddr, RequestError> {
+    pub(crate) async fn confirm_primary(&self) -> Result<ConnectionAddr, RequestError> {
         let is_awaited = |sentinel: &Sentinel| {
             sentinel.skipped_until.load(Ordering::Relaxed) <= Instant::now().as_nanos()
         };
         self.query_all(self.limit.min(CONFIRMATION_TIMEOUT), is_awaited).await
     }
 
-    /// Waits until a request finds that the sentinels name another primary.
-    pub(crate) async fn replaced(&self, primary: &ConnectionAddr) {
+    /// Waits until a query to the sentinels returns an address other than `primary`. This sends no
+    /// query itself.
+    pub(crate) async fn wait_until_replaced(&self, primary: &ConnectionAddr) {
         // The wait can't fail, because `self` owns the sender.
         let _ = self
             .last_primary

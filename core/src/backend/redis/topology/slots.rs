@@ -9,7 +9,7 @@ use crate::backend::redis::replies::{bytes, unsigned};
 pub(crate) type NodeAddress = (String, u16);
 
 /// Marks a slot without a node.
-const NO_OWNER: u16 = u16::MAX;
+const UNASSIGNED_SLOT: u16 = u16::MAX;
 
 /// The nodes of a cluster, and the primary of each slot.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl SlotLayout {
             let [first, last, nodes @ ..] = fields.as_slice() else { return None };
             let (first, last) = (unsigned(first)?, unsigned(last)?);
             for (n, node) in nodes.iter().enumerate() {
-                let index = layout.add(parse_address(node, queried)?);
+                let index = layout.add_node(parse_address(node, queried)?);
                 if n == 0 {
                     for slot in first..=last.min(u64::from(SLOTS) - 1) {
                         layout.set_owner(slot as u16, index);
@@ -53,7 +53,7 @@ impl SlotLayout {
     }
 
     /// Returns the index of this node, and adds the node if it is new.
-    pub(crate) fn add(&mut self, node: NodeAddress) -> usize {
+    pub(crate) fn add_node(&mut self, node: NodeAddress) -> usize {
         self.index_of(&node).unwrap_or_else(|| {
             self.nodes.push(node);
             self.nodes.len() - 1
@@ -61,17 +61,20 @@ impl SlotLayout {
     }
 
     pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
-        self.owners.get(usize::from(slot)).filter(|&&n| n != NO_OWNER).map(|&n| usize::from(n))
+        self.owners
+            .get(usize::from(slot))
+            .filter(|&&n| n != UNASSIGNED_SLOT)
+            .map(|&n| usize::from(n))
     }
 
     pub(crate) fn set_owner(&mut self, slot: u16, node: usize) {
         if self.owners.is_empty() {
-            self.owners = vec![NO_OWNER; usize::from(SLOTS)];
+            self.owners = vec![UNASSIGNED_SLOT; usize::from(SLOTS)];
         }
-        self.owners[usize::from(slot)] = u16::try_from(node).unwrap_or(NO_OWNER);
+        self.owners[usize::from(slot)] = u16::try_from(node).unwrap_or(UNASSIGNED_SLOT);
     }
 
-    /// Returns each node that has slots, with its first slot.
+    /// Returns the index and the first slot of each node that serves slots.
     pub(crate) fn primaries(&self) -> Vec<(usize, u16)> {
         let mut primaries: Vec<(usize, u16)> = Vec::new();
         for slot in 0..SLOTS {

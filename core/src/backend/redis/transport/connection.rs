@@ -23,43 +23,45 @@ use crate::runtime::clock::{Instant, with_timeout};
 
 /// The maximum number of requests in the write queue. Further requests wait for room, in order.
 const MAX_QUEUED_REQUESTS: usize = 4096;
-/// A connection counts as dead if it stays silent this long after a request that timed out. This is
-/// longer than any normal round trip, because requests with a short ttl time out early.
+/// A connection is considered dead if nothing arrives for this long after a timed-out request was
+/// sent. A timeout alone isn't proof, because requests for locks with a short ttl time out very
+/// early.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
 /// A request that is dropped sooner than this may not have been written yet. So its missing reply
 /// says nothing about the connection.
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(10);
-/// After this long without a request, the connection may have no reader that would notice a
-/// disconnect.
+/// The idle time after which a connection is checked for a disconnect before reuse. An idle
+/// connection may have no reader that would notice one.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(50);
-/// How long the connection to a silent primary is kept while no sentinel replies. Reconnecting
-/// wouldn't help, because it needs a sentinel.
+/// The time for which a connection is kept while neither the primary nor any sentinel replies.
+/// Reconnecting wouldn't help, because only a sentinel can supply the address.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection to one server. After it is replaced, its requests in flight keep it alive.
 pub(crate) struct Connection {
     requests: MultiplexedConnection,
-    /// Writes the queued requests and delivers the replies. `None` means that the connection is
-    /// closed.
-    driver: Mutex<Option<Driver>>,
+    /// The driver's I/O future, which writes queued requests and delivers replies. It is `None`
+    /// once the connection is closed.
+    io_future: Mutex<Option<IoFuture>>,
     shared_socket: Arc<SharedSocket>,
     pub(crate) readers: Readers,
     /// The runtime that opened the connection.
     runtime: Handle,
     /// A task is waiting until the socket accepts more bytes.
-    is_congested: AtomicBool,
+    is_awaiting_writable: AtomicBool,
     is_broken: AtomicBool,
     /// The time of the last request, in nanoseconds of [`Instant`].
     last_used: AtomicU64,
-    /// The first request that timed out: its send time, and the number of arrivals at that time.
+    /// The send time of the first request that timed out, and the socket's `read_count` at that
+    /// time.
     first_timeout: Mutex<Option<(Instant, u64)>>,
     is_suspect: AtomicBool,
     address: ConnectionAddr,
-    /// The number of replicas that followed a primary of Sentinel when the connection opened.
-    replicas: AtomicUsize,
+    /// The primary's replica count when the connection was opened. It is set only with Sentinel.
+    initial_replica_count: AtomicUsize,
 }
 
-type Driver = Pin<Box<dyn Future<Output = ()> + Send>>;
+type IoFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Connection {
     pub(crate) async fn open(
@@ -70,12 +72,12 @@ impl Connection {
         let stream = connector.open(&address).await?;
         let (shared_socket, certificate_error, plain) =
             (stream.shared_socket(), stream.certificate_error(), stream.is_plain_tcp());
-        // The callers of the backend set the timeout of each request.
+        // Disable the driver's timeouts, because the backend's callers apply their own.
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(None)
             .set_connection_timeout(None)
             .set_pipeline_buffer_size(MAX_QUEUED_REQUESTS);
-        let (requests, driver) =
+        let (requests, io_future) =
             MultiplexedConnection::new_with_config(connector.settings(), stream, config)
                 .await
                 .map_err(|error| match certificate_error.get() {
@@ -88,21 +90,24 @@ impl Connection {
         shared_socket.start_sharing();
         let connection = Arc::new(Connection {
             requests,
-            // Callers poll the driver, so tokio's budget for their tasks must not limit it.
-            driver: Mutex::new(Some(Box::pin(unconstrained(driver)))),
+            // The I/O future is polled inside the callers' tasks. `unconstrained` keeps their
+            // cooperative budget in tokio from stalling it.
+            io_future: Mutex::new(Some(Box::pin(unconstrained(io_future)))),
             shared_socket,
             readers: Readers::default(),
             runtime: Handle::current(),
-            is_congested: AtomicBool::new(false),
+            is_awaiting_writable: AtomicBool::new(false),
             is_broken: AtomicBool::new(false),
             last_used: AtomicU64::new(Instant::now().as_nanos()),
             first_timeout: Mutex::new(None),
             is_suspect: AtomicBool::new(false),
             address,
-            replicas: AtomicUsize::new(0),
+            initial_replica_count: AtomicUsize::new(0),
         });
         if matches!(endpoint, Endpoint::Primary(_)) {
-            connection.replicas.store(connection.check_role().await?, Ordering::Relaxed);
+            connection
+                .initial_replica_count
+                .store(connection.check_role().await?, Ordering::Relaxed);
         }
         Ok(connection)
     }
@@ -118,7 +123,8 @@ impl Connection {
         self.await_reply(self.requests.clone().send_packed_commands(commands, 0, count)).await
     }
 
-    /// Waits for the reply to a request. The polling thread writes the request.
+    /// Waits for the reply to a request. The thread that polls this future also writes the request
+    /// to the socket.
     async fn await_reply<T>(
         self: &Arc<Self>,
         request: impl Future<Output = RedisResult<T>>,
@@ -131,9 +137,10 @@ impl Connection {
             if polled.is_pending() {
                 let was_sent = registration.is_some();
                 self.readers.register(self, &mut registration);
-                // Each poll drives the connection, because the request may have waited for room in
-                // the queue. A blocked runtime wakes its callers before its reader. So a caller
-                // reads before it times out, because the reply may have arrived long ago.
+                // Drive the connection each time this future is polled, because the request may
+                // only now fit into the write queue. Also read, because a runtime that was blocked
+                // can wake this caller before its reader task. The caller could otherwise time out
+                // with its reply already in the socket.
                 self.drive(was_sent);
                 if was_sent {
                     polled = request.as_mut().poll(cx);
@@ -146,39 +153,40 @@ impl Connection {
         reply
     }
 
-    /// Writes the queued requests and reads the replies. `readable` says that something may have
-    /// arrived. Returns false if the connection is closed.
+    /// Writes the queued requests and reads the replies. Pass `readable` if data may have arrived
+    /// since the last read. Returns false if the connection is closed.
     pub(crate) fn drive(self: &Arc<Self>, readable: bool) -> bool {
-        let mut driver = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
-        // The driver is taken out for the poll. If it panics, the connection closes and never polls
-        // it again.
-        let Some(mut future) = driver.take() else {
+        let mut io_future = self.io_future.lock().unwrap_or_else(PoisonError::into_inner);
+        // Take the I/O future out while polling it. If it panics, it isn't put back, so the
+        // connection counts as closed.
+        let Some(mut future) = io_future.take() else {
             self.mark_broken();
             return false;
         };
         if readable {
             self.shared_socket.mark_readable();
         }
-        // The driver needs no waker, because each request and each reader drives it.
+        // No waker is needed, because requests and readers call `drive` whenever there is work.
         if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
             self.mark_broken();
             return false;
         }
-        *driver = Some(future);
-        if self.shared_socket.take_congested() && !self.is_congested.swap(true, Ordering::AcqRel) {
+        *io_future = Some(future);
+        if self.shared_socket.take_write_blocked()
+            && !self.is_awaiting_writable.swap(true, Ordering::AcqRel)
+        {
             let connection = self.clone();
             drop(self.runtime.spawn(async move {
                 connection.shared_socket.writable().await;
-                // This comes before the write. If the socket is full again, `drive` must start
-                // another task.
-                connection.is_congested.store(false, Ordering::Release);
+                // Clear the flag before writing, so that `drive` can spawn another task if the
+                // socket fills up again.
+                connection.is_awaiting_writable.store(false, Ordering::Release);
                 connection.drive(false);
             }));
         }
         true
     }
 
-    /// Returns the socket, for readers.
     pub(crate) fn shared_socket(&self) -> &SharedSocket {
         &self.shared_socket
     }
@@ -190,18 +198,18 @@ impl Connection {
 
     /// Returns true if the sentinels still name this server as the primary.
     ///
-    /// If the sentinels are silent or disagree, the server must still have its replicas, because a
-    /// failover takes them away. While the server is silent too, this queries the sentinels again
-    /// after each `limit`.
+    /// If the sentinels don't reply or disagree, this asks the server instead. The server must
+    /// still have all its replicas, because a failover would have promoted one. If the server
+    /// doesn't reply within `limit` either, this tries the sentinels again.
     pub(crate) async fn is_primary(
         self: &Arc<Self>,
         sentinels: &Sentinels,
         limit: Duration,
     ) -> bool {
-        let needed = self.replicas.load(Ordering::Relaxed).max(1);
+        let needed = self.initial_replica_count.load(Ordering::Relaxed).max(1);
         let (mut role, deadline) = (pin!(self.check_role()), Instant::now().plus(STALL_TIMEOUT));
         while Instant::now() < deadline {
-            if let Ok(primary) = sentinels.primary_without_delay().await {
+            if let Ok(primary) = sentinels.confirm_primary().await {
                 return primary == self.address;
             }
             if let Some(role) = with_timeout(limit, role.as_mut()).await {
@@ -211,12 +219,13 @@ impl Connection {
         false
     }
 
-    /// Returns the number of replicas, or fails if the server is not a primary. The sentinels may
-    /// name an old or a future primary.
+    /// Returns the server's replica count, or fails if the server isn't a primary. During a
+    /// failover, the sentinels may report a server that is no longer, or not yet, the primary.
     async fn check_role(self: &Arc<Self>) -> Result<usize, RequestError> {
         let fields = match self.send(&redis::cmd("ROLE")).await? {
             Value::Array(fields) => fields,
-            // If the user may not call ROLE, the first write reveals a replica.
+            // The user may lack permission for ROLE. A replica is then detected when it rejects the
+            // first write.
             Value::ServerError(_) => return Ok(0),
             _ => Vec::new(),
         };
@@ -240,11 +249,12 @@ impl Connection {
         !self.is_broken.load(Ordering::Acquire) && (is_trusted || !self.has_gone_silent())
     }
 
-    /// Returns true if the server has been silent since a request timed out.
+    /// Returns true if nothing has arrived for `SILENCE_TIMEOUT` since a timed-out request was
+    /// sent.
     fn has_gone_silent(&self) -> bool {
         let mut first_timeout = self.first_timeout();
         match *first_timeout {
-            Some((sent, arrivals)) if arrivals == self.shared_socket.arrivals() => {
+            Some((sent, read_count)) if read_count == self.shared_socket.read_count() => {
                 sent.until(Instant::now()) >= SILENCE_TIMEOUT
             }
             _ => {
@@ -260,19 +270,19 @@ impl Connection {
     }
 }
 
-/// Guards a request in flight. If the request is dropped without a reply, its connection becomes
-/// suspect. So a network that drops all packets costs only the timeout of one request.
+/// Marks the connection as suspect if a request is dropped without a reply. A later request can
+/// then replace a dead connection instead of timing out too.
 struct InFlightGuard<'a> {
     connection: &'a Connection,
     sent_at: Instant,
-    arrivals: u64,
+    read_count: u64,
     is_complete: bool,
 }
 
 impl<'a> InFlightGuard<'a> {
     fn new(connection: &'a Connection) -> Self {
-        let arrivals = connection.shared_socket.arrivals();
-        InFlightGuard { connection, sent_at: Instant::now(), arrivals, is_complete: false }
+        let read_count = connection.shared_socket.read_count();
+        InFlightGuard { connection, sent_at: Instant::now(), read_count, is_complete: false }
     }
 
     fn complete<T>(mut self, reply: &RedisResult<T>) {
@@ -287,11 +297,11 @@ impl<'a> InFlightGuard<'a> {
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        let silent = self.arrivals == self.connection.shared_socket.arrivals();
+        let silent = self.read_count == self.connection.shared_socket.read_count();
         if !self.is_complete && silent && self.sent_at.until(Instant::now()) >= MAX_WRITE_DELAY {
             let mut first_timeout = self.connection.first_timeout();
-            if first_timeout.is_none_or(|(_, arrivals)| arrivals != self.arrivals) {
-                *first_timeout = Some((self.sent_at, self.arrivals));
+            if first_timeout.is_none_or(|(_, read_count)| read_count != self.read_count) {
+                *first_timeout = Some((self.sent_at, self.read_count));
             }
             self.connection.is_suspect.store(true, Ordering::Release);
         }

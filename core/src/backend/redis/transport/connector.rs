@@ -18,32 +18,33 @@ pub(crate) struct Connector {
 struct ConnectorSettings {
     settings: RedisConnectionInfo,
     tls: Option<Tls>,
-    limit: Duration,
+    timeout: Duration,
 }
 
 impl Connector {
-    /// Creates a connector. `limit` is the timeout for one connection, including its handshakes.
-    pub(crate) fn new(settings: RedisConnectionInfo, tls: Option<Tls>, limit: Duration) -> Self {
-        Connector { inner: Arc::new(ConnectorSettings { settings, tls, limit }) }
+    /// Creates a connector. `timeout` is the timeout for one connection, including its handshakes.
+    pub(crate) fn new(settings: RedisConnectionInfo, tls: Option<Tls>, timeout: Duration) -> Self {
+        Connector { inner: Arc::new(ConnectorSettings { settings, tls, timeout }) }
     }
 
-    /// Returns a copy of this connector whose timeout is at most `limit`.
-    pub(crate) fn with_max_timeout(&self, limit: Duration) -> Self {
+    /// Returns a copy of this connector whose timeout is at most `timeout`.
+    pub(crate) fn with_max_timeout(&self, timeout: Duration) -> Self {
         let ConnectorSettings { settings, tls, .. } = &*self.inner;
-        Connector::new(settings.clone(), tls.clone(), limit.min(self.inner.limit))
+        Connector::new(settings.clone(), tls.clone(), timeout.min(self.inner.timeout))
     }
 
     pub(crate) fn settings(&self) -> &RedisConnectionInfo {
         &self.inner.settings
     }
 
-    pub(crate) fn limit(&self) -> Duration {
-        self.inner.limit
+    pub(crate) fn timeout(&self) -> Duration {
+        self.inner.timeout
     }
 
     pub(crate) async fn open(&self, address: &ConnectionAddr) -> Result<Socket, RequestError> {
-        // The TLS handshake times out first, because its error is more specific.
-        let handshake = self.inner.limit * 4 / 5;
+        // Let the TLS handshake time out before the connect timeout, because its error is more
+        // specific.
+        let handshake = self.inner.timeout * 4 / 5;
         Socket::open(address, self.inner.tls.as_ref(), handshake).await
     }
 }

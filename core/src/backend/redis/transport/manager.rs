@@ -15,7 +15,7 @@ use crate::backend::redis::topology::sentinel::PRIMARY_CACHE_TTL;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 
-/// The first delay between two attempts to connect. It doubles after each failure.
+/// The initial delay before reconnecting. It doubles after each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -28,7 +28,7 @@ pub(crate) struct ConnectionManager {
     replica_wait: Arc<ConnectionSlot>,
 }
 
-/// Holds one connection, or the state of opening it.
+/// One connection to an endpoint, which may be open, still connecting, or disconnected.
 struct ConnectionSlot {
     endpoint: Endpoint,
     connector: Connector,
@@ -82,9 +82,9 @@ impl ConnectionManager {
         ConnectionManager { main: new_slot(endpoint, connector), replica_wait }
     }
 
-    /// Returns the manager of the second connection, for requests with WAIT. WAIT blocks its
-    /// connection, and must not delay a release.
-    pub(crate) fn for_replica_wait(&self) -> ConnectionManager {
+    /// Returns a manager that uses the second connection. WAIT blocks its connection, so on the
+    /// main connection it would delay releases.
+    pub(crate) fn replica_wait_manager(&self) -> ConnectionManager {
         ConnectionManager {
             main: self.replica_wait.clone(),
             replica_wait: self.replica_wait.clone(),
@@ -92,7 +92,7 @@ impl ConnectionManager {
     }
 
     /// Returns true if both managers share one connection.
-    pub(crate) fn is_same(&self, other: &ConnectionManager) -> bool {
+    pub(crate) fn shares_connection_with(&self, other: &ConnectionManager) -> bool {
         Arc::ptr_eq(&self.main, &other.main)
     }
 
@@ -127,15 +127,16 @@ impl ConnectionSlot {
     fn check_reply(&self, connection: &Connection, reply: Value) -> Result<Value, RequestError> {
         let Value::ServerError(error) = reply else { return Ok(reply) };
         let error = RequestError::from(RedisError::from(error));
-        // The primary was demoted. A new connection leads to the next primary, even through a DNS
-        // name or a load balancer.
+        // The server is now a replica, so reconnect. The new connection resolves the endpoint
+        // again, which also follows a changed DNS name or load balancer.
         if error.is_from_replica() {
             connection.mark_broken();
         }
         Err(error)
     }
 
-    /// Returns the current connection, and opens or confirms it if necessary.
+    /// Returns a usable connection, and reconnects if necessary. With Sentinel, this first renews
+    /// an expired confirmation of the primary.
     async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, RequestError> {
         let started = Instant::now();
         loop {
@@ -157,23 +158,24 @@ impl ConnectionSlot {
                 Ok(Some(result)) => result.clone()?,
                 _ => return Err(RequestError::RuntimeShutDown),
             };
-            // The confirmation may have expired before this request started. Then the loop gets a
-            // new one.
+            // The joined attempt may have confirmed the primary too long before this request
+            // started. In that case, loop and confirm it again.
             if started <= current.confirmed_until {
                 return Ok(current.connection);
             }
         }
     }
 
-    /// Connects in its own task, because other requests wait for the result too. The timeout of one
-    /// request must not cancel it.
+    /// Spawns a task that connects. Other requests wait for the same result, so one request's
+    /// timeout must not cancel the attempt.
     fn start_connecting(self: &Arc<Self>, state: &mut ConnectionState) -> ConnectResult {
         let (result, outcome) = watch::channel(None);
         let previous = std::mem::replace(state, ConnectionState::Connecting(outcome.clone()));
-        let task = self.clone().open(previous, result);
+        let task = self.clone().run_connect_task(previous, result);
         match (&self.endpoint, Engine::current()) {
-            // With Sentinel, renewals often wait for this task. So it runs on the engine, where a
-            // caller that blocks its own runtime can't stall it.
+            // With Sentinel, this task also confirms the primary, so renewals often wait for it.
+            // Run it on the engine, where an application that blocks its own runtime can't stall
+            // it.
             (Endpoint::Primary(_), Ok(engine)) => engine.spawn(task),
             _ => tokio::spawn(task),
         };
@@ -185,7 +187,7 @@ impl ConnectionSlot {
         &self,
         previous: ConnectionState,
     ) -> Result<OpenConnection, RequestError> {
-        let limit = self.connector.limit();
+        let limit = self.connector.timeout();
         let mut confirmed_until = Instant::NEVER;
         if let Endpoint::Primary(sentinels) = &self.endpoint {
             confirmed_until = Instant::now().plus(PRIMARY_CACHE_TTL);
@@ -205,7 +207,7 @@ impl ConnectionSlot {
         })
     }
 
-    async fn open(
+    async fn run_connect_task(
         self: Arc<Self>,
         previous: ConnectionState,
         result: watch::Sender<Option<Result<OpenConnection, RequestError>>>,

@@ -10,8 +10,7 @@ use crate::backend::redis::error::RequestError;
 use crate::backend::redis::replies::unsigned;
 use crate::backend::redis::scripts::Script;
 
-/// The maximum number of retries. A server that doesn't know the script may then also turn out to
-/// be a replica.
+/// The maximum number of retries per call: one after NOSCRIPT, and one after READONLY.
 const MAX_RETRIES: usize = 2;
 
 /// The arguments of WAIT: the number of replicas that must acknowledge a write, and the timeout.
@@ -22,15 +21,19 @@ pub(crate) struct ReplicaWait {
 }
 
 impl ReplicaWait {
-    /// Returns the WAIT command. It counts the replicas that have all earlier writes of this
-    /// connection. These replicas also have all earlier writes of other clients.
+    /// Builds the WAIT command, which counts the replicas that have applied this connection's
+    /// writes. Replication is ordered, so those replicas also have all earlier writes by other
+    /// clients.
     fn command(self) -> Cmd {
         let mut wait = redis::cmd("WAIT");
         wait.arg(self.replicas).arg(self.timeout_ms);
         wait
     }
 
-    fn check(self, reply: Option<Result<Value, RequestError>>) -> Result<(), RequestError> {
+    fn check_acknowledged(
+        self,
+        reply: Option<Result<Value, RequestError>>,
+    ) -> Result<(), RequestError> {
         let count = reply.and_then(Result::ok).and_then(|reply| unsigned(&reply)).unwrap_or(0);
         if count >= u64::from(self.replicas) {
             return Ok(());
@@ -39,7 +42,7 @@ impl ReplicaWait {
     }
 }
 
-/// A reply, and the result of waiting for the replicas if the caller asked for it.
+/// A script's reply and the result of WAIT. The result is `Ok` if no WAIT was sent.
 pub(crate) type ScriptReply = (Value, Result<(), RequestError>);
 
 /// Runs calls of one script, and waits for the replicas if `replica_wait` is set.
@@ -50,8 +53,7 @@ pub(crate) struct ScriptRunner<'a> {
 }
 
 impl ScriptRunner<'_> {
-    /// Runs one call by the script's hash. If the server doesn't know the script, it gets the
-    /// source.
+    /// Runs one call with EVALSHA, and falls back to EVAL if the server hasn't cached the script.
     pub(crate) async fn run(
         &self,
         manager: &ConnectionManager,
@@ -77,7 +79,7 @@ impl ScriptRunner<'_> {
         if !asking && self.replica_wait.is_none() {
             return Ok((manager.send(call).await?, Ok(())));
         }
-        let wait_manager = self.replica_wait.map(|_| manager.for_replica_wait());
+        let wait_manager = self.replica_wait.map(|_| manager.replica_wait_manager());
         let manager = wait_manager.as_ref().unwrap_or(manager);
         let mut commands = Pipeline::with_capacity(3);
         if asking {
@@ -93,7 +95,7 @@ impl ScriptRunner<'_> {
         }
         let value = replies.next().ok_or(RequestError::NoNodeForSlot)??;
         let acknowledged = match self.replica_wait {
-            Some(replica_wait) => replica_wait.check(replies.next()),
+            Some(replica_wait) => replica_wait.check_acknowledged(replies.next()),
             None => Ok(()),
         };
         Ok((value, acknowledged))
@@ -143,11 +145,11 @@ impl ScriptRunner<'_> {
         };
         let mut commands = calls.clone();
         commands.add_command(replica_wait.command());
-        let mut results = match manager.for_replica_wait().send_all(&commands).await {
+        let mut results = match manager.replica_wait_manager().send_all(&commands).await {
             Ok(results) => results,
             Err(error) => return vec![Err(error); count],
         };
-        if let Err(error) = replica_wait.check(results.pop()) {
+        if let Err(error) = replica_wait.check_acknowledged(results.pop()) {
             for result in results.iter_mut().filter(|result| result.is_ok()) {
                 *result = Err(error.clone());
             }

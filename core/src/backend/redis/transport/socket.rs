@@ -1,4 +1,4 @@
-//! Sockets to the server, with a quick detection of dead connections.
+//! TCP, TLS and Unix sockets to the server. TCP keepalive detects dead connections.
 
 use std::io;
 use std::pin::Pin;
@@ -18,8 +18,8 @@ use super::unix::shared_socket::{SharedSocket, SocketIo};
 use crate::backend::redis::error::RequestError;
 use crate::runtime::unix;
 
-/// The silence after which the kernel probes a TCP connection. This costs the server no command,
-/// and finds a dead connection within about ten seconds.
+/// The idle time before the kernel sends TCP keepalive probes. They detect a dead connection within
+/// about ten seconds, without any Redis command.
 const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_RETRIES: u32 = 3;
@@ -39,7 +39,7 @@ enum Stream {
 }
 
 impl Socket {
-    /// Connects to the server. `limit` applies to the TLS handshake.
+    /// Connects to the server. `limit` is the timeout for the TLS handshake only.
     pub(crate) async fn open(
         address: &ConnectionAddr,
         tls: Option<&Tls>,
@@ -68,8 +68,8 @@ impl Socket {
         matches!(self.stream, Stream::Plain(_)) && self.shared_socket.is_tcp()
     }
 
-    /// Returns the cell that receives the error if the server rejects the client certificate. The
-    /// server does this only after the handshake.
+    /// Returns the cell in which a later read stores a certificate error. With TLS 1.3, the
+    /// server's rejection of a client certificate arrives only after the handshake.
     pub(crate) fn certificate_error(&self) -> Arc<OnceLock<RequestError>> {
         self.certificate_error.clone()
     }
@@ -79,8 +79,8 @@ impl Socket {
     }
 }
 
-/// Connects to all addresses of the host at once, and keeps the first connection. So a dead address
-/// doesn't use up the time limit.
+/// Connects to all of the host's addresses in parallel, and keeps the first connection that
+/// succeeds. A dead address therefore can't use up the connect timeout.
 async fn open_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let attempts: Vec<_> =
         lookup_host((host, port)).await?.map(|a| Box::pin(TcpStream::connect(a))).collect();

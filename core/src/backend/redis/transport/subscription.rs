@@ -20,22 +20,23 @@ use crate::protocol::owner::OwnerId;
 
 /// Receives the messages of a subscription.
 pub(crate) trait Listener: Send + Sync {
-    /// Reports that the subscription has begun. Earlier messages may be missing.
+    /// Handles the start or restart of the subscription. Messages published before this call may
+    /// have been missed.
     fn on_subscribed(&self);
 
     fn on_message(&self, message: &[u8]);
 
-    /// Returns true if a message may be missing. It is called after a poll has found an earlier
-    /// grant.
+    /// Returns true if a grant's message may have been lost. This is called when a waiter finds out
+    /// by polling that it already holds the lock.
     fn is_message_missing(&self) -> bool {
         true
     }
 }
 
-/// The first delay between two attempts to subscribe. It doubles after each failure.
+/// The initial delay before resubscribing. It doubles after each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// The time limit for the server to confirm a subscription that seems dead.
+/// The timeout for the repeated SUBSCRIBE that tests a possibly dead connection.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A subscription to the client's channel. It begins when the first waiter is queued, and lasts as
@@ -55,18 +56,18 @@ struct SubscriptionInner {
     server: ServerName,
     channel: String,
     listener: Arc<dyn Listener>,
-    running: AtomicBool,
+    is_running: AtomicBool,
     is_closed: AtomicBool,
     check_requested: Notify,
 }
 
-/// The meaning of a pushed grant.
+/// The way in which a waiter treats a handover message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushMode {
     /// The waiter holds the lock as soon as the message arrives.
     Grant,
-    /// The message only makes the waiter poll. The releasing client doesn't wait until the replicas
-    /// have the new holder, so the new holder's poll must do that.
+    /// The message only makes the waiter poll the server. A release doesn't wait for replication,
+    /// so the waiter's own request must run WAIT before the grant is safe.
     Hint,
 }
 
@@ -84,7 +85,7 @@ impl Subscription {
             server,
             channel,
             listener,
-            running: AtomicBool::new(false),
+            is_running: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             check_requested: Notify::new(),
         };
@@ -93,7 +94,7 @@ impl Subscription {
 
     /// Starts listening, unless the subscription already runs.
     pub(crate) fn start(&self) {
-        if self.inner.running.swap(true, Ordering::AcqRel) {
+        if self.inner.is_running.swap(true, Ordering::AcqRel) {
             return;
         }
         let mut task = self.task();
@@ -103,9 +104,9 @@ impl Subscription {
         }
     }
 
-    /// Tests the subscription after a poll has found an earlier grant, if the message about that
-    /// grant is missing.
-    pub(crate) fn check_after_polled_grant(&self) {
+    /// Tests the connection if a handover message may have been lost. Call this when a waiter finds
+    /// out by polling that it already holds the lock.
+    pub(crate) fn verify_if_message_missing(&self) {
         if self.inner.listener.is_message_missing() {
             self.inner.check_requested.notify_one();
         }
@@ -131,13 +132,13 @@ impl Drop for Subscription {
     }
 }
 
-/// Clears `running` when the subscription's task ends, for example with its runtime. The next
-/// queued waiter then starts a new task.
+/// Clears `is_running` when the subscription's task ends, for example because its runtime shuts
+/// down. The next queued waiter then starts a new task.
 struct RunningGuard(Arc<SubscriptionInner>);
 
 impl Drop for RunningGuard {
     fn drop(&mut self) {
-        self.0.running.store(false, Ordering::Release);
+        self.0.is_running.store(false, Ordering::Release);
     }
 }
 
@@ -145,14 +146,15 @@ impl SubscriptionInner {
     async fn run(&self) {
         let mut backoff = MIN_BACKOFF;
         loop {
-            match timeout(self.connector.limit(), self.subscribe()).await {
+            match timeout(self.connector.timeout(), self.subscribe()).await {
                 Ok(Ok((connection, address))) => {
                     backoff = MIN_BACKOFF;
                     self.listener.on_subscribed();
                     tokio::select! {
-                        // A grant from a replaced primary must not count.
+                        // Check for a failover first, so that no grant from the old primary is
+                        // delivered.
                         biased;
-                        () = self.endpoint.replaced(&address) => {}
+                        () = self.endpoint.wait_until_replaced(&address) => {}
                         () = self.listen(connection) => {}
                     }
                     tracing::debug!("the wake-up subscription broke; subscribing again");
@@ -177,7 +179,7 @@ impl SubscriptionInner {
     /// when they poll.
     fn log_failure(&self, error: &RequestError) {
         let is_denied = error.is_permission_denied();
-        let error = self.server.explain(error);
+        let error = self.server.translate_error(error);
         if is_denied {
             tracing::warn!(%error, channel = self.channel, "cannot subscribe; handovers are slow");
         } else {
@@ -194,16 +196,16 @@ impl SubscriptionInner {
                     Some(message) => self.listener.on_message(message.get_payload_bytes()),
                     None => return,
                 },
-                () = self.check_requested.notified() => if !self.is_confirmed(&mut commands).await {
+                () = self.check_requested.notified() => if !self.resubscribe(&mut commands).await {
                     return;
                 },
             }
         }
     }
 
-    /// Subscribes again, and returns true if the server confirms it. This changes nothing, and
-    /// needs no further permission.
-    async fn is_confirmed(&self, commands: &mut PubSubSink) -> bool {
+    /// Repeats the SUBSCRIBE, and returns true if the server confirms it. This works like PING, but
+    /// needs no extra permission.
+    async fn resubscribe(&self, commands: &mut PubSubSink) -> bool {
         matches!(timeout(CONFIRMATION_TIMEOUT, commands.subscribe(&self.channel)).await, Ok(Ok(())))
     }
 }
@@ -213,12 +215,12 @@ pub(crate) struct WaiterNotifier {
     events: Arc<dyn EventSink>,
     push_mode: PushMode,
     /// A grant's message has arrived since the last call of `is_message_missing`.
-    has_received: AtomicBool,
+    has_received_grant: AtomicBool,
 }
 
 impl WaiterNotifier {
     pub(crate) fn new(events: Arc<dyn EventSink>, push_mode: PushMode) -> Self {
-        WaiterNotifier { events, push_mode, has_received: AtomicBool::new(false) }
+        WaiterNotifier { events, push_mode, has_received_grant: AtomicBool::new(false) }
     }
 }
 
@@ -232,7 +234,7 @@ impl Listener for WaiterNotifier {
             Some(Message::Granted(owner, token)) => match self.push_mode {
                 PushMode::Grant => self.events.on_granted(owner, token),
                 PushMode::Hint => {
-                    self.has_received.store(true, Ordering::Release);
+                    self.has_received_grant.store(true, Ordering::Release);
                     self.events.on_changed(owner);
                 }
             },
@@ -243,10 +245,11 @@ impl Listener for WaiterNotifier {
         }
     }
 
-    /// With [`PushMode::Hint`], every grant is found by a poll. There, any message since the last
-    /// check proves that the subscription works.
+    /// With [`PushMode::Hint`], waiters always find their grants by polling, so that alone doesn't
+    /// suggest a lost message. Any handover message since the last check proves that the
+    /// subscription works.
     fn is_message_missing(&self) -> bool {
-        self.push_mode == PushMode::Grant || !self.has_received.swap(false, Ordering::AcqRel)
+        self.push_mode == PushMode::Grant || !self.has_received_grant.swap(false, Ordering::AcqRel)
     }
 }
 
@@ -262,17 +265,17 @@ enum Message {
 impl Message {
     fn parse(message: &[u8]) -> Option<Self> {
         if let Some(value) = message.strip_prefix(b"lost ") {
-            return Some(Message::Lost(owner_id_of(value)?));
+            return Some(Message::Lost(parse_owner_id(value)?));
         }
         // The text in an owner value may contain spaces, but the token doesn't.
         let space = message.iter().rposition(|&b| b == b' ')?;
         let token = std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?;
-        Some(Message::Granted(owner_id_of(&message[..space])?, token))
+        Some(Message::Granted(parse_owner_id(&message[..space])?, token))
     }
 }
 
 /// Returns the owner id in an owner value.
-pub(crate) fn owner_id_of(value: &[u8]) -> Option<OwnerId> {
+pub(crate) fn parse_owner_id(value: &[u8]) -> Option<OwnerId> {
     match LockValue::parse(value) {
         LockValue::Lease { owner, .. } => Some(owner),
         LockValue::Group | LockValue::Newer | LockValue::Foreign => None,

@@ -28,7 +28,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Creates the settings, if the URL asks for TLS.
+    /// Creates the TLS settings, or returns `None` if the URL doesn't use TLS.
     pub(crate) fn for_deployment(
         deployment: &Deployment,
         files: &TlsFiles,
@@ -45,21 +45,22 @@ impl Tls {
     /// Reads the certificate files. It does no network I/O.
     pub(crate) fn new(files: &TlsFiles) -> Result<Self> {
         let invalid = |error: TlsError| Error::invalid(format!("TLS cannot be set up: {error}"));
-        // Uses the crypto provider of the host application, if there is one. fencelock never
-        // installs one for the application.
+        // Use the application's default crypto provider, if it has installed one. fencelock never
+        // installs a process-wide default.
         let provider = CryptoProvider::get_default()
             .cloned()
             .unwrap_or_else(|| Arc::new(aws_lc_rs::default_provider()));
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(invalid)?
-            .with_root_certificates(roots(files.ca.as_deref())?);
+            .with_root_certificates(load_root_certificates(files.ca.as_deref())?);
         let config = match (&files.cert, &files.key) {
             (None, None) => config.with_no_client_auth(),
             (Some(cert), Some(key)) => {
-                let chain = certificates("tls_cert", cert)?;
-                let private_key = PrivateKeyDer::from_pem_file(key)
-                    .map_err(|error| unreadable("tls_key", key, "private key", &error))?;
+                let chain = load_certificates("tls_cert", cert)?;
+                let private_key = PrivateKeyDer::from_pem_file(key).map_err(|error| {
+                    unreadable_file_error("tls_key", key, "private key", &error)
+                })?;
                 config.with_client_auth_cert(chain, private_key).map_err(|error| {
                     Error::invalid(format!(
                         "tls_cert {cert:?} and tls_key {key:?} do not match: {error}"
@@ -72,8 +73,8 @@ impl Tls {
         Ok(Tls { config: Arc::new(config) })
     }
 
-    /// Does the TLS handshake within the limit. A port without TLS might otherwise wait forever for
-    /// more bytes.
+    /// Performs the TLS handshake, with `limit` as its timeout. A server that doesn't speak TLS
+    /// might otherwise never reply.
     pub(crate) async fn connect(
         &self,
         host: &str,
@@ -95,11 +96,11 @@ impl Tls {
     }
 }
 
-/// Returns only the given authorities, or those of the system if `ca` is `None`.
-fn roots(ca: Option<&Path>) -> Result<RootCertStore> {
+/// Loads the root certificates from the `ca` file, or from the system if `ca` is `None`.
+fn load_root_certificates(ca: Option<&Path>) -> Result<RootCertStore> {
     if let Some(ca) = ca {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates("tls_ca", ca)? {
+        for certificate in load_certificates("tls_ca", ca)? {
             roots.add(certificate).map_err(|error| {
                 Error::invalid(format!(
                     "tls_ca {ca:?} has a certificate that cannot be used: {error}"
@@ -108,7 +109,7 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore> {
         }
         return Ok(roots);
     }
-    // Cached, because reading them takes about ten milliseconds.
+    // The system's root certificates are cached, because loading them takes about ten milliseconds.
     static SYSTEM_ROOTS: ForkSafeLazy<RootCertStore> = ForkSafeLazy::new(|| {
         let loaded = rustls_native_certs::load_native_certs();
         for error in &loaded.errors {
@@ -121,21 +122,26 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore> {
     Ok(SYSTEM_ROOTS.clone())
 }
 
-fn certificates(option: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>> {
+fn load_certificates(option: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let loaded: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
     match loaded {
         Ok(loaded) if !loaded.is_empty() => Ok(loaded),
         Ok(_) => Err(Error::invalid(format!("{option} {file:?} has no certificate in PEM form"))),
-        Err(error) => Err(unreadable(option, file, "certificate", &error)),
+        Err(error) => Err(unreadable_file_error(option, file, "certificate", &error)),
     }
 }
 
-fn unreadable(option: &str, file: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
+fn unreadable_file_error(
+    option: &str,
+    file: &Path,
+    what: &str,
+    error: &dyn std::fmt::Display,
+) -> Error {
     Error::invalid(format!("{option} {file:?} cannot be read as a {what} in PEM form: {error}"))
 }
 
-/// Returns the error if one side rejected the other's certificate. It also applies to later reads,
-/// because a server rejects a client certificate only after the handshake.
+/// Returns a certificate error if either side rejected the other's certificate. Call this for read
+/// errors too, because the rejection of a client certificate can arrive after the handshake.
 pub(crate) fn certificate_error(error: &io::Error) -> Option<RequestError> {
     let error = error.get_ref()?.downcast_ref::<TlsError>()?;
     let is_client_rejected = |alert: &AlertDescription| {

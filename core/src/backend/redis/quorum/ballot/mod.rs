@@ -1,9 +1,9 @@
 //! The ballot of one waiter: a state machine without I/O that counts votes and picks the next
 //! requests.
 //!
-//! A vote counts only while the node can't give it to another waiter without a new request. That
-//! request carries a `min_token` above the token of the vote. A late copy of an older request has a
-//! lower `min_token`, so it can't give away a vote that counts.
+//! To give up a vote, the client sends a request with a `min_token` above the vote's token. Only
+//! such a request lets the node pass the vote on early. Delayed older requests have a lower
+//! `min_token`, so they can't take away a vote that the client relies on.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::runtime::clock::Instant;
 /// waiter in the queue polls this often.
 const FOREIGN_POLL_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_millis(200));
-/// The delay after an error. Each further error doubles it, up to the poll interval.
+/// The retry delay after a first error. Each further error doubles it, up to the poll interval.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The minimum time that `try_acquire` waits for later waiters to give their votes back.
 const MIN_TRY_WAIT: Duration = Duration::from_millis(50);
@@ -22,14 +22,14 @@ const MIN_TRY_WAIT: Duration = Duration::from_millis(50);
 /// A request to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeRequest {
-    /// Asks for the node's vote, which counts only with a token of at least `min_token`.
-    /// `is_queued` means that this waiter is in the node's queue.
+    /// Asks for the node's vote, with a token of at least `min_token`. `is_queued` is true if the
+    /// waiter is already in the node's queue.
     Vote { is_queued: bool, min_token: u64 },
-    /// Asks the node to raise the token of its vote to this one.
+    /// Asks the node to raise its vote's token to the given value.
     Raise(u64),
     /// Asks the node to drop this waiter's vote and queue entry. A vote with a token of at least
     /// `min_token` is newer than this request, and stays.
-    Forget { min_token: u64 },
+    Withdraw { min_token: u64 },
 }
 
 /// The reply of a node.
@@ -39,11 +39,11 @@ pub(super) enum NodeReply {
     Queued(Queued),
     /// This waiter has no entry in the node's queue.
     Gone,
-    /// The node gives no votes for now.
+    /// The node is temporarily not voting, after a restart, data loss or a clock jump.
     OutOfService,
     /// The node raised the token of its vote.
     Raised,
-    /// The node no longer votes for this waiter, or has forgotten it.
+    /// The node has neither a vote nor, after a withdrawal, a queue entry for this waiter.
     Lost,
     /// The node did not reply, or it replied with an error.
     Failed,
@@ -72,7 +72,7 @@ pub(super) enum BallotState {
     Busy,
     /// Too few nodes have replied so far.
     Undecided,
-    /// So many nodes are silent that a majority is out of reach.
+    /// Fewer than a majority of the nodes have replied within the last two poll intervals.
     NoMajority,
 }
 
@@ -83,10 +83,11 @@ struct Vote {
     until: Instant,
 }
 
-/// The state of a ballot on one node: the node's vote, if any, and the requests to that node.
+/// A ballot's state for one node: the node's vote, if any, and the request schedule.
 struct NodeVote {
     vote: Option<Vote>,
-    /// Votes with a smaller token don't count.
+    /// The lowest token that the client still accepts from this node. It has given up all votes
+    /// with lower tokens.
     min_token: u64,
     /// The last "queued" reply, with the send time of its request.
     queued: Option<(Instant, Queued)>,
@@ -99,12 +100,12 @@ struct NodeVote {
     backoff_until: Instant,
     backoff: Duration,
     foreign_poll_interval: Duration,
-    /// The time of the last reply from the node while it was giving votes.
+    /// The time of the node's last reply, not counting errors and "out of service".
     last_reply_at: Option<Instant>,
     /// The node was asked for its vote, so it may have a vote or a queue entry to release.
     was_contacted: bool,
-    /// A request that can queue this waiter has no reply, and may still arrive.
-    may_arrive: bool,
+    /// A vote request went unanswered. It may still reach the node and enqueue the waiter.
+    has_unanswered_request: bool,
 }
 
 /// The votes of all nodes for one waiter, from its first attempt to its release.
@@ -138,7 +139,7 @@ impl Ballot {
             foreign_poll_interval: FOREIGN_POLL_INTERVALS.0,
             last_reply_at: None,
             was_contacted: false,
-            may_arrive: false,
+            has_unanswered_request: false,
         };
         let node_votes = (0..nodes).map(|_| node_vote()).collect();
         Ballot { node_votes, ttl, jitter, started_at: now, is_try, lease_token: None }
@@ -167,7 +168,7 @@ impl Ballot {
             if node_vote.in_flight.is_some() || now < node_vote.backoff_until {
                 continue;
             }
-            let vote = node_vote.vote_at(now);
+            let vote = node_vote.valid_vote(now);
             let raise = highest.filter(|token| vote.is_some_and(|vote| vote.token < *token));
             let is_kept = vote.is_some() && lease_token.is_some();
             if raise.is_none() && (is_kept || now < node_vote.next_request_at) {
@@ -182,9 +183,9 @@ impl Ballot {
                 None if lacks_majority
                     && (node_vote.vote.is_some() || node_vote.queued.is_some()) =>
                 {
-                    node_vote.request_forget()
+                    node_vote.build_withdraw_request()
                 }
-                None => node_vote.request_vote(lease_token),
+                None => node_vote.build_vote_request(lease_token),
             };
             node_vote.in_flight = Some((request, now));
             node_vote.next_request_at = now.plus(poll_interval);
@@ -197,7 +198,7 @@ impl Ballot {
     pub(super) fn next_wakeup(&self, now: Instant) -> Instant {
         let mut wakeup = Instant::NEVER;
         for node_vote in self.node_votes.iter().filter(|node_vote| node_vote.in_flight.is_none()) {
-            let due_at = match node_vote.vote_at(now) {
+            let due_at = match node_vote.valid_vote(now) {
                 Some(vote) if self.lease_token.is_some() => vote.until,
                 _ => node_vote.next_request_at,
             };
@@ -213,10 +214,9 @@ impl Ballot {
     /// expires.
     pub(super) fn is_complete(&self, now: Instant) -> bool {
         self.lease_token.is_some()
-            && self
-                .node_votes
-                .iter()
-                .all(|node_vote| node_vote.in_flight.is_none() && node_vote.vote_at(now).is_some())
+            && self.node_votes.iter().all(|node_vote| {
+                node_vote.in_flight.is_none() && node_vote.valid_vote(now).is_some()
+            })
     }
 
     /// Processes the reply to the last request.
@@ -230,12 +230,12 @@ impl Ballot {
         }
         match reply {
             NodeReply::Vote(token) => {
-                node_vote.may_arrive = false;
+                node_vote.has_unanswered_request = false;
                 node_vote.queued = None;
-                node_vote.count_vote(token, deadline(sent, ttl));
+                node_vote.record_vote(token, deadline(sent, ttl));
             }
             NodeReply::Queued(queued) => {
-                node_vote.may_arrive = false;
+                node_vote.has_unanswered_request = false;
                 node_vote.queued = Some((sent, queued));
                 // A vote that the node pushed in the meantime counts, unless this reply is newer.
                 node_vote.vote = node_vote.vote.filter(|vote| vote.token >= queued.min_token);
@@ -246,7 +246,7 @@ impl Ballot {
             NodeReply::Gone => {
                 node_vote.queued = None;
                 node_vote.next_request_at = now;
-                node_vote.backoff_until = now.plus(node_vote.back_off(poll_interval));
+                node_vote.backoff_until = now.plus(node_vote.next_backoff(poll_interval));
             }
             NodeReply::Raised => {
                 if let (Some(vote), NodeRequest::Raise(token)) = (&mut node_vote.vote, request) {
@@ -257,7 +257,7 @@ impl Ballot {
             NodeReply::Lost => {
                 node_vote.give_up_vote();
                 node_vote.queued = None;
-                node_vote.next_request_at = if matches!(request, NodeRequest::Forget { .. }) {
+                node_vote.next_request_at = if matches!(request, NodeRequest::Withdraw { .. }) {
                     now.plus(poll_interval)
                 } else {
                     now
@@ -269,13 +269,13 @@ impl Ballot {
                 node_vote.next_request_at = now.plus(poll_interval);
             }
             NodeReply::Failed => {
-                node_vote.may_arrive |= matches!(request, NodeRequest::Vote { .. });
+                node_vote.has_unanswered_request |= matches!(request, NodeRequest::Vote { .. });
                 if self.lease_token.is_none() && matches!(request, NodeRequest::Raise(_)) {
                     // The node may or may not have raised the token. Only a new vote settles that.
                     node_vote.give_up_vote();
                 }
                 node_vote.next_request_at = now;
-                node_vote.backoff_until = now.plus(node_vote.back_off(poll_interval));
+                node_vote.backoff_until = now.plus(node_vote.next_backoff(poll_interval));
             }
         }
         self.try_to_win(now);
@@ -290,22 +290,22 @@ impl Ballot {
         self.try_to_win(now);
     }
 
-    /// Makes a request to this node due now, because an earlier waiter may be queued there. A
-    /// ballot that has won still keeps its votes.
-    pub(super) fn on_changed(&mut self, node: usize, now: Instant) {
+    /// Schedules an immediate request to this node, because its queue or its vote may have changed.
+    /// A ballot that has already won keeps its votes.
+    pub(super) fn on_node_changed(&mut self, node: usize, now: Instant) {
         self.node_votes[node].next_request_at = now;
     }
 
-    /// Removes a vote after a forced release. A lease doesn't ask for that vote again, because the
-    /// forced release could then never end it.
+    /// Drops a vote that a forced release has revoked. A winning ballot never requests this vote
+    /// again, because that would undo the forced release.
     pub(super) fn on_revoked(&mut self, node: usize, now: Instant) {
         let node_vote = &mut self.node_votes[node];
         node_vote.vote = None;
         node_vote.next_request_at = if self.lease_token.is_some() { Instant::NEVER } else { now };
     }
 
-    /// Records that the vote of a lease was renewed or lost. Returns the time until which the lease
-    /// lasts, or `None` if the renewed vote doesn't count.
+    /// Records one node's reply to a renewal. Returns the lease's deadline, or `None` if the reply
+    /// is ignored or the lease lacks a majority.
     pub(super) fn on_renewal(
         &mut self,
         node: usize,
@@ -319,33 +319,35 @@ impl Ballot {
         // A late request can still take away a vote below `min_token`. A renewal that was sent
         // before the node's last reply may have renewed such a vote.
         let may_be_old = node_vote.last_reply_at > Some(sent) && lease_token < node_vote.min_token;
-        // A renewal never adds a vote, because a snapshot may have brought that vote back.
+        // Ignore the renewal of a vote that the client no longer counts. The node may have restored
+        // that vote from an old snapshot.
         if has_vote && (may_be_old || node_vote.vote.is_none()) {
             node_vote.next_request_at = now;
             return None;
         }
         if has_vote {
-            node_vote.count_vote(lease_token, deadline(sent, ttl));
+            node_vote.record_vote(lease_token, deadline(sent, ttl));
         } else {
             node_vote.vote = None;
             node_vote.next_request_at = now;
         }
-        self.majority_until(lease_token)
+        self.majority_expiry(lease_token)
     }
 
-    /// Returns true if a lease has lost so many votes that another waiter may get a majority.
+    /// Returns true if the ballot was won, but no longer has valid votes from a majority.
     pub(super) fn is_lost(&self, now: Instant) -> bool {
         self.lease_token.is_some() && self.votes(now).count() < self.majority()
     }
 
     pub(super) fn state(&self, now: Instant) -> BallotState {
         if let Some(token) = self.lease_token {
-            return BallotState::Won(token, self.majority_until(token).unwrap_or_default());
+            return BallotState::Won(token, self.majority_expiry(token).unwrap_or_default());
         }
         let replies =
             self.node_votes.iter().filter(|node_vote| node_vote.last_reply_at.is_some()).count();
         if self.is_try {
-            // One node may not know yet that the lock is free.
+            // A single node may not have seen the last release yet. Report `Busy` only if earlier
+            // waiters rule out a majority, or at the deadline.
             let has_earlier_waiter = |node_vote: &&NodeVote| {
                 node_vote.queued.is_some_and(|(_, queued)| queued.has_earlier_waiter)
             };
@@ -362,8 +364,9 @@ impl Ballot {
         }
     }
 
-    /// Returns how long `try_acquire` waits for later waiters to give their votes back. After a
-    /// majority has queued the waiter, it waits for one more round trip.
+    /// Returns the time at which `try_acquire` stops waiting for later waiters to give their votes
+    /// back. That is one round trip, and at least `MIN_TRY_WAIT`, after a majority has queued the
+    /// waiter.
     fn try_deadline(&self) -> Instant {
         let queued = self.node_votes.iter().filter(|node_vote| node_vote.queued.is_some());
         let mut replies: Vec<_> = queued.filter_map(|node_vote| node_vote.last_reply_at).collect();
@@ -378,7 +381,9 @@ impl Ballot {
     pub(super) fn nodes_to_release(&self) -> Vec<(usize, bool)> {
         let entry = |(node, node_vote): (usize, &NodeVote)| {
             let is_in_flight = matches!(node_vote.in_flight, Some((NodeRequest::Vote { .. }, _)));
-            node_vote.was_contacted.then_some((node, node_vote.may_arrive || is_in_flight))
+            node_vote
+                .was_contacted
+                .then_some((node, node_vote.has_unanswered_request || is_in_flight))
         };
         self.node_votes.iter().enumerate().filter_map(entry).collect()
     }
@@ -397,21 +402,22 @@ impl Ballot {
     }
 
     fn votes(&self, now: Instant) -> impl Iterator<Item = Vote> {
-        self.node_votes.iter().filter_map(move |node_vote| node_vote.vote_at(now))
+        self.node_votes.iter().filter_map(move |node_vote| node_vote.valid_vote(now))
     }
 
-    /// Sets the token of the lease if the votes are enough to win.
+    /// Declares the ballot won, by setting `lease_token`, if a majority of the votes agrees on a
+    /// safe token.
     ///
-    /// The token must be above the tokens of all earlier leases. A majority knows each of those
-    /// tokens. So at least `votes + majority - nodes` of the current votes are above them. A
-    /// majority must also know the new token. A vote that is being raised doesn't count, because
-    /// the node may already have the higher token. `inspect` would then show another token than the
-    /// lease has.
+    /// A safe token is higher than that of every earlier lease. Each earlier token is stored on a
+    /// majority, which overlaps the current votes in at least `votes + majority - nodes` nodes. So
+    /// that many of the highest tokens are safe. The chosen token must in turn be stored on a
+    /// majority. Votes with a `Raise` in flight are excluded, because their nodes may already store
+    /// a higher token. `inspect` would then report the wrong token.
     fn try_to_win(&mut self, now: Instant) {
         let is_raised =
             |node_vote: &&NodeVote| matches!(node_vote.in_flight, Some((NodeRequest::Raise(_), _)));
         let settled = self.node_votes.iter().filter(|node_vote| !is_raised(node_vote));
-        let (tokens, majority) = (highest_first(settled, now), self.majority());
+        let (tokens, majority) = (tokens_descending(settled, now), self.majority());
         if self.lease_token.is_none() && tokens.len() >= majority {
             let above_all = tokens[tokens.len() + majority - self.node_votes.len() - 1];
             if above_all == tokens[majority - 1] {
@@ -420,15 +426,15 @@ impl Ballot {
         }
     }
 
-    /// Returns the token to which lower votes must be raised. This is necessary if the votes of a
-    /// majority have different tokens.
+    /// Returns the highest token among the votes, if a majority has voted but the ballot isn't won.
+    /// Votes with lower tokens must be raised to it.
     fn token_to_raise_to(&self, now: Instant) -> Option<u64> {
-        let tokens = highest_first(self.node_votes.iter(), now);
+        let tokens = tokens_descending(self.node_votes.iter(), now);
         (self.lease_token.is_none() && tokens.len() >= self.majority()).then(|| tokens[0])
     }
 
     /// Returns the time until which a majority votes for a lease with this token.
-    fn majority_until(&self, token: u64) -> Option<Instant> {
+    fn majority_expiry(&self, token: u64) -> Option<Instant> {
         let votes = self.node_votes.iter().filter_map(|node_vote| node_vote.vote);
         let mut expiries: Vec<_> =
             votes.filter(|vote| vote.token >= token).map(|vote| vote.until).collect();
@@ -438,35 +444,37 @@ impl Ballot {
 }
 
 /// Returns the tokens of the votes, highest first.
-fn highest_first<'a>(node_votes: impl Iterator<Item = &'a NodeVote>, now: Instant) -> Vec<u64> {
-    let votes = node_votes.filter_map(|node_vote| node_vote.vote_at(now));
+fn tokens_descending<'a>(node_votes: impl Iterator<Item = &'a NodeVote>, now: Instant) -> Vec<u64> {
+    let votes = node_votes.filter_map(|node_vote| node_vote.valid_vote(now));
     let mut tokens: Vec<_> = votes.map(|vote| vote.token).collect();
     tokens.sort_unstable_by(|a, b| b.cmp(a));
     tokens
 }
 
 impl NodeVote {
-    fn vote_at(&self, now: Instant) -> Option<Vote> {
+    fn valid_vote(&self, now: Instant) -> Option<Vote> {
         self.vote.filter(|vote| now < vote.until)
     }
 
-    /// Counts a vote. Replies and pushes come in any order, so its token and its end only rise.
-    fn count_vote(&mut self, token: u64, until: Instant) {
+    /// Records a vote. Replies and pushes can arrive out of order, so this never lowers the token
+    /// or the expiry.
+    fn record_vote(&mut self, token: u64, until: Instant) {
         let vote = self.vote.get_or_insert(Vote { token, until });
         vote.token = vote.token.max(token);
         vote.until = vote.until.max(until);
     }
 
-    /// Gives up the vote. From now on, only a vote with a higher token counts at this node.
+    /// Gives up the vote, and raises `min_token` so that a late message can't restore it.
     fn give_up_vote(&mut self) {
         if let Some(vote) = self.vote.take() {
             self.min_token = vote.token + 1;
         }
     }
 
-    fn request_vote(&mut self, lease_token: Option<u64>) -> NodeRequest {
+    fn build_vote_request(&mut self, lease_token: Option<u64>) -> NodeRequest {
         if lease_token.is_some() {
-            // A lease never gives a vote back, because its deadline may rely on that vote.
+            // The lease's deadline may rely on this vote. Clear the vote here, so that
+            // `give_up_vote` doesn't raise `min_token` and free it on the node.
             self.vote = None;
         }
         self.give_up_vote();
@@ -475,17 +483,19 @@ impl NodeVote {
         NodeRequest::Vote { is_queued: self.queued.is_some(), min_token: self.min_token }
     }
 
-    fn request_forget(&mut self) -> NodeRequest {
-        // From now on, another waiter may get this vote.
+    fn build_withdraw_request(&mut self) -> NodeRequest {
+        // Stop counting the vote before the request is sent, because the node may pass it on at
+        // once.
         self.give_up_vote();
         if let Some((_, queued)) = self.queued.take() {
             self.min_token = self.min_token.max(queued.min_token);
         }
-        NodeRequest::Forget { min_token: self.min_token }
+        NodeRequest::Withdraw { min_token: self.min_token }
     }
 
-    /// Counts a pushed vote if it is newer than the node's last "queued" reply. The vote's claim
-    /// window counts from the send time of that reply's request.
+    /// Accepts a pushed vote if it is newer than the node's last "queued" reply. The vote was
+    /// granted after that reply's request was sent, so the claim window is measured from the send
+    /// time.
     fn claim_pushed_vote(&mut self, ttl: Duration, now: Instant) {
         let Some((sent, queued)) = self.queued else { return };
         if self.pushed_token < queued.min_token.max(self.min_token) {
@@ -498,7 +508,7 @@ impl NodeVote {
             return;
         }
         self.queued = None;
-        self.count_vote(self.pushed_token, until);
+        self.record_vote(self.pushed_token, until);
     }
 
     fn poll_delay(
@@ -520,7 +530,7 @@ impl NodeVote {
         }
     }
 
-    fn back_off(&mut self, poll_interval: Duration) -> Duration {
+    fn next_backoff(&mut self, poll_interval: Duration) -> Duration {
         let delay = self.backoff;
         self.backoff = (delay * 2).min(poll_interval.max(MIN_BACKOFF));
         delay

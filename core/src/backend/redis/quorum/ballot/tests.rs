@@ -111,7 +111,7 @@ fn g1_a_vote_that_may_be_given_away_no_longer_counts() {
     ballot.on_reply(1, queued(8), at(1));
     ballot.on_reply(2, queued(8), at(1));
     // An earlier waiter waits at node 0.
-    ballot.on_changed(0, at(2));
+    ballot.on_node_changed(0, at(2));
     assert_eq!(due(&mut ballot, 2), [(0, vote(8))]);
     ballot.on_push(1, 8, at(3));
     assert_eq!(won(&ballot, 3), None);
@@ -141,7 +141,7 @@ fn g1_a_lease_never_puts_its_votes_at_risk() {
     for node in 0..3 {
         ballot.on_reply(node, NodeReply::Vote(7), at(1));
     }
-    ballot.on_changed(0, at(2));
+    ballot.on_node_changed(0, at(2));
     assert_eq!(due(&mut ballot, 2), []);
     assert!(ballot.is_complete(at(2)));
 }
@@ -191,7 +191,7 @@ fn g4_a_waiter_that_reaches_no_majority_gives_its_votes_back() {
     ballot.on_reply(2, NodeReply::Failed, at(500));
     let late = 2_500;
     assert_eq!(ballot.state(at(late)), BallotState::NoMajority);
-    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Forget { min_token: 8 })));
+    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Withdraw { min_token: 8 })));
     ballot.on_reply(0, NodeReply::Lost, at(late + 1));
     assert!(!due(&mut ballot, late + 2).iter().any(|(node, _)| *node == 0), "for a while");
 }
@@ -202,7 +202,7 @@ fn g1_a_vote_stops_counting_as_soon_as_it_is_given_back() {
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
     let late = 2_500;
-    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Forget { min_token: 8 })));
+    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Withdraw { min_token: 8 })));
     ballot.on_reply(1, NodeReply::Vote(7), at(late));
     assert_eq!(won(&ballot, late), None, "node 0 may vote for another waiter by now");
     ballot.on_reply(0, NodeReply::Lost, at(late + 1));
@@ -217,7 +217,7 @@ fn g1_no_vote_counts_that_a_late_request_to_forget_can_take() {
     due(&mut ballot, 0);
     ballot.on_reply(0, queued(8), at(1));
     let late = 2_500;
-    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Forget { min_token: 8 })));
+    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Withdraw { min_token: 8 })));
     ballot.on_reply(0, NodeReply::Failed, at(late));
     ballot.on_reply(1, queued(8), at(late));
     ballot.on_reply(2, queued(8), at(late));
@@ -232,7 +232,7 @@ fn g4_no_lease_begins_with_a_node_that_is_asked_to_forget_it() {
     due(&mut ballot, 2_100);
     ballot.on_reply(0, queued(8), at(2_101));
     let late = 4_200;
-    assert_eq!(due(&mut ballot, late), [(0, NodeRequest::Forget { min_token: 8 })]);
+    assert_eq!(due(&mut ballot, late), [(0, NodeRequest::Withdraw { min_token: 8 })]);
     ballot.on_push(0, 8, at(late));
     ballot.on_reply(1, NodeReply::Vote(8), at(late));
     ballot.on_reply(0, NodeReply::Lost, at(late + 1));
@@ -244,7 +244,7 @@ fn g2_a_renewal_counts_no_vote_that_an_older_request_can_take() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(9), at(1));
-    ballot.on_changed(0, at(2));
+    ballot.on_node_changed(0, at(2));
     assert_eq!(due(&mut ballot, 2), [(0, vote(10))]);
     ballot.on_reply(1, NodeReply::Vote(7), at(3));
     ballot.on_reply(2, NodeReply::Vote(7), at(3));
@@ -260,7 +260,7 @@ fn g1_a_renewal_counts_no_vote_that_a_snapshot_brought_back() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(5), at(1));
-    ballot.on_changed(0, at(2));
+    ballot.on_node_changed(0, at(2));
     due(&mut ballot, 2);
     ballot.on_reply(0, queued(7), at(3));
     ballot.on_reply(1, NodeReply::Vote(7), at(3));
@@ -315,7 +315,7 @@ fn renewed_before_a_reply() -> Ballot {
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
     ballot.on_reply(1, NodeReply::Vote(7), at(1));
     ballot.on_reply(2, queued(7), at(1));
-    ballot.on_changed(2, at(1));
+    ballot.on_node_changed(2, at(1));
     assert_eq!(due(&mut ballot, 1), [(2, NodeRequest::Vote { is_queued: true, min_token: 7 })]);
     ballot.on_push(2, 7, at(1));
     ballot.on_renewal(0, true, at(2), TTL * 10, at(3));
@@ -346,7 +346,7 @@ fn g2_the_renewal_of_a_vote_that_was_given_back_does_not_count_for_the_next_vote
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(9), at(1));
-    ballot.on_changed(0, at(2));
+    ballot.on_node_changed(0, at(2));
     assert_eq!(due(&mut ballot, 2), [(0, vote(10))]);
     ballot.on_reply(1, NodeReply::Vote(7), at(3));
     ballot.on_reply(2, NodeReply::Vote(7), at(3));

@@ -1,9 +1,9 @@
 //! Decides which thread or task reads the replies of a connection.
 //!
-//! One blocked thread reads for itself. Each runtime with waiting callers has one task that reads,
-//! because it wakes them faster than the engine's thread could. An event loop of Node or Python
-//! reads for its own calls. The engine reads for all others: renewals, background releases, and
-//! further blocked threads.
+//! At most one blocked thread reads its own replies. Each runtime with waiting callers gets a
+//! reader task, which wakes them faster than the engine's thread could. A Node or Python event loop
+//! reads the replies to its own calls. The engine reads all other replies: those for renewals,
+//! background releases and further blocked threads.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +21,8 @@ use crate::runtime::engine::{Executor, ExecutorId, caller_executor};
 use crate::runtime::unix::blocked::{DirectRead, ReadSource};
 use crate::runtime::unix::event_loop::SocketRegistration;
 
-/// A reader stops after this many wake-ups in a row without a waiting caller of its own.
+/// A reader stops after this many consecutive wake-ups during which none of its callers was
+/// waiting.
 const MAX_IDLE_WAKEUPS: u32 = 16;
 
 /// The readers of one connection.
@@ -69,22 +70,23 @@ impl Drop for ReaderHandle {
 /// Keeps a reader active while a caller waits for a reply.
 pub(crate) struct ReaderRegistration<'a> {
     readers: &'a Readers,
-    read_by: ReadBy,
+    reader_kind: ReaderKind,
 }
 
-enum ReadBy {
+enum ReaderKind {
     Executor(ExecutorId),
     Thread(DirectRead),
 }
 
 impl Readers {
-    /// Makes sure that a thread or a task reads for the caller.
+    /// Ensures that a thread or a task will read the caller's reply from the socket.
     pub(crate) fn register<'a>(
         &'a self,
         connection: &Arc<Connection>,
         registration: &mut Option<ReaderRegistration<'a>>,
     ) {
-        if let Some(ReaderRegistration { read_by: ReadBy::Thread(direct_read), .. }) = registration
+        if let Some(ReaderRegistration { reader_kind: ReaderKind::Thread(direct_read), .. }) =
+            registration
         {
             if direct_read.is_current_thread() {
                 return;
@@ -97,13 +99,16 @@ impl Readers {
             && let Some(direct_read) = DirectRead::try_start(|| connection.clone())
             && !self.has_reading_thread.swap(true, Ordering::AcqRel)
         {
-            *registration =
-                Some(ReaderRegistration { readers: self, read_by: ReadBy::Thread(direct_read) });
+            *registration = Some(ReaderRegistration {
+                readers: self,
+                reader_kind: ReaderKind::Thread(direct_read),
+            });
             return;
         }
         let executor = caller_executor();
         let id = executor.id();
-        if let Some(ReaderRegistration { read_by: ReadBy::Executor(current), .. }) = registration
+        if let Some(ReaderRegistration { reader_kind: ReaderKind::Executor(current), .. }) =
+            registration
             && *current == id
         {
             return;
@@ -118,12 +123,13 @@ impl Readers {
             }
         }
         drop(readers);
-        *registration = Some(ReaderRegistration { readers: self, read_by: ReadBy::Executor(id) });
+        *registration =
+            Some(ReaderRegistration { readers: self, reader_kind: ReaderKind::Executor(id) });
     }
 
-    /// Removes the executor's reader if it has been idle for too long. Returns true if the reader
-    /// stays.
-    fn retain_if_needed(&self, executor: ExecutorId) -> bool {
+    /// Counts a wake-up, and removes the executor's reader after `MAX_IDLE_WAKEUPS` idle ones.
+    /// Returns true if the reader remains.
+    fn retain_reader_if_active(&self, executor: ExecutorId) -> bool {
         let mut readers = self.lock();
         let Some(index) = readers.iter().position(|reader| reader.executor == executor) else {
             return false;
@@ -144,9 +150,11 @@ impl Readers {
 
 impl Drop for ReaderRegistration<'_> {
     fn drop(&mut self) {
-        match &self.read_by {
-            ReadBy::Thread(_) => self.readers.has_reading_thread.store(false, Ordering::Release),
-            ReadBy::Executor(executor) => {
+        match &self.reader_kind {
+            ReaderKind::Thread(_) => {
+                self.readers.has_reading_thread.store(false, Ordering::Release)
+            }
+            ReaderKind::Executor(executor) => {
                 let mut readers = self.readers.lock();
                 if let Some(reader) = readers.iter_mut().find(|reader| reader.executor == *executor)
                 {
@@ -173,7 +181,8 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
         Executor::Runtime(runtime) => runtime,
         Executor::Loop(event_loop) => {
             let weak = Arc::downgrade(connection);
-            let read = move || weak.upgrade().is_some_and(|connection| read(&connection, id));
+            let read =
+                move || weak.upgrade().is_some_and(|connection| read_replies(&connection, id));
             match event_loop.watch(connection.shared_socket().fd(), Arc::new(read)) {
                 Ok(socket_registration) => return ReaderHandle::EventLoop(socket_registration),
                 Err(_) => Handle::current(),
@@ -184,24 +193,25 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
         let _guard = runtime.enter();
         connection.shared_socket().register()
     };
-    // tokio panics if the caller's runtime was built without I/O. Then the engine reads.
+    // tokio panics if the caller's runtime was built without I/O support. In that case, run the
+    // reader on the engine.
     let (runtime, socket) = match catch_unwind(AssertUnwindSafe(|| register(&runtime))) {
         Ok(Ok(socket)) => (runtime, Some(socket)),
         _ => (Handle::current(), register(&Handle::current()).ok()),
     };
     ReaderHandle::Task(
-        runtime.spawn(keep_reading(socket, Arc::downgrade(connection), id)).abort_handle(),
+        runtime.spawn(run_reader_task(socket, Arc::downgrade(connection), id)).abort_handle(),
     )
 }
 
 /// Reads the replies that have arrived. Returns false if this executor no longer needs a reader.
-fn read(connection: &Arc<Connection>, executor: ExecutorId) -> bool {
-    connection.drive(true) && connection.readers.retain_if_needed(executor)
+fn read_replies(connection: &Arc<Connection>, executor: ExecutorId) -> bool {
+    connection.drive(true) && connection.readers.retain_reader_if_active(executor)
 }
 
-/// Reads for the callers of a runtime. `socket` is `None` if the process has no free descriptor.
-/// Then this reads at intervals, so that no lease is lost.
-async fn keep_reading(
+/// Reads replies for one runtime's callers. `socket` is `None` if the process has run out of file
+/// descriptors. The task then reads on a timer, so that renewals still get their replies.
+async fn run_reader_task(
     socket: Option<AsyncFd<OwnedFd>>,
     connection: Weak<Connection>,
     executor: ExecutorId,
@@ -209,14 +219,15 @@ async fn keep_reading(
     loop {
         match &socket {
             Some(socket) => match socket.readable().await {
-                // This comes before the read, so that later bytes make the socket ready again.
+                // Clear the readiness before reading, so that bytes that arrive during the read
+                // cause another wake-up.
                 Ok(mut ready) => ready.clear_ready(),
                 Err(_) => return,
             },
             None => sleep(FALLBACK_POLL_INTERVAL).await,
         }
         let Some(connection) = connection.upgrade() else { return };
-        if !read(&connection, executor) {
+        if !read_replies(&connection, executor) {
             return;
         }
     }

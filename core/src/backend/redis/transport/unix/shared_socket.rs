@@ -1,4 +1,4 @@
-//! The socket of a connection, which several runtimes can watch at once.
+//! A socket that several runtimes can watch for readiness at once.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -16,20 +16,20 @@ use tokio::time::sleep;
 
 /// The maximum size of one read. Most replies have less than a hundred bytes.
 const MAX_READ_BYTES: usize = 4096;
-/// The poll interval for a socket that no runtime can watch, because the process has no free
-/// descriptor.
+/// The interval between I/O attempts if the socket can't be registered with a runtime. That happens
+/// when the process runs out of file descriptors.
 pub(crate) const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A non-blocking socket that any thread can read and write.
 pub(crate) struct SharedSocket {
     stream: Stream,
-    /// The connection's readers watch the socket, so [`SocketIo`] no longer does.
+    /// True once the connection's readers have taken over from [`SocketIo`] in watching the socket.
     is_shared: AtomicBool,
-    /// Something may have arrived since the last read.
-    readable: AtomicBool,
-    /// Some bytes could not be written yet.
-    congested: AtomicBool,
-    arrivals: AtomicU64,
+    /// True if data may have arrived since the last read.
+    is_readable: AtomicBool,
+    /// True if a write would have blocked, so unsent bytes remain.
+    is_write_blocked: AtomicBool,
+    read_count: AtomicU64,
 }
 
 enum Stream {
@@ -54,28 +54,28 @@ impl SharedSocket {
         Arc::new(SharedSocket {
             stream,
             is_shared: AtomicBool::new(false),
-            readable: AtomicBool::new(true),
-            congested: AtomicBool::new(false),
-            arrivals: AtomicU64::new(0),
+            is_readable: AtomicBool::new(true),
+            is_write_blocked: AtomicBool::new(false),
+            read_count: AtomicU64::new(0),
         })
     }
 
-    /// Leaves it to the connection's readers to watch the socket from now on.
+    /// Makes the connection's readers responsible for watching the socket, instead of [`SocketIo`].
     pub(crate) fn start_sharing(&self) {
         self.is_shared.store(true, Ordering::Release);
     }
 
     pub(crate) fn mark_readable(&self) {
-        self.readable.store(true, Ordering::Relaxed);
+        self.is_readable.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn take_congested(&self) -> bool {
-        self.congested.swap(false, Ordering::Relaxed)
+    pub(crate) fn take_write_blocked(&self) -> bool {
+        self.is_write_blocked.swap(false, Ordering::Relaxed)
     }
 
     /// Returns a counter that grows each time a read returns data or an error.
-    pub(crate) fn arrivals(&self) -> u64 {
-        self.arrivals.load(Ordering::Relaxed)
+    pub(crate) fn read_count(&self) -> u64 {
+        self.read_count.load(Ordering::Relaxed)
     }
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
@@ -149,28 +149,28 @@ impl AsyncRead for SocketIo {
         let capacity = buffer.remaining().min(MAX_READ_BYTES);
         loop {
             let registered = this.registered();
-            if registered.is_none() && !shared_socket.readable.load(Ordering::Relaxed) {
+            if registered.is_none() && !shared_socket.is_readable.load(Ordering::Relaxed) {
                 return Poll::Pending;
             }
             match shared_socket.read(buffer.initialize_unfilled_to(capacity)) {
                 Ok(count) => {
-                    // A short read has drained the socket. The end of the stream stays readable, so
-                    // that the next read finds it again.
+                    // A short read means that the socket is drained. At EOF the flag stays set, so
+                    // that the next read also reports EOF.
                     if count > 0 && count < capacity {
-                        shared_socket.readable.store(false, Ordering::Relaxed);
+                        shared_socket.is_readable.store(false, Ordering::Relaxed);
                     }
                     buffer.advance(count);
-                    shared_socket.arrivals.fetch_add(1, Ordering::Relaxed);
+                    shared_socket.read_count.fetch_add(1, Ordering::Relaxed);
                     return Poll::Ready(Ok(()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    shared_socket.readable.store(false, Ordering::Relaxed);
+                    shared_socket.is_readable.store(false, Ordering::Relaxed);
                     let Some(registered) = registered else { return Poll::Pending };
                     ready!(registered.poll_read_ready(cx))?.clear_ready();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    shared_socket.arrivals.fetch_add(1, Ordering::Relaxed);
+                    shared_socket.read_count.fetch_add(1, Ordering::Relaxed);
                     return Poll::Ready(Err(error));
                 }
             }
@@ -191,7 +191,7 @@ impl AsyncWrite for SocketIo {
                     match this.registered() {
                         Some(registered) => ready!(registered.poll_write_ready(cx))?.clear_ready(),
                         None => {
-                            this.shared_socket.congested.store(true, Ordering::Relaxed);
+                            this.shared_socket.is_write_blocked.store(true, Ordering::Relaxed);
                             return Poll::Pending;
                         }
                     }
