@@ -14,12 +14,13 @@ use crate::error::{Error, Result};
 const DEFAULT_MAX_POOL_SIZE: u32 = 100;
 /// The lowest `maxPoolSize` that a URL can set. The change stream, the index creation and a slow
 /// acquire can each occupy a connection, and renewals still need one.
-const LOWEST_MAX_POOL_SIZE: u32 = 4;
-/// The default limit on connections being opened at once. Each one costs the server a password
-/// check.
+const MAX_POOL_SIZE_LOWER_BOUND: u32 = 4;
+/// The default limit on how many connections the driver opens at once. It is low, because
+/// authenticating a connection is expensive for the server.
 const DEFAULT_MAX_CONNECTING: u32 = 4;
-/// The lowest `maxConnecting` that a URL can set. With 1, a hanging connect would block all others.
-const LOWEST_MAX_CONNECTING: u32 = 2;
+/// The lowest `maxConnecting` that a URL can set. With a limit of 1, one hanging connection attempt
+/// would block all others.
+const MAX_CONNECTING_LOWER_BOUND: u32 = 2;
 
 /// URL options that are removed before parsing. The Python, Node or Java driver accepts them, but
 /// the Rust driver doesn't. Never list an option that affects security or the choice of server.
@@ -43,7 +44,7 @@ const IGNORED_OPTIONS: &[&str] = &[
     "nodelay",
     "waitqueuemultiple",
     "zlibcompressionlevel",
-    // Conversion between BSON and the host language's objects.
+    // Options that control how other drivers convert BSON to their language's objects.
     "bsonregexp",
     "checkkeys",
     "datetime_conversion",
@@ -64,9 +65,9 @@ const IGNORED_OPTIONS: &[&str] = &[
     "usenewurlparser",
     "useunifiedtopology",
 ];
-/// Option values that are removed before parsing. The Rust driver rejects them, but they only ask
-/// for fencelock's normal behavior.
-const IGNORED_VALUES: &[(&str, &str)] = &[
+/// URL options that are removed before parsing if they have these values. The Rust driver would
+/// reject them, and they only request what fencelock does anyway.
+const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
     ("authmechanism", "default"),
     // `connect=direct` isn't listed, because ignoring it would change which servers are used.
     ("connect", "false"),
@@ -135,9 +136,9 @@ pub(super) async fn driver_options(
     options.selection_criteria = None;
     options.app_name.get_or_insert_with(|| "fencelock".to_owned());
     let connections = options.max_pool_size.unwrap_or(DEFAULT_MAX_POOL_SIZE);
-    options.max_pool_size = Some(connections.max(LOWEST_MAX_POOL_SIZE));
+    options.max_pool_size = Some(connections.max(MAX_POOL_SIZE_LOWER_BOUND));
     let connecting = options.max_connecting.unwrap_or(DEFAULT_MAX_CONNECTING);
-    options.max_connecting = Some(connecting.max(LOWEST_MAX_CONNECTING));
+    options.max_connecting = Some(connecting.max(MAX_CONNECTING_LOWER_BOUND));
     options.connect_timeout.get_or_insert(settings.connect_timeout);
     // Server selection must time out before fencelock's connect timeout does, because only the
     // driver's error says why no server was usable.
@@ -178,7 +179,7 @@ fn without_ignored_options(url: &str) -> (String, Vec<&str>) {
 fn is_ignored_option(option: &str) -> bool {
     let option = option.to_ascii_lowercase();
     option.split_once('=').is_some_and(|(name, value)| {
-        IGNORED_OPTIONS.contains(&name) || IGNORED_VALUES.contains(&(name, value))
+        IGNORED_OPTIONS.contains(&name) || IGNORED_OPTION_VALUES.contains(&(name, value))
     })
 }
 

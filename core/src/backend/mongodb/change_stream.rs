@@ -20,7 +20,8 @@ use crate::runtime::clock::Instant;
 
 /// The time that the server waits for events before it replies to `getMore`.
 const MAX_AWAIT_TIME: Duration = Duration::from_millis(2_500);
-/// The time after [`MAX_AWAIT_TIME`] at which a missing reply means that the connection is dead.
+/// The extra time to wait for a reply beyond [`MAX_AWAIT_TIME`], before treating the connection as
+/// dead.
 const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The time that the stream stays open after the last waiter has left.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,8 +29,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The delay before trying again after the server has rejected the change stream.
-const REJECTION_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The interval between idle checks while the client waits to reopen the stream.
+const REJECTED_STREAM_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The interval at which the client checks if it still has waiters, while the stream is down.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client's change stream. It opens when the first waiter is queued, and closes after
@@ -38,7 +39,7 @@ pub(super) struct ChangeStream {
     listener: Arc<StreamListener>,
 }
 
-/// The state of the task that reads the stream and runs the monitor.
+/// The state of the background task that reads the change stream and runs the [`LockMonitor`].
 struct StreamListener {
     monitor: LockMonitor,
     state: Mutex<ListenerState>,
@@ -105,8 +106,8 @@ impl StreamListener {
         }
     }
 
-    /// Marks the listener task as stopped and returns true if there are no waiters. The next waiter
-    /// then starts a new task.
+    /// If there are no waiters, marks the listener task as stopped and returns true. The next
+    /// waiter then starts a new task.
     fn stop_if_idle(&self) -> bool {
         let mut state = self.state();
         let is_idle = self.monitor.waiters.is_empty();
@@ -129,8 +130,9 @@ impl StreamListener {
             let delay = match timeout(self.monitor.request_timeout, self.open_stream()).await {
                 Ok(Ok(session)) => {
                     self.monitor.is_stream_rejected.store(false, Ordering::Release);
-                    // The stream doesn't report handovers from before it opened, so read them.
-                    self.monitor.request_full_read();
+                    // The stream misses handovers that happened before it opened, so read the locks
+                    // to find them.
+                    self.monitor.request_read_of_all_locks();
                     if self.read_events(session, &mut idle).await {
                         return;
                     }
@@ -139,10 +141,10 @@ impl StreamListener {
                     continue;
                 }
                 Ok(Err(error)) if error.is_change_stream_rejected() => {
-                    self.log_rejection(&error);
+                    self.log_stream_rejection(&error);
                     self.monitor.is_stream_rejected.store(true, Ordering::Release);
-                    self.monitor.request_full_read();
-                    REJECTION_RETRY_DELAY
+                    self.monitor.request_read_of_all_locks();
+                    REJECTED_STREAM_RETRY_DELAY
                 }
                 Ok(Err(error)) => {
                     let error = self.monitor.store.translate_error(&error);
@@ -164,7 +166,7 @@ impl StreamListener {
 
     /// Warns that the server rejected the stream. Skips the warning for a standalone server, which
     /// never supports change streams.
-    fn log_rejection(&self, error: &RequestError) {
+    fn log_stream_rejection(&self, error: &RequestError) {
         if !error.is_standalone_server() {
             let error = self.monitor.store.translate_error(error);
             tracing::warn!(%error, "cannot watch the collection; waiters poll it instead");
@@ -181,13 +183,14 @@ impl StreamListener {
         let store = &self.monitor.store;
         let client = store.database.client();
         let mut session = client.start_session().causal_consistency(false).await?;
-        let command = self.open_command();
+        let command = self.open_stream_command();
         let reply = store.run_in_session(&mut session, command).await?;
         self.handle_batch(&reply, "firstBatch");
         Ok(session)
     }
 
-    /// Kills the stream's cursor. Otherwise, the server would hold megabytes of memory for minutes.
+    /// Kills the stream's cursor, which would otherwise occupy megabytes of server memory until it
+    /// times out.
     async fn close_stream(&self) {
         let cursor = self.cursor_id.swap(0, Ordering::AcqRel);
         if cursor == 0 {
@@ -199,7 +202,7 @@ impl StreamListener {
     }
 
     /// Returns the command that opens the stream. Its filter matches only waiters of this client.
-    fn open_command(&self) -> RawDocumentBuf {
+    fn open_stream_command(&self) -> RawDocumentBuf {
         let client = self.monitor.client;
         let of_client = || rawdoc! { "$gte": format!("{client}:"), "$lt": format!("{client};") };
         let mentions_client = || rawdoc! { "$regex": format!(" {client}:") };
@@ -252,7 +255,8 @@ impl StreamListener {
                     tracing::debug!(error = %self.monitor.store.translate_error(&error), "no more events");
                     return false;
                 }
-                // Dropping the request closes its connection, so the next stream can't reuse it.
+                // The timeout drops the request, which closes the connection. So the next stream
+                // won't reuse a dead connection.
                 Err(_) => {
                     tracing::debug!("the change stream has gone silent");
                     return false;
@@ -283,14 +287,14 @@ impl StreamListener {
         let waiter_refs = |field: &str| event.get_str(field).unwrap_or_default().split(' ');
         for waiter_ref in waiter_refs("w") {
             if let Some((owner, Some(token))) =
-                document::parse_waiter_ref(waiter_ref, monitor.client)
+                document::parse_waiter_reference(waiter_ref, monitor.client)
             {
                 monitor.waiters.remove_if_granted(owner, token);
                 monitor.events.on_granted(owner, token);
             }
         }
         if let Some((owner, None)) =
-            waiter_refs("n").find_map(|n| document::parse_waiter_ref(n, monitor.client))
+            waiter_refs("n").find_map(|n| document::parse_waiter_reference(n, monitor.client))
         {
             let at = |field: &str| {
                 event.get_datetime(field).ok().map(|at: &DateTime| at.timestamp_millis())
@@ -298,7 +302,7 @@ impl StreamListener {
             let left = at("u").zip(at("z")).map(|(until, changed)| {
                 Duration::from_millis(u64::try_from(until - changed).unwrap_or(0))
             });
-            monitor.waiters.promote_to_first(owner, left, Instant::now());
+            monitor.waiters.mark_first_in_queue(owner, left, Instant::now());
             monitor.reschedule();
         }
     }

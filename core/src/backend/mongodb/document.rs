@@ -34,7 +34,8 @@ pub(super) const SCHEMA_VERSION: i32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AcquireOutcome {
     pub(super) reply: AcquireReply,
-    /// The time until the next lease or the first waiter expires, which may free the lock.
+    /// The time until the lock may become free, because a lease or the first waiter's queue entry
+    /// expires.
     pub(super) recheck_after: Duration,
 }
 
@@ -60,8 +61,8 @@ pub(super) fn acquire_projection(owner: OwnerId) -> RawDocumentBuf {
 
 pub(super) fn release_projection(token: Option<Token>) -> RawDocumentBuf {
     let receipt = rawdoc! { "$elemMatch": { "t": token.map_or(0, Token::get) as i64 } };
-    // No entry has the key `none`, so `h` and `q` come back empty. That proves that both fields
-    // exist without transferring their entries.
+    // No entry has the key `none`, so the holders (`h`) and the queue (`q`) come back empty. This
+    // lets the client check that both fields exist without downloading their entries.
     rawdoc! { "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "h.none": 1, "q.none": 1, "x": receipt }
 }
 
@@ -102,8 +103,9 @@ fn parse_acquire_outcome(
         AcquireReply::Granted(Token::new(token)?, Validity::FullTtl)
     } else if document.get_document("q").ok()?.contains_key(&key) {
         AcquireReply::Queued(Queued {
-            // A remaining time would make the waiter poll when the lease expires, and each poll is
-            // a write. `LockMonitor` detects the expiry with reads instead.
+            // Don't report the lease's remaining time, because the waiter would then poll the
+            // server at each expiry, and a poll is a write. `LockMonitor` detects the expiry with
+            // cheaper reads.
             remaining: None,
             min_token: token + 1,
             first: first == format!("{client}:{}", waiter.owner),
@@ -168,8 +170,8 @@ pub(super) fn check_version_and_name(document: &Document, name: &str) -> Result<
     ))
 }
 
-/// Checks the version and name of an unprojected document, and that it has every field that the
-/// update pipelines need.
+/// Checks that a complete document has the right version and name, and every field that the update
+/// pipelines need.
 pub(super) fn check_all_fields(document: &Document, name: &str) -> Result<()> {
     check_version_and_name(document, name)?;
     let has_all_fields = document.get_i64("t").is_ok()
@@ -205,7 +207,10 @@ fn as_f64(value: &Bson) -> Option<f64> {
 
 /// Parses `client:owner` or `client:owner:token`. Returns `None` if the text is malformed or names
 /// another client.
-pub(super) fn parse_waiter_ref(text: &str, client: ClientId) -> Option<(OwnerId, Option<u64>)> {
+pub(super) fn parse_waiter_reference(
+    text: &str,
+    client: ClientId,
+) -> Option<(OwnerId, Option<u64>)> {
     let mut parts = text.split(':');
     if parts.next()? != client.to_string() {
         return None;
@@ -225,10 +230,16 @@ mod tests {
     fn g5_a_waiter_of_another_client_is_ignored() {
         let (client, owner) = (ClientId::random(), OwnerId::random());
         assert_eq!(
-            parse_waiter_ref(&format!("{client}:{owner}:7"), client),
+            parse_waiter_reference(&format!("{client}:{owner}:7"), client),
             Some((owner, Some(7)))
         );
-        assert_eq!(parse_waiter_ref(&format!("{client}:{owner}"), client), Some((owner, None)));
-        assert_eq!(parse_waiter_ref(&format!("{client}:{owner}:7"), ClientId::random()), None);
+        assert_eq!(
+            parse_waiter_reference(&format!("{client}:{owner}"), client),
+            Some((owner, None))
+        );
+        assert_eq!(
+            parse_waiter_reference(&format!("{client}:{owner}:7"), ClientId::random()),
+            None
+        );
     }
 }

@@ -8,10 +8,11 @@ use mongodb::options::ClientOptions;
 
 use crate::error::{Error, ErrorKind};
 
-/// The length at which a driver message is truncated. Some describe every server in detail.
+/// The maximum length of a driver's error message. Longer ones, which may describe every server in
+/// detail, are truncated.
 const MAX_DRIVER_MESSAGE_CHARS: usize = 400;
 
-/// The reason why a command failed: an error, or a reply without a majority.
+/// The reason why a command failed.
 #[derive(Clone, Debug)]
 pub(super) enum RequestError {
     /// An error reported by the server or the driver.
@@ -33,14 +34,14 @@ impl RequestError {
         self.code() == Some(11_000)
     }
 
-    /// Returns true if the server has no change streams, because it is not a replica set.
+    /// Returns true if opening a change stream failed because the server isn't in a replica set.
     pub(super) fn is_standalone_server(&self) -> bool {
         self.code() == Some(40_573)
     }
 
     /// Returns true if the server rejected a change stream for a reason that a retry won't fix.
     pub(super) fn is_change_stream_rejected(&self) -> bool {
-        // Unauthorized, CommandNotSupported, ReadConcernMajorityNotEnabled,
+        // These codes are Unauthorized, CommandNotSupported, ReadConcernMajorityNotEnabled and
         // CommandNotSupportedOnView.
         self.is_standalone_server() || matches!(self.code(), Some(13 | 115 | 148 | 166))
     }
@@ -74,7 +75,8 @@ impl Deployment {
         Deployment { name: format!("MongoDB at {}", at.join(", ")).into() }
     }
 
-    /// Returns a deployment without addresses, for errors in the URL itself.
+    /// Returns a placeholder without host addresses, for reporting errors when the URL can't be
+    /// parsed.
     pub(super) fn without_hosts() -> Self {
         Deployment { name: "MongoDB".into() }
     }
@@ -90,7 +92,7 @@ impl Deployment {
     }
 
     fn translate_driver_error(&self, error: &DriverError) -> Error {
-        let text = truncate_to_line(&error.kind.to_string());
+        let text = to_short_single_line(&error.kind.to_string());
         match &*error.kind {
             DriverKind::Command(command) => self.translate_error_code(
                 command.code,
@@ -129,25 +131,27 @@ impl Deployment {
     }
 
     fn translate_error_code(&self, code: i32, text: &str) -> Error {
-        let text = truncate_to_line(text);
+        let text = to_short_single_line(text);
         match code {
-            // Unauthorized; AuthenticationFailed, AtlasError, UserNotFound.
+            // 13 is Unauthorized. 11, 18 and 8000 are UserNotFound, AuthenticationFailed and
+            // AtlasError.
             13 => self.auth_error(&format!(
                 "rejected a command; this user needs the actions find, insert and update on the collection ({text})"
             )),
             11 | 18 | 8000 => self.auth_error(&format!("rejected the user name or password ({text})")),
-            // NotWritablePrimary and similar codes, shutting down, stepping down, recovering.
+            // The server isn't the primary, or is shutting down, stepping down or recovering.
             10_107 | 13_435 | 13_436 | 10_058 | 11_600 | 11_602 | 189 | 91 => {
                 self.unavailable(&format!("is changing its primary ({text})"))
             }
-            // MaxTimeMSExpired, and write concerns that were not reached in time.
+            // The command or its write concern timed out.
             50 | 64 | 202 | 262 => self.unavailable(&format!("didn't reply in time ({text})")),
-            // Network errors among the servers; too busy; interrupted.
+            // The server is overloaded, was interrupted, or can't reach the other members.
             6 | 7 | 89 | 9001 | 134 | 46 | 112 | 11_601 | 24 | 290 | 462 => {
                 self.unavailable(&format!("is busy or shutting down ({text})"))
             }
             11_000 => self.unavailable("had too many first requests for this lock at once"),
-            // CommandNotSupportedOnView, DocumentValidationFailure, InvalidNamespace.
+            // 166 is CommandNotSupportedOnView, 121 is DocumentValidationFailure, and 73 is
+            // InvalidNamespace.
             166 => Error::new(
                 ErrorKind::Conflict,
                 format!("the collection of the locks is a view; set the option `collection` to another name ({text})"),
@@ -223,8 +227,8 @@ fn is_certificate_error(text: &str) -> bool {
     text.contains("ertificate") || text.contains("UnknownIssuer") || text.contains("UnknownCA")
 }
 
-/// Returns the text as one short line.
-fn truncate_to_line(text: &str) -> String {
+/// Replaces line breaks with spaces, and truncates the text to [`MAX_DRIVER_MESSAGE_CHARS`].
+fn to_short_single_line(text: &str) -> String {
     let line = text.replace(['\n', '\r'], " ");
     match line.char_indices().nth(MAX_DRIVER_MESSAGE_CHARS) {
         Some((end, _)) => format!("{}…", &line[..end]),
@@ -245,6 +249,6 @@ fn without_secrets(message: &str, url: &str) -> String {
         Some(secrets) if quotes(secrets) => {
             "the user name, password, hosts or options are malformed; write special characters in a password as %XX".to_owned()
         }
-        _ => truncate_to_line(message),
+        _ => to_short_single_line(message),
     }
 }

@@ -1,7 +1,7 @@
 //! The fast path for uncontended locks, where a query filter replaces most of the update pipeline.
 //!
-//! If the filter matches nothing, the client falls back to the full pipeline. That pipeline also
-//! recovers a fast-path grant whose reply was lost.
+//! If the filter matches nothing, the client falls back to the full pipeline. If the reply to a
+//! fast-path grant is lost, the retry also falls back, and finds the granted lease.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,8 +17,8 @@ use crate::name::Name;
 use crate::protocol::messages::LockRequest;
 use crate::token::Token;
 
-/// The number of cache entries. After a hash collision, the evicted name uses the full pipeline
-/// once.
+/// The number of cache entries. If two lock names hash to the same entry, the evicted one just
+/// misses the fast path.
 const CACHE_SIZE: usize = 4096;
 /// The bit of a cache entry that is set if the lock was contended.
 const CONTENDED_BIT: u64 = 1;
@@ -47,8 +47,8 @@ impl UncontendedCache {
         entry.store(fingerprint | CONTENDED_BIT, Ordering::Relaxed);
     }
 
-    /// Records a release that left no waiters, which enables the fast path. A lock that was marked
-    /// as contended needs two such releases.
+    /// Records a release that left no waiters, which enables the fast path for this lock. After
+    /// contention, it takes two such releases to enable it again.
     pub(super) fn record_uncontended_release(&self, name: &Name) {
         let (entry, fingerprint) = self.entry_and_fingerprint(name);
         let next = if entry.load(Ordering::Relaxed) == fingerprint | CONTENDED_BIT {
@@ -61,7 +61,8 @@ impl UncontendedCache {
 
     fn entry_and_fingerprint(&self, name: &Name) -> (&AtomicU64, u64) {
         let hash = self.hasher.hash_one(name);
-        // Set the top bit, because zero means an empty entry. Keep the lowest for `CONTENDED_BIT`.
+        // Set the top bit so that a fingerprint is never zero, which means an empty entry. Clear
+        // the lowest bit, which is reserved for `CONTENDED_BIT`.
         (&self.entries[hash as usize % CACHE_SIZE], (hash | 1 << 63) & !CONTENDED_BIT)
     }
 }
@@ -88,8 +89,8 @@ impl MongoDbInner {
         else {
             return Ok(None);
         };
-        // With a collation, `_id` can match a different name. Fall back to the full pipeline, which
-        // reports that as an error.
+        // If the collection has a collation, the filter may have matched a different lock name.
+        // Fall back to the full pipeline, which reports that as an error.
         if document::check_version_and_name(&found, waiter.name.as_str()).is_err() {
             return Ok(None);
         }

@@ -10,7 +10,7 @@ use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::Result;
 use crate::runtime::clock::unix_micros;
 
-/// The clock skew at which a risk is reported: 1% of the default ttl.
+/// A clock skew of this much or more is reported as a risk. It is 1% of the default ttl.
 const MAX_CLOCK_SKEW: Duration = Duration::from_millis(300);
 
 impl MongoDbInner {
@@ -19,17 +19,20 @@ impl MongoDbInner {
         let hello = hello.map_err(|error| self.store.translate_error(&error))?;
         let time = hello.get_datetime("localTime").map(|time| time.timestamp_millis());
         let skew = time.map(|time| time.abs_diff((unix_micros() / 1000) as i64));
-        let clock = skew.ok().map(|skew| clock_guarantee(Duration::from_millis(skew)));
+        let clock = skew.ok().map(|skew| check_clock_skew(Duration::from_millis(skew)));
         let restart = Guarantee::new(
             "restart",
             Safety::Safe,
             "A restart keeps all locks, because each one waits for the journal.",
         );
-        Ok([Some(restart), Some(outage_guarantee(&hello)), clock].into_iter().flatten().collect())
+        Ok([Some(restart), Some(check_outage_tolerance(&hello)), clock]
+            .into_iter()
+            .flatten()
+            .collect())
     }
 }
 
-fn outage_guarantee(hello: &Document) -> Guarantee {
+fn check_outage_tolerance(hello: &Document) -> Guarantee {
     let count = |field: &str| hello.get_array(field).map_or(0, Vec::len);
     let (data, arbiters) = (count("hosts") + count("passives"), count("arbiters"));
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
@@ -42,7 +45,7 @@ fn outage_guarantee(hello: &Document) -> Guarantee {
         (2, _) => new("The set has two members that hold data. While one of them is down, no lock can be acquired.".into())
             .with_remedy(three),
         (data, arbiters) => {
-            // Arbiters vote, but hold no data.
+            // Arbiters count toward the size of a majority, but can't acknowledge writes.
             let majority = (data + arbiters) / 2 + 1;
             let spare = data.saturating_sub(majority);
             new(format!("Locks keep working while {spare} of {data} members are down."))
@@ -50,7 +53,7 @@ fn outage_guarantee(hello: &Document) -> Guarantee {
     }
 }
 
-fn clock_guarantee(skew: Duration) -> Guarantee {
+fn check_clock_skew(skew: Duration) -> Guarantee {
     if skew < MAX_CLOCK_SKEW {
         return Guarantee::new(
             "clock",
@@ -82,10 +85,10 @@ mod tests {
                 "while 2 of 5 members are down",
             ),
         ] {
-            let text = outage_guarantee(&hello).text;
+            let text = check_outage_tolerance(&hello).text;
             assert!(text.contains(expected), "{text}");
         }
-        assert_eq!(clock_guarantee(Duration::from_millis(299)).safety, Safety::Safe);
-        assert_eq!(clock_guarantee(Duration::from_millis(300)).safety, Safety::Risk);
+        assert_eq!(check_clock_skew(Duration::from_millis(299)).safety, Safety::Safe);
+        assert_eq!(check_clock_skew(Duration::from_millis(300)).safety, Safety::Risk);
     }
 }

@@ -1,4 +1,4 @@
-//! Lists, inspects and force-releases locks. Acquiring a lock never depends on this information.
+//! Administrative operations: listing, inspecting and force-releasing locks.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
 /// The length at which another program's document is truncated for display.
-const MAX_FOREIGN_CHARS: usize = 1024;
+const MAX_FOREIGN_DOCUMENT_CHARS: usize = 1024;
 const MAX_SHOWN_WAITERS: usize = 1000;
 const LIST_BATCH_SIZE: i32 = 500;
 
 /// A document, and the server's time when it was read.
-struct TimedDocument<'a> {
+struct DocumentWithServerTime<'a> {
     document: &'a Document,
     now: i64,
 }
@@ -34,7 +34,7 @@ impl MongoDbInner {
         match document::check_all_fields(timed.document, name.as_str()) {
             Ok(()) => Ok(timed.lock_info(name.as_str())),
             Err(error) if error.kind() == ErrorKind::Unsupported => Err(error),
-            Err(_) => Ok(timed.foreign_info(name.as_str())),
+            Err(_) => Ok(timed.foreign_lock_info(name.as_str())),
         }
     }
 
@@ -73,7 +73,7 @@ impl MongoDbInner {
     }
 
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
-        // If the lock changes hands between the read and the update, this retries once.
+        // Try twice, because the lock may change hands between the read and the update.
         for _ in 0..2 {
             let Some(row) = self.find_document(name).await? else {
                 return Ok(false);
@@ -129,21 +129,24 @@ impl MongoDbInner {
         Ok(rows.first().and_then(Bson::as_document).cloned())
     }
 
-    fn parse_row<'a>(&self, row: &'a Document) -> Result<TimedDocument<'a>> {
+    fn parse_row<'a>(&self, row: &'a Document) -> Result<DocumentWithServerTime<'a>> {
         match (row.get_document("document"), row.get_datetime("now")) {
-            (Ok(document), Ok(now)) => Ok(TimedDocument { document, now: now.timestamp_millis() }),
+            (Ok(document), Ok(now)) => {
+                Ok(DocumentWithServerTime { document, now: now.timestamp_millis() })
+            }
             _ => Err(self.store.deployment.unexpected_reply("an inspection")),
         }
     }
 }
 
-/// Returns a stage that pairs the unchanged document with the server's time. The client computes
-/// the durations, because a server-side expression could fail on another program's document.
+/// Returns a stage that outputs each document together with the server's current time. The client
+/// computes durations from these, because doing so on the server could fail on a document that
+/// another program wrote.
 fn server_time_stage() -> RawDocumentBuf {
     rawdoc! { "$project": { "document": "$$ROOT", "now": "$$NOW" } }
 }
 
-impl TimedDocument<'_> {
+impl DocumentWithServerTime<'_> {
     fn lock_info(&self, name: &str) -> LockInfo {
         LockInfo::new(name, self.holders(), self.waiters())
     }
@@ -174,10 +177,10 @@ impl TimedDocument<'_> {
         holders
     }
 
-    fn foreign_info(&self, name: &str) -> LockInfo {
+    fn foreign_lock_info(&self, name: &str) -> LockInfo {
         let holder = HolderInfo {
             state: LockState::Foreign,
-            owner: self.document.to_string().chars().take(MAX_FOREIGN_CHARS).collect(),
+            owner: self.document.to_string().chars().take(MAX_FOREIGN_DOCUMENT_CHARS).collect(),
             limit: Some(1),
             ..HolderInfo::default()
         };

@@ -208,7 +208,7 @@ impl Backend for MongoDb {
     ) -> ReplyFuture<ReleaseReply> {
         let inner = self.inner.clone();
         let waiter = waiter.clone();
-        // Remove the waiter immediately, because the returned future may run much later.
+        // Stop tracking the waiter now, because the returned future may run much later.
         inner.waiters.remove(waiter.owner);
         Box::pin(async move { inner.release(&waiter, token, tombstone, Duration::ZERO).await })
     }
@@ -341,8 +341,8 @@ impl MongoDbInner {
         Ok(outcome.reply)
     }
 
-    /// Runs a full pipeline on the lock's document. Retries if another client created the document
-    /// at the same time.
+    /// Updates the lock's document with a pipeline. Retries if the upsert conflicts with another
+    /// client that is creating the same document.
     async fn run_pipeline(
         &self,
         waiter: &LockRequest,

@@ -1,6 +1,6 @@
-//! Reads the documents of contended locks, and wakes a waiter when polling the server can succeed.
-//! A read is cheaper than a poll, which is a write. A read never grants a lock, because it may
-//! return data that a failover later rolls back.
+//! Reads the documents of contended locks, and wakes a waiter when its next attempt is likely to
+//! succeed. This saves attempts, which are writes and cost more than reads. A read never grants a
+//! lock, because it may return data that a failover later rolls back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,9 +35,10 @@ pub(super) struct LockMonitor {
     pub(super) events: Arc<dyn EventSink>,
     pub(super) client: ClientId,
     pub(super) request_timeout: Duration,
-    /// True if the server has rejected the change stream, so frequent reads must detect handovers.
+    /// True if the server has rejected the change stream. The monitor then detects handovers by
+    /// reading the locks frequently.
     pub(super) is_stream_rejected: AtomicBool,
-    full_read_requested: AtomicBool,
+    should_read_all_locks: AtomicBool,
     schedule_changed: Notify,
 }
 
@@ -56,23 +57,23 @@ impl LockMonitor {
             client,
             request_timeout,
             is_stream_rejected: AtomicBool::new(false),
-            full_read_requested: AtomicBool::new(false),
+            should_read_all_locks: AtomicBool::new(false),
             schedule_changed: Notify::new(),
         }
     }
 
     /// Requests a read of every lock with waiters, to find handovers that the change stream missed.
-    pub(super) fn request_full_read(&self) {
-        self.full_read_requested.store(true, Ordering::Release);
+    pub(super) fn request_read_of_all_locks(&self) {
+        self.should_read_all_locks.store(true, Ordering::Release);
         self.schedule_changed.notify_one();
     }
 
-    /// Recalculates when the next read is due.
+    /// Wakes the monitor so that it recalculates when to read a lock next.
     pub(super) fn reschedule(&self) {
         self.schedule_changed.notify_one();
     }
 
-    /// Reads each lock when its read is due. Runs until the future is dropped.
+    /// Reads each contended lock at its scheduled time. Runs until the future is dropped.
     pub(super) async fn run(&self) {
         let mut interval = MIN_READ_INTERVAL;
         loop {
@@ -86,16 +87,17 @@ impl LockMonitor {
                 () = sleep(wait) => interval = (interval * 3 / 2).min(MAX_READ_INTERVAL),
                 () = self.schedule_changed.notified() => {
                     interval = MIN_READ_INTERVAL;
-                    // A new waiter only changes the schedule, and needs no read yet.
-                    if !self.full_read_requested.load(Ordering::Acquire) {
+                    // Unless all locks must be read now, only recalculate how long to sleep.
+                    if !self.should_read_all_locks.load(Ordering::Acquire) {
                         continue;
                     }
                 }
             }
-            let all = self.full_read_requested.swap(false, Ordering::AcqRel) || is_stream_rejected;
-            let names = self.waiters.names_to_read((!all).then(Instant::now));
+            let all =
+                self.should_read_all_locks.swap(false, Ordering::AcqRel) || is_stream_rejected;
+            let names = self.waiters.locks_due_for_read((!all).then(Instant::now));
             for names in names.chunks(MAX_NAMES_PER_READ) {
-                if self.read_and_wake(names).await {
+                if self.read_locks_and_wake_waiters(names).await {
                     interval = MIN_READ_INTERVAL;
                 }
             }
@@ -103,7 +105,7 @@ impl LockMonitor {
     }
 
     /// Reads these locks, and wakes the waiters that should poll. Returns true if it woke any.
-    async fn read_and_wake(&self, names: &[Name]) -> bool {
+    async fn read_locks_and_wake_waiters(&self, names: &[Name]) -> bool {
         let rows = match timeout(self.request_timeout, self.read_snapshots(names)).await {
             Ok(Ok(rows)) => rows,
             Ok(Err(error)) => {
@@ -173,12 +175,14 @@ impl LockMonitor {
 
     fn parse_row(&self, row: &Document) -> Option<(String, LockSnapshot)> {
         let name = row.get_str("_id").ok()?.to_owned();
-        let first =
-            row.get_str("n").ok().and_then(|text| document::parse_waiter_ref(text, self.client));
+        let first = row
+            .get_str("n")
+            .ok()
+            .and_then(|text| document::parse_waiter_reference(text, self.client));
         let snapshot = LockSnapshot {
             holders: row.get_array("holders").map_or_else(
                 |_| Vec::new(),
-                |holders| holders.iter().filter_map(holder_owner_id).collect(),
+                |holders| holders.iter().filter_map(parse_holder_id).collect(),
             ),
             first_waiter: first.map(|(owner, _)| owner),
             expires_in_ms: row.get_i64("left").unwrap_or(i64::MIN / 2),
@@ -188,6 +192,6 @@ impl LockMonitor {
 }
 
 /// Returns a holder's owner id, or `None` for a lease in its cooldown or a malformed entry.
-fn holder_owner_id(holder: &Bson) -> Option<OwnerId> {
+fn parse_holder_id(holder: &Bson) -> Option<OwnerId> {
     holder.as_document()?.get_str("k").ok()?.strip_prefix('o')?.parse().ok()
 }

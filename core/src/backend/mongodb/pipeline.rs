@@ -28,37 +28,38 @@ pub(super) const MAX_WAITERS: i32 = 4096;
 const MAX_LEASES: i64 = 1024;
 /// The maximum time that a waiter has to claim a lock that was handed over to it.
 const MAX_CLAIM_WINDOW_MS: i64 = 5_000;
-/// The maximum time that a waiter stays alive without polling the server. It covers one poll
-/// interval plus a primary election.
+/// The maximum time that a waiter stays queued without polling the server. It is long enough for
+/// one poll interval plus the election of a new primary.
 const MAX_WAITER_TTL_MS: i64 = 25_000;
-/// The time that a tombstone keeps its owner id from joining the queue again.
+/// The lifetime of a tombstone, which keeps a withdrawn waiter from rejoining the queue.
 const TOMBSTONE_TTL_MS: i64 = 120_000;
 /// The maximum number of tombstones per lock. The oldest are dropped first.
 const MAX_TOMBSTONES: i32 = 1024;
 /// The time after which the server may delete an unused document.
 const PURGE_DELAY_MS: i64 = 24 * 3_600_000;
-/// The minimum time between changes to the `purge` date, which spares most updates an index write.
+/// The minimum time between changes to the `purge` date. The field is indexed, so changing it on
+/// every update would be expensive.
 const PURGE_UPDATE_INTERVAL_MS: i64 = 3_600_000;
 
-/// The prebuilt stages of a pipeline. The stage that sets the parameters goes between the two
-/// fields.
+/// The stages of a pipeline that are the same for every request. The request's parameters are
+/// inserted as a stage after `first_stage`.
 struct PipelineTemplate {
     first_stage: RawDocumentBuf,
     remaining_stages: Vec<RawDocumentBuf>,
 }
 
 impl PipelineTemplate {
-    /// Builds a pipeline that runs the stages `first`, admits waiters, and then runs `last`.
+    /// Builds a full pipeline. `first` runs before the waiters are admitted, and `last` runs after.
     fn new(first: impl IntoIterator<Item = Document>, last: Document) -> Self {
-        let body = drop_expired_stages()
+        let body = drop_expired_leases_stages()
             .into_iter()
             .chain(first)
             .chain(admit_waiters_stages())
             .chain([last])
             .chain(save_state_stages());
         PipelineTemplate {
-            first_stage: to_raw(&initialize_stage()),
-            remaining_stages: body.map(|stage| to_raw(&stage)).collect(),
+            first_stage: to_raw_document(&initialize_stage()),
+            remaining_stages: body.map(|stage| to_raw_document(&stage)).collect(),
         }
     }
 
@@ -75,8 +76,9 @@ impl PipelineTemplate {
 
 /// Returns the pipeline for one acquire attempt.
 pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode) -> RawArrayBuf {
-    static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
-        ForkSafeLazy::new(|| PipelineTemplate::new(enqueue_stages(), dequeue_rejected_stage()));
+    static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
+        PipelineTemplate::new(enqueue_stages(), dequeue_unless_waiting_stage())
+    });
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),
@@ -99,8 +101,9 @@ pub(super) fn release(
     tombstone: bool,
     cooldown: Duration,
 ) -> RawArrayBuf {
-    static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
-        ForkSafeLazy::new(|| PipelineTemplate::new(remove_owner_stages(), add_tombstone_stage()));
+    static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
+        PipelineTemplate::new(release_and_dequeue_stages(), add_tombstone_stage())
+    });
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),
@@ -111,7 +114,7 @@ pub(super) fn release(
     })
 }
 
-/// Returns the pipeline that revokes all leases with a token up to `max_token`, and marks them
+/// Returns the pipeline that revokes all leases with a token up to `max_token`, and records them as
 /// lost.
 pub(super) fn force_release(client: ClientId, max_token: i64) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
@@ -139,10 +142,10 @@ pub(super) fn fast_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf 
             "u": until.clone(),
         },
     );
-    set_fields_pipeline(doc! {
+    single_set_stage_pipeline(doc! {
         "t": next_token(),
-        // `$set` would merge a plain document into `h`. Wrapping it in `$cond` replaces `h`
-        // instead.
+        // `$set` would merge a plain document into the existing holders (`h`). Wrapping the
+        // document in `$cond` makes `$set` replace them.
         "h": { "$cond": [true, holders, null] },
         "u": until.clone(),
         "z": "$$NOW",
@@ -153,7 +156,7 @@ pub(super) fn fast_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf 
 /// Returns a short pipeline that removes all leases. The caller's filter must match only if the
 /// caller holds the lock and the queue is empty.
 pub(super) fn fast_release() -> RawArrayBuf {
-    set_fields_pipeline(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
+    single_set_stage_pipeline(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
 }
 
 /// Returns the pipeline that renews this owner's lease. The caller's filter must check that the
@@ -165,11 +168,11 @@ pub(super) fn renew(owner: OwnerId, ttl: Duration) -> RawArrayBuf {
     renewed.insert(format!("h.{key}.u"), until);
     renewed.insert(format!("h.{key}.k"), "own");
     renewed.insert("z", "$$NOW");
-    let mut pipeline = set_fields_pipeline(renewed);
+    let mut pipeline = single_set_stage_pipeline(renewed);
     let ends = doc! { "$map": {
         "input": { "$objectToArray": "$h" }, "as": "h", "in": "$$h.v.u",
     } };
-    pipeline.push(to_raw(&doc! { "$set": {
+    pipeline.push(to_raw_document(&doc! { "$set": {
         "u": { "$min": ends.clone() },
         "purge": { "$let": {
             "vars": { "until": { "$max": ends } }, "in": purge_date("$$until".into()),
@@ -219,10 +222,10 @@ fn initialize_stage() -> Document {
 
 /// Returns the stages that drop expired and revoked leases.
 ///
-/// If a handover expired unclaimed, its client is probably dead. These stages then evict that
-/// client's other waiters too, because each would block the lock for another claim window. A waiter
-/// stays if it has polled since the handover, or if its client sent this update.
-fn drop_expired_stages() -> [Document; 3] {
+/// If a waiter didn't claim a handover in time, its client is probably dead. These stages then
+/// evict that client's other waiters too, because each would block the lock for another claim
+/// window. A waiter is kept if it has polled since the handover, or if its client sent this update.
+fn drop_expired_leases_stages() -> [Document; 3] {
     let is_expired = doc! { "$or": [
         { "$lte": ["$$h.v.u", "$$NOW"] },
         { "$lte": ["$$h.v.t", "$_revoke_up_to"] },
@@ -235,7 +238,8 @@ fn drop_expired_stages() -> [Document; 3] {
         { "$eq": ["$$e.v.c", "$$h.v.c"] },
         { "$lt": ["$$e.v.s", "$$h.v.a"] },
     ] } } };
-    // Only keys that begin with `o` are lost leases. An `r` marks a released lease in its cooldown.
+    // Count only held leases (key prefix `o`) as lost. Keys with the prefix `r` belong to leases
+    // that were already released and are in their cooldown.
     let lost = doc! { "$filter": { "input": "$_expired", "as": "h", "cond": {
         "$eq": [{ "$substrBytes": ["$$h.k", 0, 1] }, "o"],
     } } };
@@ -278,8 +282,8 @@ fn enqueue_stages() -> [Document; 3] {
             "_holds": { "$in": ["$_key", "$_holders.k"] },
             "_queued": { "$in": ["$_key", "$_queue.k"] },
         } },
-        // A poll never joins the queue. Other attempts may join, unless their owner id has a
-        // tombstone.
+        // The waiter is gone if it polls without having a queue entry, or if it tries to join while
+        // its owner id has a tombstone.
         doc! { "$set": { "_gone": { "$and": [
             { "$not": "$_holds" },
             { "$cond": ["$_poll", { "$not": "$_queued" }, { "$in": ["$_owner", "$x.o"] }] },
@@ -296,16 +300,16 @@ fn enqueue_stages() -> [Document; 3] {
             ], bson!({ "$concatArrays": ["$_queue", [newcomer]] })),
             "_holders": { "$cond": ["$_holds", update_own_entry("$_holders", doc! {
                 "k": "own",
-                // A delayed attempt must not shorten the lease.
+                // Keep the later expiry, so that a delayed attempt can't shorten the lease.
                 "u": { "$max": ["$$e.v.u", { "$add": ["$$NOW", "$_ttl"] }] },
             }), "$_holders"] },
         } },
     ]
 }
 
-/// Returns the stages that admit live waiters from the head of the queue, and drop expired waiters
-/// ahead of them. Admission stops when one more lease would exceed the waiter's or a holder's
-/// limit.
+/// Returns the stages that grant leases to waiters at the head of the queue, dropping any expired
+/// waiters on the way. They stop when one more lease would exceed the `limit` of the next waiter or
+/// of a holder.
 fn admit_waiters_stages() -> [Document; 4] {
     let alive = doc! { "$gt": [waiter_expiry("$$e.v"), "$$NOW"] };
     let next = doc! { "$let": { "vars": { "least": { "$min": ["$$value.least", "$$this"] } }, "in": {
@@ -329,9 +333,9 @@ fn admit_waiters_stages() -> [Document; 4] {
         "m": "$$e.v.m",
         "n": "$$e.v.n",
         "t": { "$add": ["$_token", { "$toLong": "$$i" }] },
-        // A handover's claim window starts at `$$NOW` or at the waiter's last heartbeat, whichever
-        // is later. If this update was delayed, `$$NOW` alone could give a window that has already
-        // ended.
+        // The time to claim a handover counts from `$$NOW` or from the waiter's last heartbeat,
+        // whichever is later. `$$NOW` is stale if this update was delayed, so counting from it
+        // alone could leave the waiter no time.
         "u": { "$cond": [
             is_own,
             { "$add": ["$$NOW", "$$e.v.ttl"] },
@@ -370,8 +374,8 @@ fn admit_waiters_stages() -> [Document; 4] {
                 "vars": { "e": { "$arrayElemAt": ["$_live", "$$i"] } }, "in": granted,
             } } } },
             "_queue": if_any(behind, "$_queue"),
-            // On a document's first grant, mark all lower tokens as lost. They may belong to leases
-            // in an earlier document that was deleted.
+            // On a document's first grant, record all lower tokens as lost. The lock may have had a
+            // previous document that was deleted while leases were still held.
             "l": if_any(doc! { "$cond": [
                 { "$eq": ["$t", 0_i64] }, { "$subtract": ["$_token", 1_i64] }, "$l",
             ] }, "$l"),
@@ -379,16 +383,16 @@ fn admit_waiters_stages() -> [Document; 4] {
         } },
         doc! { "$set": {
             "_holders": { "$concatArrays": ["$_holders", "$_granted"] },
-            "w": handover_list(),
+            "w": handed_over_waiters(),
         } },
     ]
 }
 
 /// Returns the new value of `w`, the list of waiters that were just handed the lock. Each entry
 /// includes the token, so every handover changes `w` and appears in the change stream.
-fn handover_list() -> Document {
+fn handed_over_waiters() -> Document {
     let waiter_ref = doc! { "$concat": [
-        "$$value", " ", "$$this.v.c", ":", owner_from_key("$$this.k"), ":", { "$toString": "$$this.v.t" },
+        "$$value", " ", "$$this.v.c", ":", owner_id_from_key("$$this.k"), ":", { "$toString": "$$this.v.t" },
     ] };
     let handed = doc! { "$filter": {
         "input": "$_granted", "as": "h", "cond": { "$eq": ["$$h.v.k", "hand"] },
@@ -399,9 +403,9 @@ fn handover_list() -> Document {
     } } }
 }
 
-/// Returns the stage that removes a new waiter that wasn't admitted, if the attempt is a
-/// `try_acquire` or the queue is full.
-fn dequeue_rejected_stage() -> Document {
+/// Returns the stage that takes a new waiter back out of the queue if it didn't get the lock and
+/// can't wait, because the attempt is a `try_acquire` or the queue is full.
+fn dequeue_unless_waiting_stage() -> Document {
     doc! { "$set": {
         "_queue": { "$cond": [
             { "$and": [{ "$not": "$_queued" }, { "$or": [
@@ -419,10 +423,11 @@ fn dequeue_rejected_stage() -> Document {
     } }
 }
 
-/// Returns the stages that end the owner's lease or start its cooldown, and dequeue the owner.
-fn remove_owner_stages() -> [Document; 2] {
-    // During the cooldown, the lease's key changes from `o<owner>` to `r<owner>`. Its owner can
-    // then no longer renew or release it, so it stays until it expires.
+/// Returns the stages that remove the caller's queue entry, and either end the caller's lease or
+/// start its cooldown.
+fn release_and_dequeue_stages() -> [Document; 2] {
+    // To start the cooldown, rename the lease's key from `o<owner>` to `r<owner>`. The former
+    // holder can then no longer renew or release the lease, so it stays until it expires.
     let cooling_down = doc! { "$map": { "input": "$_holders", "as": "e", "in": { "$cond": [
         { "$eq": ["$$e.k", "$_key"] },
         { "k": { "$concat": ["r", "$_owner"] }, "v": { "$mergeObjects": [
@@ -448,11 +453,12 @@ fn remove_owner_stages() -> [Document; 2] {
     ]
 }
 
-/// Returns the stage that adds a tombstone for the owner, if the caller asked for one or the
-/// release needs a receipt.
+/// Returns the stage that adds a tombstone for the caller's owner id, either on request or as proof
+/// that the lease was released.
 ///
-/// A token above `l`, the newest lost token, is known to have been released. For a lower token, the
-/// document can't tell. So releasing such a lease stores its token in the tombstone as a receipt.
+/// The field `l` stores the highest token that was lost, so a lease with a higher token must have
+/// been released. A lease with a lower token could have ended either way, so its release stores the
+/// token in a tombstone as a receipt.
 fn add_tombstone_stage() -> Document {
     let expiry = doc! { "$add": ["$$NOW", TOMBSTONE_TTL_MS] };
     doc! { "$set": {
@@ -492,7 +498,7 @@ fn save_state_stages() -> [Document; 3] {
         let first = doc! { "$arrayElemAt": ["$_queue", 0] };
         doc! { "$let": { "vars": { "first": first }, "in": then } }
     };
-    let name = doc! { "$concat": ["$$first.v.c", ":", owner_from_key("$$first.k")] };
+    let name = doc! { "$concat": ["$$first.v.c", ":", owner_id_from_key("$$first.k")] };
     let queue_is_empty = doc! { "$eq": ["$_queue", []] };
     let has_no_room = doc! { "$gte": [{ "$size": "$_holders" }, min_holder_limit()] };
     // Remove expired tombstones, because any tombstone disables the fast path for this lock.
@@ -544,12 +550,12 @@ fn waiter_expiry(waiter: &str) -> Document {
     ] }
 }
 
-fn owner_from_key(key: &str) -> Document {
+fn owner_id_from_key(key: &str) -> Document {
     doc! { "$substrBytes": [key, 1, 32] }
 }
 
-/// Returns an expression that merges `fields` into the requesting owner's entry in `entries`.
-/// `fields` can refer to that entry as `$$e`.
+/// Returns an expression that merges `fields` into the caller's own entry in `entries`. `fields`
+/// can refer to that entry as `$$e`.
 fn update_own_entry(entries: &str, fields: Document) -> Bson {
     bson!({ "$map": { "input": entries, "as": "e", "in": { "$cond": [
         { "$eq": ["$$e.k", "$_key"] },
@@ -562,8 +568,8 @@ fn without_own_entry(entries: &str) -> Document {
     doc! { "$filter": { "input": entries, "as": "e", "cond": { "$ne": ["$$e.k", "$_key"] } } }
 }
 
-/// Returns an expression for the document's `purge` date, given that its last lease ends at
-/// `until`.
+/// Returns an expression for the date after which the server may delete the document. `until` is
+/// the expiry of the lock's last lease.
 fn purge_date(until: Bson) -> Document {
     let in_use = doc! { "$max": [until, "$$NOW"] };
     doc! { "$cond": [
@@ -578,15 +584,15 @@ fn switch_expression<const N: usize>(branches: [(&str, Bson); N], otherwise: Bso
     doc! { "$switch": { "branches": branches.to_vec(), "default": otherwise } }
 }
 
-fn set_fields_pipeline(set: Document) -> RawArrayBuf {
+fn single_set_stage_pipeline(set: Document) -> RawArrayBuf {
     let mut pipeline = RawArrayBuf::new();
     let mut stage = RawDocumentBuf::new();
-    stage.append(cstr!("$set"), to_raw(&set));
+    stage.append(cstr!("$set"), to_raw_document(&set));
     pipeline.push(stage);
     pipeline
 }
 
-fn to_raw(document: &Document) -> RawDocumentBuf {
+fn to_raw_document(document: &Document) -> RawDocumentBuf {
     // The conversion fails only if a key contains NUL, and this file builds no such key.
     RawDocumentBuf::try_from(document).expect("keys without NUL")
 }

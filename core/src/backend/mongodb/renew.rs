@@ -19,7 +19,7 @@ use crate::token::Token;
 pub(super) const MAX_BATCH_SIZE: usize = 500;
 /// The maximum number of renewal batches in flight. The limit leaves connections free for acquires.
 const MAX_CONCURRENT_BATCHES: usize = 16;
-/// The number of parts that a batch is split into, to find out which of its leases was lost.
+/// The number of smaller batches that a partly failed batch is split into, to find the lost leases.
 const BATCH_SPLIT_FACTOR: usize = 8;
 
 type RenewFuture = Pin<Box<dyn Future<Output = Vec<Result<RenewReply>>> + Send>>;
@@ -35,7 +35,7 @@ impl MongoDbInner {
             if leases.len() > MAX_BATCH_SIZE {
                 return self.renew_in_batches(&leases, MAX_BATCH_SIZE).await;
             }
-            let statements: RawArrayBuf = leases.iter().map(renew_statement).collect();
+            let statements: RawArrayBuf = leases.iter().map(build_renew_statement).collect();
             let shortest = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
             match self.store.update_batch(statements, self.request_timeout_for(shortest)).await {
                 Ok(found) if found >= leases.len() => {
@@ -66,7 +66,7 @@ impl MongoDbInner {
 }
 
 /// Returns the update for one lease. It changes nothing if the lease has ended.
-fn renew_statement(lease: &Renewal) -> RawDocumentBuf {
+fn build_renew_statement(lease: &Renewal) -> RawDocumentBuf {
     let Renewal { waiter, token, ttl } = lease;
     rawdoc! { "q": lease_filter(waiter, *token), "u": pipeline::renew(waiter.owner, *ttl) }
 }

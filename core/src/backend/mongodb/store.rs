@@ -1,4 +1,4 @@
-//! Sends commands to the server, and never sends a command twice.
+//! Sends commands to the server, without automatic retries.
 
 use std::time::Duration;
 
@@ -76,16 +76,16 @@ impl Store {
         &self,
         command: RawDocumentBuf,
     ) -> Result<Document, RequestError> {
-        require_majority(self.database.run_raw_command(command).await?)
+        check_majority_acknowledged(self.database.run_raw_command(command).await?)
     }
 
-    /// Runs a command in `session`. Cursors need this, because they work only in their own session.
+    /// Runs a command in `session`. A cursor can only be read in the session that opened it.
     pub(super) async fn run_in_session(
         &self,
         session: &mut ClientSession,
         command: RawDocumentBuf,
     ) -> Result<Document, RequestError> {
-        require_majority(self.database.run_raw_command(command).session(session).await?)
+        check_majority_acknowledged(self.database.run_raw_command(command).session(session).await?)
     }
 
     pub(super) fn translate_error(&self, error: &RequestError) -> Error {
@@ -99,7 +99,7 @@ fn majority_write_concern() -> RawDocumentBuf {
     rawdoc! { "w": "majority", "j": true }
 }
 
-fn require_majority(reply: Document) -> Result<Document, RequestError> {
+fn check_majority_acknowledged(reply: Document) -> Result<Document, RequestError> {
     let text = |error: &Document| error.get_str("errmsg").unwrap_or("no reason given").to_owned();
     match reply.get_document("writeConcernError") {
         Ok(error) => Err(RequestError::NoMajority(text(error))),
@@ -115,11 +115,11 @@ mod tests {
     #[test]
     fn g1_a_reply_without_a_majority_is_an_error() {
         let reply = doc! { "ok": 1.0, "value": { "t": 1_i64 } };
-        assert!(require_majority(reply.clone()).is_ok());
+        assert!(check_majority_acknowledged(reply.clone()).is_ok());
         let mut reply = reply;
         reply.insert("writeConcernError", doc! { "code": 64, "errmsg": "waiting timed out" });
         assert!(
-            matches!(require_majority(reply), Err(RequestError::NoMajority(text)) if text == "waiting timed out")
+            matches!(check_majority_acknowledged(reply), Err(RequestError::NoMajority(text)) if text == "waiting timed out")
         );
     }
 }

@@ -8,9 +8,8 @@ use mongodb::bson::rawdoc;
 use super::document::SCHEMA_VERSION;
 use super::store::Store;
 
-/// Creates the TTL index once per client, in the background. Locks work without the index, so they
-/// don't wait for it. Creating it can fail for lack of permissions, or block while a member is
-/// down.
+/// Creates the TTL index once per client. This runs in the background, because locks work without
+/// the index, and creating it can fail for lack of permissions or block while a replica is down.
 #[derive(Default)]
 pub(super) struct TtlIndex {
     started: AtomicBool,

@@ -25,24 +25,26 @@ pub(super) struct WaiterTable {
 
 struct WaiterEntry {
     name: Name,
-    /// The smallest token that this waiter can be granted. A handover with a lower token is stale.
+    /// The smallest token that this waiter can be granted. A handover event with a lower token
+    /// predates the waiter's queue entry.
     min_token: u64,
     is_first: bool,
-    /// The time at which a read may find that the holder's lease has ended.
+    /// The time at which to read the lock's document next, to check if the lock has become free.
     read_at: Instant,
     /// The earliest time at which this waiter may be woken again.
-    no_wake_before: Instant,
+    earliest_wake_at: Instant,
 }
 
-/// A lock's state as one read saw it. It may be stale or rolled back later, so it never grants a
-/// lock.
+/// A lock's state, as read from the server. The data may be stale or rolled back later, so it can
+/// justify waking a waiter, but never granting a lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LockSnapshot {
     /// The holders that belong to this client.
     pub(super) holders: Vec<OwnerId>,
     /// The first waiter in the queue, if it belongs to this client.
     pub(super) first_waiter: Option<OwnerId>,
-    /// The time until the next lease or the first waiter expires. Negative if one already has.
+    /// The time until a lease or the first waiter's queue entry expires, whichever comes first.
+    /// Negative if that time has passed.
     pub(super) expires_in_ms: i64,
 }
 
@@ -57,10 +59,10 @@ impl WaiterTable {
         left: Duration,
         now: Instant,
     ) {
-        let read_at = read_due_at(is_first, left, now);
-        let no_wake_before = Instant::from_nanos(0);
+        let read_at = next_read_time(is_first, left, now);
+        let earliest_wake_at = Instant::from_nanos(0);
         let waiter =
-            WaiterEntry { name: name.clone(), min_token, is_first, read_at, no_wake_before };
+            WaiterEntry { name: name.clone(), min_token, is_first, read_at, earliest_wake_at };
         self.entries().insert(owner, waiter);
     }
 
@@ -68,7 +70,8 @@ impl WaiterTable {
         self.entries().remove(&owner);
     }
 
-    /// Removes a waiter after a handover event, unless the token shows that the event is stale.
+    /// Removes a waiter that was handed the lock. Does nothing if `token` is below the waiter's
+    /// `min_token`, which means that the handover event is stale.
     pub(super) fn remove_if_granted(&self, owner: OwnerId, token: u64) {
         let mut entries = self.entries();
         if entries.get(&owner).is_some_and(|waiter| token >= waiter.min_token) {
@@ -76,12 +79,12 @@ impl WaiterTable {
         }
     }
 
-    /// Records that this waiter is now first in the queue. `left` is the time until the next lease
-    /// expires. If it is `None`, the lock is read immediately.
-    pub(super) fn promote_to_first(&self, owner: OwnerId, left: Option<Duration>, now: Instant) {
+    /// Records that this waiter is now first in the queue, and schedules a read of the lock for
+    /// when a lease expires, in `left`. If `left` is `None`, the read is due immediately.
+    pub(super) fn mark_first_in_queue(&self, owner: OwnerId, left: Option<Duration>, now: Instant) {
         if let Some(waiter) = self.entries().get_mut(&owner) {
             waiter.is_first = true;
-            waiter.read_at = left.map_or(now, |left| read_due_at(true, left, now));
+            waiter.read_at = left.map_or(now, |left| next_read_time(true, left, now));
         }
     }
 
@@ -94,13 +97,14 @@ impl WaiterTable {
         self.entries().retain(|owner, _| is_waiting(*owner));
     }
 
-    /// Returns the time at which the next read is due.
+    /// Returns the earliest time at which a lock's document is due to be read.
     pub(super) fn next_read_at(&self) -> Instant {
         self.entries().values().map(|waiter| waiter.read_at).min().unwrap_or(Instant::NEVER)
     }
 
-    /// Returns the distinct lock names whose read is due by `due_by`, or all names if it is `None`.
-    pub(super) fn names_to_read(&self, due_by: Option<Instant>) -> Vec<Name> {
+    /// Returns the names of the locks that are due to be read by `due_by`, without duplicates. If
+    /// `due_by` is `None`, returns all locks that have waiters.
+    pub(super) fn locks_due_for_read(&self, due_by: Option<Instant>) -> Vec<Name> {
         let entries = self.entries();
         let due = |waiter: &&WaiterEntry| due_by.is_none_or(|now| waiter.read_at <= now);
         let names: HashSet<&Name> = entries.values().filter(due).map(|w| &w.name).collect();
@@ -114,8 +118,9 @@ impl WaiterTable {
         }
     }
 
-    /// Returns the waiters to wake, given fresh snapshots of these locks. If the first waiter
-    /// doesn't take a free lock, only one of the others is woken, because each poll costs a write.
+    /// Returns the waiters to wake, given fresh snapshots of these locks. If a lock is free but its
+    /// first waiter hasn't taken it, wakes just one other waiter, because each woken waiter sends a
+    /// write.
     pub(super) fn select_waiters_to_wake(
         &self,
         names: &[Name],
@@ -140,12 +145,12 @@ impl WaiterTable {
             if !at_once && left > -(FIRST_WAITER_GRACE_PERIOD.as_millis() as i64) {
                 let overdue = Duration::from_millis(u64::try_from(-left).unwrap_or(0));
                 let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-                waiter.read_at = read_due_at(waiter.is_first, left, now);
+                waiter.read_at = next_read_time(waiter.is_first, left, now);
                 if !overdue.is_zero() {
                     waiter.read_at = now.plus(FIRST_WAITER_GRACE_PERIOD - overdue);
                 }
-            } else if waiter.no_wake_before > now {
-                waiter.read_at = waiter.no_wake_before;
+            } else if waiter.earliest_wake_at > now {
+                waiter.read_at = waiter.earliest_wake_at;
             } else if at_once {
                 waiter.mark_woken(now);
                 to_wake.push(owner);
@@ -171,13 +176,14 @@ impl WaiterTable {
 
 impl WaiterEntry {
     fn mark_woken(&mut self, now: Instant) {
-        self.no_wake_before = now.plus(MIN_WAKE_INTERVAL);
-        self.read_at = self.no_wake_before;
+        self.earliest_wake_at = now.plus(MIN_WAKE_INTERVAL);
+        self.read_at = self.earliest_wake_at;
     }
 }
 
-/// Returns the time at which a read may find that the holder's lease has ended.
-fn read_due_at(is_first: bool, left: Duration, now: Instant) -> Instant {
+/// Returns the time at which to check if the lock has become free, given that it is held for
+/// `left`. Waiters behind the first one check later.
+fn next_read_time(is_first: bool, left: Duration, now: Instant) -> Instant {
     // Add 1 ms, because the server truncates times to whole milliseconds.
     let left = left + Duration::from_millis(1);
     now.plus(if is_first { left } else { left + FIRST_WAITER_GRACE_PERIOD })
@@ -226,8 +232,8 @@ mod tests {
         assert_eq!(waiters.next_read_at(), at(1_101));
         waiters.insert(first, &name("n"), 5, true, ms(100), NOW);
         assert_eq!(waiters.next_read_at(), at(101));
-        assert!(waiters.names_to_read(Some(at(100))).is_empty());
-        assert_eq!(waiters.names_to_read(Some(at(101))), [name("n")]);
+        assert!(waiters.locks_due_for_read(Some(at(100))).is_empty());
+        assert_eq!(waiters.locks_due_for_read(Some(at(101))), [name("n")]);
         // The holder has renewed its lease.
         let row = snapshot(Some(OwnerId::random()), Some(first), 70);
         assert!(select_waiters_to_wake(&waiters, Some(row.clone()), at(101)).is_empty());
@@ -276,7 +282,7 @@ mod tests {
         let owner = OwnerId::random();
         waiters.insert(owner, &name("n"), 5, false, ms(9_000), NOW);
         waiters.remove_if_granted(owner, 4);
-        waiters.promote_to_first(owner, None, NOW);
+        waiters.mark_first_in_queue(owner, None, NOW);
         assert_eq!(waiters.next_read_at(), NOW);
         waiters.remove_if_granted(owner, 5);
         assert!(waiters.is_empty());

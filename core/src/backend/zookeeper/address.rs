@@ -112,7 +112,7 @@ fn check_path(path: &str) -> std::result::Result<(), &'static str> {
 pub(super) struct Root {
     /// The path without a trailing slash, so `/` is stored as an empty string.
     path: String,
-    /// True if this is the ensemble's top-level node, where the child name `zookeeper` is reserved.
+    /// True if the root is ZooKeeper's actual `/`, where the child name `zookeeper` is reserved.
     is_ensemble_root: bool,
 }
 

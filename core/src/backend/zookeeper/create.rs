@@ -15,10 +15,10 @@ use crate::runtime::clock::Instant;
 
 /// The maximum number of attempts to create missing parent nodes. One may not be enough, because
 /// the servers can remove an empty container at any moment.
-const MAX_DIRECTORY_RETRIES: u32 = 5;
+const MAX_CREATE_DIRECTORY_RETRIES: u32 = 5;
 
-/// The result of searching for a node after a lost reply.
-enum SearchResult {
+/// The result of searching for a node after the reply to its create request was lost.
+enum NodeSearchResult {
     Found(String, NodeStat),
     NotFound,
     /// The node exists but belongs to another session. This session's heartbeat can't keep it
@@ -27,9 +27,9 @@ enum SearchResult {
 }
 
 impl NodeTask<'_> {
-    /// Creates the waiter's node. Returns its path, its stat and, if available, a listing of the
-    /// lock directory that includes all earlier nodes. Returns `None` if the waiter withdrew before
-    /// the request was sent.
+    /// Creates the waiter's node. Returns its path, its stat and, if available, the lock
+    /// directory's children as listed after the create. Returns `None` if the waiter withdrew
+    /// before the request was sent.
     pub(super) async fn create_node(
         &self,
     ) -> Result<Option<(String, NodeStat, Option<Vec<String>>)>, RequestError> {
@@ -44,7 +44,7 @@ impl NodeTask<'_> {
             if self.node.is_releasing() {
                 return Ok(None);
             }
-            if !self.heartbeat.can_delete_in(self.directory) {
+            if !self.heartbeat.has_cached_delete_permission(self.directory) {
                 match self.check_delete_permission().await {
                     Err(RequestError::ReplyLost) => {
                         self.wait_before_retry().await;
@@ -60,7 +60,7 @@ impl NodeTask<'_> {
             match created {
                 Ok((path, stat)) => {
                     self.heartbeat.record_write(sent);
-                    self.heartbeat.sample_leader_clock(stat, sent);
+                    self.heartbeat.record_leader_time(stat, sent);
                     if stat.ephemeral_owner != session.id() {
                         self.heartbeat.abandon("its node belongs to another session");
                         return pending().await;
@@ -70,22 +70,22 @@ impl NodeTask<'_> {
                 Err(RequestError::NoNode) => {
                     self.heartbeat.record_write(sent);
                     retries += 1;
-                    if retries > MAX_DIRECTORY_RETRIES {
+                    if retries > MAX_CREATE_DIRECTORY_RETRIES {
                         return Err(RequestError::NoNode);
                     }
                     self.create_directory().await?;
                 }
                 Err(RequestError::ReplyLost) => match self.find_created_node(&name).await? {
-                    SearchResult::Found(path, stat) => return Ok(Some((path, stat, None))),
-                    SearchResult::NotFound => {}
-                    SearchResult::InOtherSession => {
+                    NodeSearchResult::Found(path, stat) => return Ok(Some((path, stat, None))),
+                    NodeSearchResult::NotFound => {}
+                    NodeSearchResult::InOtherSession => {
                         self.set_state(NodeState::Gone);
                         return pending().await;
                     }
                 },
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => {
-                    if error.is_acknowledged_write() {
+                    if error.was_processed_by_leader() {
                         self.heartbeat.record_write(sent);
                     }
                     return Err(error);
@@ -103,14 +103,15 @@ impl NodeTask<'_> {
         match result {
             Ok(()) | Err(RequestError::NoNode) => {
                 self.heartbeat.record_write(sent);
-                self.heartbeat.record_delete_permission(self.directory);
+                self.heartbeat.cache_delete_permission(self.directory);
                 Ok(())
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Creates the parent nodes, topmost first. Sends all requests at once.
+    /// Creates the lock directory and its ancestors, topmost first, without waiting between
+    /// requests.
     async fn create_directory(&self) -> Result<(), RequestError> {
         let mut paths = self.layout.root.path_with_ancestors();
         paths.push(self.directory.to_owned());
@@ -121,7 +122,7 @@ impl NodeTask<'_> {
         let results = join_all(results).await;
         if results.iter().any(|result| match result {
             Ok(()) => true,
-            Err(error) => error.is_acknowledged_write(),
+            Err(error) => error.was_processed_by_leader(),
         }) {
             self.heartbeat.record_write(sent);
         }
@@ -139,7 +140,7 @@ impl NodeTask<'_> {
             )) => Ok(()),
             Some(Err(error)) => Err(error),
             Some(Ok(())) | None => {
-                self.heartbeat.record_delete_permission(self.directory);
+                self.heartbeat.cache_delete_permission(self.directory);
                 Ok(())
             }
         }
@@ -150,14 +151,14 @@ impl NodeTask<'_> {
     /// Syncs first, because the connected server may lag behind the leader. A node that is missing
     /// after the sync can't appear later, because the leader rejects requests from the session's
     /// old connection.
-    async fn find_created_node(&self, name: &str) -> Result<SearchResult, RequestError> {
+    async fn find_created_node(&self, name: &str) -> Result<NodeSearchResult, RequestError> {
         let session = self.session();
         loop {
             self.wait_until_connected().await;
             let synced = session.sync(self.directory);
             let (synced, listed) = join(synced, session.list(self.directory)).await;
             let children = match (synced, listed) {
-                (_, Err(RequestError::NoNode)) => return Ok(SearchResult::NotFound),
+                (_, Err(RequestError::NoNode)) => return Ok(NodeSearchResult::NotFound),
                 (Ok(()), Ok(children)) => children,
                 (Err(error), _) | (_, Err(error)) => match error {
                     RequestError::ReplyLost => {
@@ -168,7 +169,7 @@ impl NodeTask<'_> {
                     error => return Err(error),
                 },
             };
-            match self.find_among_children(name, children).await {
+            match self.find_own_node_in_children(name, children).await {
                 Err(RequestError::ReplyLost) => self.wait_before_retry().await,
                 Err(RequestError::SessionEnded) => return pending().await,
                 found => return found,
@@ -176,17 +177,18 @@ impl NodeTask<'_> {
         }
     }
 
-    async fn find_among_children(
+    async fn find_own_node_in_children(
         &self,
         name: &str,
         children: Vec<String>,
-    ) -> Result<SearchResult, RequestError> {
+    ) -> Result<NodeSearchResult, RequestError> {
         let session = self.session();
         let is_own = |child: &String| child.starts_with(name) && sequence_number(child).is_some();
         for child in children.into_iter().filter(is_own) {
             let path = format!("{}/{child}", self.directory);
             if self.layout.naming == NodeLayout::Plain {
-                // Plain node names contain no owner id, so read it from the node's data.
+                // In the plain layout, a node's name has no owner id, so read the id from the
+                // node's data.
                 match session.read(&path).await {
                     Ok((bytes, _)) => {
                         let data = NodeData::parse(&bytes);
@@ -200,12 +202,12 @@ impl NodeTask<'_> {
             }
             return Ok(match session.exists(&path).await? {
                 Some(stat) if stat.ephemeral_owner == session.id() => {
-                    SearchResult::Found(path, stat)
+                    NodeSearchResult::Found(path, stat)
                 }
-                Some(_) => SearchResult::InOtherSession,
+                Some(_) => NodeSearchResult::InOtherSession,
                 None => continue,
             });
         }
-        Ok(SearchResult::NotFound)
+        Ok(NodeSearchResult::NotFound)
     }
 }

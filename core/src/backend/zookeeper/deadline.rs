@@ -1,11 +1,13 @@
 //! Calculates how long a session and its leases are guaranteed to last.
 //!
-//! Only the leader expires sessions. A follower reports a session's activity when the leader pings
-//! it, every half tick. Forwarding a write to the leader doesn't reset the session's timer.
+//! Only the ZooKeeper leader expires sessions. It resets a session's timer when a follower reports
+//! that the session was active, which happens every half tick. A write that the follower forwards
+//! to the leader doesn't reset the timer.
 //!
 //! So one acknowledged write only proves that the session was alive when the leader received it.
-//! The deadline needs two, at least a quarter of the timeout apart, so that a report falls between
-//! them. The session then lasts for at least its timeout after the earlier write was sent.
+//! Extending the deadline takes two writes at least a quarter of the session timeout apart, which
+//! guarantees a follower's report between them. The session then lasts for at least its timeout
+//! after the first of the two was sent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,27 +15,28 @@ use std::time::Duration;
 use crate::protocol::timing::deadline;
 use crate::runtime::clock::Instant;
 
-/// The maximum number of send times stored per `min_write_gap`. Skipping the others is safe,
-/// because it can only make the deadline earlier.
-const MAX_SAMPLES_PER_GAP: u32 = 16;
+/// The maximum number of writes whose send time is stored within one `min_write_gap`. Ignoring
+/// further writes is safe, because that can only make the deadline earlier.
+const MAX_SEND_TIMES_PER_WRITE_GAP: u32 = 16;
 
 /// Derives a session's deadline from the send times of its acknowledged writes.
 #[derive(Debug)]
 pub(super) struct DeadlineTracker {
-    /// The timeout that the ensemble has granted.
+    /// The session timeout that the ensemble granted.
     timeout: Duration,
     /// The ttl of the locks in this session.
     ttl: Duration,
-    /// The latest instant after which the session is guaranteed to last for a full `timeout`.
+    /// The instant from which `timeout` is counted. The server last reset the session's timer no
+    /// earlier than this.
     timeout_start: Instant,
     last_write: Instant,
-    /// The send times that may become `timeout_start`, oldest first.
+    /// The send times of recent writes, oldest first. Each is a candidate for `timeout_start`.
     samples: VecDeque<Instant>,
 }
 
 impl DeadlineTracker {
-    /// Creates a tracker for a session that was requested at `requested_at`. The leader starts the
-    /// session's timer itself, so the first deadline needs no second write.
+    /// Creates a tracker for a session that was requested at `requested_at`. The session's timer
+    /// can't have started before then, so the first deadline counts from that instant.
     pub(super) fn new(requested_at: Instant, timeout: Duration, ttl: Duration) -> Self {
         DeadlineTracker {
             timeout,
@@ -49,8 +52,8 @@ impl DeadlineTracker {
         self.timeout / 4
     }
 
-    /// Records an acknowledged write that was sent at `sent`. Call this also for a failed write
-    /// that went through the leader's log, but never for a read, ping or sync.
+    /// Records an acknowledged write that was sent at `sent`. A write that the ZooKeeper leader
+    /// processed counts even if it returned an error. Never call this for a read, ping or sync.
     pub(super) fn record_write(&mut self, sent: Instant) {
         self.last_write = self.last_write.max(sent);
         while let Some(&sample) = self.samples.front()
@@ -63,7 +66,8 @@ impl DeadlineTracker {
             self.samples.pop_front();
         }
         let is_apart = |sample: &Instant| {
-            sample.plus(self.min_write_gap() / MAX_SAMPLES_PER_GAP) <= sent && *sample < sent
+            sample.plus(self.min_write_gap() / MAX_SEND_TIMES_PER_WRITE_GAP) <= sent
+                && *sample < sent
         };
         if self.samples.back().is_none_or(is_apart) {
             self.samples.push_back(sent);
@@ -186,7 +190,7 @@ mod tests {
                     "{beat} {now} {left:?}"
                 );
                 assert!(
-                    tracker.samples.len() <= MAX_SAMPLES_PER_GAP as usize + 3,
+                    tracker.samples.len() <= MAX_SEND_TIMES_PER_WRITE_GAP as usize + 3,
                     "{}",
                     tracker.samples.len()
                 );

@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::error::{Error, ErrorKind};
 
-/// The reason why a request failed. It is `Clone`, because all requests that wait for a session get
-/// the same error if it can't be opened.
+/// The reason why a request failed. It is `Clone` so that a failure to open a session can be
+/// returned to every request that was waiting for that session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RequestError {
     NoNode,
@@ -35,9 +35,9 @@ pub(super) enum RequestError {
 }
 
 impl RequestError {
-    /// Returns true if the write failed but still went through the leader's log. Such an error
-    /// proves that the session was alive, just as a success does.
-    pub(super) fn is_acknowledged_write(&self) -> bool {
+    /// Returns true if the ZooKeeper leader processed the write before returning this error. Such
+    /// an error proves that the session was alive, just as a success does.
+    pub(super) fn was_processed_by_leader(&self) -> bool {
         matches!(self, RequestError::NoNode | RequestError::NodeExists | RequestError::NoAuth)
     }
 }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn g8_only_errors_from_the_leaders_log_acknowledge_a_write() {
         for error in [RequestError::NoNode, RequestError::NodeExists, RequestError::NoAuth] {
-            assert!(error.is_acknowledged_write());
+            assert!(error.was_processed_by_leader());
         }
         for error in [
             RequestError::ReplyLost,
@@ -123,7 +123,7 @@ mod tests {
             RequestError::AuthFailed,
             RequestError::Unimplemented,
         ] {
-            assert!(!error.is_acknowledged_write());
+            assert!(!error.was_processed_by_leader());
         }
     }
 }

@@ -20,8 +20,8 @@ pub(super) fn escape(name: &str) -> String {
     element
 }
 
-/// Returns true if ZooKeeper accepts this character in a path. Its servers check UTF-16 units and
-/// reject surrogates, so they reject every character above U+FFFF.
+/// Returns true if ZooKeeper accepts this character in a path. Characters above U+FFFF are invalid,
+/// because the servers check paths as UTF-16 and reject surrogates.
 pub(super) fn is_valid_in_path(character: char) -> bool {
     !matches!(u32::from(character),
         0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..)

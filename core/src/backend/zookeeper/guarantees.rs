@@ -17,13 +17,13 @@ impl ZooKeeperInner {
         let granted =
             granted.map_err(|error: RequestError| self.ensemble.translate_error(&error))?;
         Ok(vec![
-            session_guarantee(requested, granted),
-            outage_guarantee(self.ensemble.server_count),
+            check_session_timeout(requested, granted),
+            check_outage_tolerance(self.ensemble.server_count),
         ])
     }
 }
 
-fn session_guarantee(requested: Duration, granted: Duration) -> Guarantee {
+fn check_session_timeout(requested: Duration, granted: Duration) -> Guarantee {
     let new = |safety, text: String| Guarantee::new("sessions", safety, text);
     let (ttl, time) = (HumanDuration(requested), HumanDuration(granted));
     if granted < requested {
@@ -43,7 +43,7 @@ fn session_guarantee(requested: Duration, granted: Duration) -> Guarantee {
     }
 }
 
-fn outage_guarantee(servers: usize) -> Guarantee {
+fn check_outage_tolerance(servers: usize) -> Guarantee {
     let new = |text: String| Guarantee::new("outage", Safety::Safe, text);
     match servers {
         1 => {
@@ -65,9 +65,9 @@ mod tests {
     #[test]
     fn short_sessions_are_a_risk_and_long_ones_only_delay() {
         let s = Duration::from_secs;
-        let safety = |granted| session_guarantee(s(30), granted).safety;
+        let safety = |granted| check_session_timeout(s(30), granted).safety;
         assert_eq!([s(4), s(30), s(40)].map(safety), [Safety::Risk, Safety::Safe, Safety::Safe]);
-        assert!(outage_guarantee(3).text.contains("while 1 of 3"));
-        assert!(outage_guarantee(1).remedy.is_some());
+        assert!(check_outage_tolerance(3).text.contains("while 1 of 3"));
+        assert!(check_outage_tolerance(1).remedy.is_some());
     }
 }

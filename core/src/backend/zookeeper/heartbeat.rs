@@ -17,10 +17,10 @@ use crate::backend::EventSink;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
-/// The maximum number of nodes that one write checks.
+/// The maximum number of nodes whose existence one heartbeat transaction checks.
 const MAX_NODES_PER_CHECK: usize = 200;
 /// The maximum number of lock directories for which the DELETE permission is cached.
-const MAX_DELETABLE_DIRECTORIES: usize = 4_096;
+const MAX_CACHED_DELETE_PERMISSIONS: usize = 4_096;
 /// The name of a node that never exists. Trying to delete it is a write that changes nothing.
 pub(super) const NONEXISTENT_NODE: &str = "~fl-beat";
 
@@ -37,8 +37,8 @@ pub(super) struct Heartbeat {
     stop_token: CancellationToken,
     /// The lock directories in which this client is known to have the DELETE permission.
     deletable_directories: Mutex<HashSet<String>>,
-    /// A sample of the leader's clock in Unix milliseconds, and the local instant of that sample.
-    /// Used only to display waiting times.
+    /// A reading of the ZooKeeper leader's clock in Unix milliseconds, and the local instant at
+    /// which it was taken. Used only to display waiting times.
     leader_clock_sample: Mutex<Option<(i64, Instant)>>,
 }
 
@@ -88,7 +88,7 @@ impl Heartbeat {
                         ConnectionState::SessionEnded => return self.stop(),
                         ConnectionState::Disconnected => false,
                         ConnectionState::Connected => {
-                            self.verify_after_reconnect().await;
+                            self.verify_nodes_after_reconnect().await;
                             true
                         }
                     }
@@ -120,7 +120,8 @@ impl Heartbeat {
             && self.session.connection_state() == ConnectionState::Connected
     }
 
-    /// Logs an error and stops the heartbeat, after the session turned out not to own its nodes.
+    /// Logs an error and stops the heartbeat. Call this if the client's nodes turn out not to
+    /// belong to this session.
     pub(super) fn abandon(&self, reason: &str) {
         tracing::error!(session = self.session.id(), reason, "a ZooKeeper session was abandoned");
         self.stop();
@@ -145,10 +146,10 @@ impl Heartbeat {
         lock_mutex(&self.tracker).deadline()
     }
 
-    /// Waits until the deadline is at least one heartbeat interval away, and returns it. A new
-    /// lease with less time could expire before the next heartbeat. Fails if the session ends
-    /// first.
-    pub(super) async fn wait_for_usable_deadline(&self) -> Result<Instant, RequestError> {
+    /// Waits until the session's deadline is at least one heartbeat interval away, so that a new
+    /// lease can't expire before the next heartbeat. Returns the deadline, or fails if the session
+    /// ends first.
+    pub(super) async fn wait_until_deadline_is_safe(&self) -> Result<Instant, RequestError> {
         let interval = self.heartbeat_interval();
         loop {
             if self.stop_token.is_cancelled() {
@@ -160,7 +161,8 @@ impl Heartbeat {
             }
             self.force_heartbeat().await?;
             if Instant::now().until(self.deadline()) < interval {
-                // Only writes a quarter of the timeout apart extend the deadline, so pause first.
+                // Pause before the next heartbeat, because two writes extend the deadline only if
+                // they are at least a quarter of the session timeout apart.
                 tokio::time::sleep(interval / 4).await;
             }
         }
@@ -189,8 +191,8 @@ impl Heartbeat {
         lock_mutex(&self.nodes).remove(&owner);
     }
 
-    /// Sends one heartbeat, a write that goes through the leader's log. If the session has leases,
-    /// the write also checks that their nodes still exist.
+    /// Sends one heartbeat. It is a write, so that it has to pass through the ZooKeeper leader. If
+    /// the session has leases, the write also checks that their nodes still exist.
     async fn send_heartbeat(&self) {
         let mut number = 0;
         self.beats.send_modify(|beats| {
@@ -203,7 +205,7 @@ impl Heartbeat {
             let sent = Instant::now();
             match self.session.delete(&missing_node).await {
                 Ok(()) => Ok(()),
-                Err(error) if error.is_acknowledged_write() => Ok(()),
+                Err(error) if error.was_processed_by_leader() => Ok(()),
                 Err(error) => Err(error),
             }
             .map(|()| self.record_write(sent))
@@ -219,8 +221,8 @@ impl Heartbeat {
         for node in held {
             self.events.on_extended(node.owner(), deadline);
         }
-        // Report deleted nodes again. The first report is lost if it arrives before the client has
-        // registered the new lease.
+        // Repeat `on_revoked` for externally deleted nodes. The client ignores the event if it
+        // arrives before the client has registered the lease.
         for node in self.filter_nodes(|node| node.is_deleted_externally() && !node.is_releasing()) {
             self.events.on_revoked(node.owner());
         }
@@ -254,21 +256,22 @@ impl Heartbeat {
 
     /// Revokes the lease of a node that another program has deleted.
     fn revoke_lease_of_deleted_node(&self, node: &LockNode) {
-        // The waiter's own release may have deleted the node after the check began.
+        // If the holder is releasing the lease, it may have deleted the node itself.
         if !node.is_releasing() {
             node.mark_deleted_externally();
             self.events.on_revoked(node.owner());
         }
     }
 
-    /// Checks that the session still owns its nodes after a reconnect. Some ZooKeeper-compatible
-    /// servers start a new session instead, and `zookeeper-client` doesn't report that.
-    async fn verify_after_reconnect(&self) {
+    /// After a reconnect, checks that the session still owns its nodes. Some ZooKeeper-compatible
+    /// servers start a new session instead of resuming the old one, and `zookeeper-client` doesn't
+    /// report that.
+    async fn verify_nodes_after_reconnect(&self) {
         let nodes = self.filter_nodes(|node| !node.is_releasing());
         let paths = match self.session.list_ephemerals(self.root.path()).await {
             Ok(paths) => paths.into_iter().collect::<HashSet<_>>(),
             // Servers before 3.6 can't list ephemeral nodes, so check each node separately.
-            Err(_) => match self.existing_paths(&nodes).await {
+            Err(_) => match self.paths_owned_by_session(&nodes).await {
                 Ok(paths) => paths,
                 // The connection is down again, or the session has ended. `run` handles both.
                 Err(_) => return,
@@ -287,7 +290,7 @@ impl Heartbeat {
     }
 
     /// Returns the paths of those `nodes` that still exist and belong to this session.
-    async fn existing_paths(
+    async fn paths_owned_by_session(
         &self,
         nodes: &[Arc<LockNode>],
     ) -> Result<HashSet<String>, RequestError> {
@@ -305,24 +308,26 @@ impl Heartbeat {
         lock_mutex(&self.nodes).values().filter(|node| wanted(node)).cloned().collect()
     }
 
-    pub(super) fn can_delete_in(&self, directory: &str) -> bool {
+    pub(super) fn has_cached_delete_permission(&self, directory: &str) -> bool {
         lock_mutex(&self.deletable_directories).contains(directory)
     }
 
-    pub(super) fn record_delete_permission(&self, directory: &str) {
+    pub(super) fn cache_delete_permission(&self, directory: &str) {
         let mut known = lock_mutex(&self.deletable_directories);
-        if known.len() >= MAX_DELETABLE_DIRECTORIES {
+        if known.len() >= MAX_CACHED_DELETE_PERMISSIONS {
             known.clear();
         }
         known.insert(directory.to_owned());
     }
 
-    /// Samples the leader's clock from the creation time of a node that was requested at `sent`.
-    pub(super) fn sample_leader_clock(&self, stat: NodeStat, sent: Instant) {
+    /// Stores a new node's creation time as a reading of the ZooKeeper leader's clock. `sent` is
+    /// the local instant at which the create request was sent.
+    pub(super) fn record_leader_time(&self, stat: NodeStat, sent: Instant) {
         *lock_mutex(&self.leader_clock_sample) = Some((stat.ctime, sent));
     }
 
-    /// Estimates the leader's current time in Unix milliseconds. Returns `None` without a sample.
+    /// Estimates the ZooKeeper leader's current time in Unix milliseconds. Returns `None` if this
+    /// session hasn't read the leader's clock yet.
     pub(super) fn leader_time_ms(&self) -> Option<i64> {
         let (millis, at) = (*lock_mutex(&self.leader_clock_sample))?;
         Some(millis + i64::try_from(at.until(Instant::now()).as_millis()).ok()?)
@@ -330,6 +335,6 @@ impl Heartbeat {
 }
 
 fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code that can panic runs under these locks.
+    // No code panics while it holds one of these mutexes, so poisoning can be ignored.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

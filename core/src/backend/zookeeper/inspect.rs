@@ -1,4 +1,4 @@
-//! Lists, inspects and force-releases locks. Acquiring a lock never depends on this information.
+//! Administrative operations: listing, inspecting and force-releasing locks.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::token::Token;
 const MAX_SHOWN_WAITERS: usize = 1000;
 /// The maximum number of locks that are read at the same time.
 const MAX_CONCURRENT_READS: usize = 100;
-/// The name prefix of a temporary node that is created only to read the leader's clock.
+/// The name prefix of a temporary node whose creation time reveals the ZooKeeper leader's clock.
 const CLOCK_NODE_PREFIX: &str = "~fl-clock-";
 
 /// A waiter's node and its content.
@@ -36,7 +36,7 @@ struct ChildNode {
 impl ZooKeeperInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let directory = self.layout.root.directory(name)?;
-        let session = self.sessions.get_any(LockOptions::default().ttl);
+        let session = self.sessions.get_any_connected(LockOptions::default().ttl);
         let info = async {
             let heartbeat = session.heartbeat().await?;
             sync_with_leader(&heartbeat, &directory).await?;
@@ -49,7 +49,7 @@ impl ZooKeeperInner {
 
     /// Returns all locks that have holders or waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
-        let session = self.sessions.get_any(LockOptions::default().ttl);
+        let session = self.sessions.get_any_connected(LockOptions::default().ttl);
         let infos = async {
             let heartbeat = &session.heartbeat().await?;
             sync_with_leader(heartbeat, self.layout.root.path()).await?;
@@ -60,7 +60,7 @@ impl ZooKeeperInner {
             let read_lock = |name: Name| async move {
                 let directory = match self.layout.root.directory(&name) {
                     Ok(directory) => directory,
-                    // This is the reserved node `zookeeper`.
+                    // Skip ZooKeeper's reserved node `/zookeeper`, which isn't a lock.
                     Err(_) => return Ok(None),
                 };
                 let waiters = read_waiters(heartbeat, &directory).await?;
@@ -80,11 +80,11 @@ impl ZooKeeperInner {
 
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
         let directory = self.layout.root.directory(name)?;
-        let session = self.sessions.get_any(LockOptions::default().ttl);
+        let session = self.sessions.get_any_connected(LockOptions::default().ttl);
         let translate_error = |error: RequestError| self.ensemble.translate_error(&error);
         let heartbeat = session.heartbeat().await.map_err(translate_error)?;
         sync_with_leader(&heartbeat, &directory).await.map_err(translate_error)?;
-        // If the holders change between the list and the deletions, this retries once.
+        // Try twice, because the holders may change between listing and deleting their nodes.
         for _ in 0..2 {
             let children = match heartbeat.session.list(&directory).await {
                 Err(RequestError::NoNode) => return Ok(false),
@@ -118,16 +118,16 @@ impl ZooKeeperInner {
         ))
     }
 
-    /// Returns the leader's time in Unix milliseconds, estimated from a node's creation time.
-    /// Creates a temporary node if the session has no sample and the lock may have a queue. Falls
-    /// back to the local clock.
+    /// Estimates the ZooKeeper leader's time in Unix milliseconds, for displaying waiting times. If
+    /// the lock may have a queue and the session hasn't read the leader's clock yet, creates a
+    /// temporary node to read it. Falls back to the local clock.
     async fn leader_time_ms(&self, heartbeat: &Heartbeat, waiters: &[ChildNode]) -> i64 {
         let is_needed = waiters.len() > 1;
         if is_needed && heartbeat.leader_time_ms().is_none() {
             let prefix = self.layout.root.child_path(CLOCK_NODE_PREFIX);
             let sent = crate::runtime::clock::Instant::now();
             if let Ok((path, stat)) = heartbeat.session.create(&prefix, b"").await {
-                heartbeat.sample_leader_clock(stat, sent);
+                heartbeat.record_leader_time(stat, sent);
                 let _ = heartbeat.session.delete(&path).await;
             }
         }
@@ -143,7 +143,8 @@ async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), Reque
     heartbeat.session.sync(path).await
 }
 
-/// Returns a lock's holders and waiters in queue order. Skips nodes that are deleted meanwhile.
+/// Returns a lock's holders and waiters in queue order. Skips nodes that are deleted during the
+/// call.
 async fn read_waiters(
     heartbeat: &Heartbeat,
     directory: &str,
@@ -178,8 +179,8 @@ fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
     let holders = waiters.into_iter().map(|ChildNode { name, stat, data }| HolderInfo {
         state: if data.is_some() { LockState::Held } else { LockState::Foreign },
         token: data.as_ref().and_then(|_| Token::new(u64::try_from(stat.czxid).ok()?)),
-        // The hold time is unknown. A node's `ctime` is when its owner began to wait, not when it
-        // got the lock.
+        // The hold time is unknown, because a node's `ctime` records when the holder began to wait,
+        // not when it got the lock.
         held: None,
         ttl_left: None,
         limit: reported_limit(parse_limit(&name)),

@@ -6,7 +6,7 @@ use crate::protocol::owner::OwnerId;
 
 /// The format version of a node's data.
 const FORMAT_VERSION: &str = "fl1";
-/// The number of digits that the server appends to a name.
+/// The length of the sequence number that the server appends to a node's name.
 const SEQUENCE_DIGITS: usize = 10;
 
 /// Returns the name of a waiter's node, without the number that the server appends.
@@ -36,8 +36,9 @@ pub(super) fn parse_limit(node: &str) -> u32 {
         return NO_LIMIT;
     }
     let stem = ["-lock-", "__lock__", "-__WRIT__"].iter().find_map(|end| name.strip_suffix(end));
-    // fencelock puts the limit tag right after its 32-digit owner id. Curator's UUIDs contain
-    // hyphens, so they never parse as an owner id and get no tag.
+    // In fencelock's node names, the tag that encodes the limit follows a 32-digit owner id.
+    // Curator's names have a hyphenated UUID there, which doesn't parse as an owner id, so they
+    // yield no tag.
     let tag = stem.and_then(|name| {
         let (owner, tag) = name.strip_prefix("_c_").unwrap_or(name).split_at_checked(32)?;
         owner.parse::<OwnerId>().ok().map(|_| tag)

@@ -179,8 +179,8 @@ impl Backend for ZooKeeper {
 }
 
 impl ZooKeeperInner {
-    /// Returns this waiter's node, or starts creating one. Returns `None` for a poll without a
-    /// node.
+    /// Returns this waiter's node, and starts creating one if it has none. A poll never creates a
+    /// node, so it may get `None`.
     fn find_or_create_node(
         self: &Arc<Self>,
         waiter: &Arc<LockRequest>,
@@ -209,7 +209,7 @@ impl ZooKeeperInner {
             Err(error) => node.reject(error),
         }
         drop(session);
-        if node.is_releasing() && !node.is_release_awaited() {
+        if node.is_releasing() && !node.is_caller_awaiting_release() {
             tokio::time::sleep(RELEASE_RESULT_TTL).await;
             self.untrack_node(&node);
         }
@@ -223,8 +223,9 @@ impl ZooKeeperInner {
             let reply = match (current, node.heartbeat()) {
                 (NodeState::Queued, Some(heartbeat)) => {
                     if !heartbeat.is_connected() {
-                        // Replying `Queued` would hide the outage. Wait instead, so that the
-                        // caller's request times out.
+                        // The connection is down, and replying `Queued` would hide that from the
+                        // caller. Wait for a reconnect instead, so that the request times out if
+                        // the outage lasts.
                         let has_ended = tokio::select! {
                             connected = heartbeat.session.wait_until_connected() => connected.is_err(),
                             _ = state.changed() => false,
@@ -243,7 +244,7 @@ impl ZooKeeperInner {
                 }
                 (NodeState::Granted(token), Some(heartbeat)) => {
                     let deadline = tokio::select! {
-                        deadline = heartbeat.wait_for_usable_deadline() => deadline,
+                        deadline = heartbeat.wait_until_deadline_is_safe() => deadline,
                         _ = state.changed() => continue,
                     };
                     match deadline {
@@ -260,7 +261,7 @@ impl ZooKeeperInner {
                 (NodeState::CounterExhausted, _) => AcquireReply::Full,
                 (NodeState::Gone, _) => AcquireReply::Gone,
                 (NodeState::Rejected(error), _) => {
-                    self.release_and_untrack(node);
+                    self.release_and_untrack_node(node);
                     return Err(self.ensemble.translate_error(&error));
                 }
                 (NodeState::Creating, _) | (_, None) => {
@@ -269,22 +270,22 @@ impl ZooKeeperInner {
                 }
             };
             if matches!(reply, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full) {
-                self.release_and_untrack(node);
+                self.release_and_untrack_node(node);
             }
             return Ok(reply);
         }
     }
 
-    /// Starts deleting a node and stops tracking it, after its acquire attempt has failed.
-    fn release_and_untrack(&self, node: &Arc<LockNode>) {
+    /// Cleans up after a failed acquire attempt: starts deleting the node, and stops tracking it.
+    fn release_and_untrack_node(&self, node: &Arc<LockNode>) {
         node.request_release();
         self.untrack_node(node);
     }
 
     fn untrack_node(&self, node: &Arc<LockNode>) {
         let mut nodes = self.nodes();
-        // After `AcquireReply::Full`, the waiter retries with a new node under the same owner id.
-        // Don't remove that newer node.
+        // Remove the entry only if it is still this node. After `AcquireReply::Full`, the waiter
+        // retries with a new node under the same owner id.
         if nodes.get(&node.owner()).is_some_and(|known| Arc::ptr_eq(known, node)) {
             nodes.remove(&node.owner());
         }
@@ -307,7 +308,8 @@ impl ZooKeeperInner {
     }
 
     fn nodes(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<LockNode>>> {
-        // No user code runs under this lock, so a poisoned map is still consistent.
+        // No user code runs while this mutex is held, so the map is consistent even if the mutex is
+        // poisoned.
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

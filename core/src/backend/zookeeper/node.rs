@@ -32,17 +32,17 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub(super) enum NodeState {
     /// The node is being created.
     Creating,
-    /// Earlier nodes block this one.
+    /// The waiter is queued behind nodes with lower sequence numbers.
     Queued,
     /// The waiter has a lease.
     Granted(Token),
-    /// The lock isn't free, and the attempt is a `try_acquire`.
+    /// A `try_acquire` found that the lock isn't free.
     Busy,
     /// The lock directory's sequence counter must be reset before it can accept waiters.
     CounterExhausted,
     /// The session has ended, or the node was deleted.
     Gone,
-    /// The servers rejected the waiter, and it has no node.
+    /// The acquire failed with this error, and left no node behind.
     Rejected(RequestError),
 }
 
@@ -102,8 +102,8 @@ impl LockNode {
         self.path.get().map(String::as_str)
     }
 
-    /// Returns the heartbeat of the node's session, or `None` before it opens or after it is
-    /// dropped.
+    /// Returns the heartbeat of the node's session, or `None` if the session isn't open yet or has
+    /// been dropped.
     pub(super) fn heartbeat(&self) -> Option<Arc<Heartbeat>> {
         self.heartbeat.get()?.upgrade()
     }
@@ -124,8 +124,8 @@ impl LockNode {
         self.releasing.is_cancelled()
     }
 
-    /// Tells the node's task to delete the node. If a create is in flight, the task awaits it
-    /// first.
+    /// Tells the node's task to delete the node. If the node is still being created, the task waits
+    /// for that to finish first.
     pub(super) fn request_release(&self) {
         self.releasing.cancel();
     }
@@ -144,8 +144,8 @@ impl LockNode {
         }
     }
 
-    /// Returns true if a caller waits for the result of the release.
-    pub(super) fn is_release_awaited(&self) -> bool {
+    /// Returns true if a caller is waiting for the result of the release.
+    pub(super) fn is_caller_awaiting_release(&self) -> bool {
         self.release_result.receiver_count() > 0
     }
 
@@ -211,7 +211,7 @@ pub(super) struct NodeTask<'a> {
     pub(super) directory: &'a str,
 }
 
-/// The result of waiting for earlier waiters.
+/// The result of waiting in a lock's queue.
 enum WaitOutcome {
     Granted,
     NodeDeleted,
@@ -289,15 +289,15 @@ impl NodeTask<'_> {
         tokio::time::sleep(RETRY_DELAY).await;
     }
 
-    /// Waits until the session is connected. If the session has ended, stays pending until
-    /// `run_task` cancels this task.
+    /// Waits until the session is connected. Never completes if the session has ended, because
+    /// `run_task` then cancels the calling task.
     pub(super) async fn wait_until_connected(&self) {
         if self.session().wait_until_connected().await.is_err() {
             pending().await
         }
     }
 
-    /// Waits until no earlier node blocks this one.
+    /// Waits until the node at `path` holds the lock, or can no longer get it.
     async fn wait_for_grant(&self, path: &str, mut listed: Option<Vec<String>>) -> WaitOutcome {
         let own_name = path.rsplit('/').next().unwrap_or(path);
         let mut watches: Vec<(String, Pin<Box<_>>)> = Vec::new();
@@ -327,7 +327,7 @@ impl NodeTask<'_> {
                 }
                 QueuePosition::BlockedBy(children) => {
                     self.set_state(NodeState::Queued);
-                    // Keeps the watches on nodes that still block this one.
+                    // Drop the watches on nodes that no longer block this waiter.
                     watches.retain(|(child, _)| children.contains(child));
                     for child in children {
                         if !watches.iter().any(|(watched, _)| *watched == child) {
@@ -366,8 +366,9 @@ impl NodeTask<'_> {
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => return Err(error),
             };
-            // Drop the old watch before the loop sets a new one. Dropping sends a request to remove
-            // the path's watch, which would otherwise remove the new one too.
+            // This consumes the watch, so that it is dropped before the next iteration sets a new
+            // one. Dropping it later would also remove the new watch from the server, because both
+            // have the same path.
             let is_gone = tokio::select! {
                 is_gone = watch.wait_for_deletion() => is_gone,
                 _ = reconnects.changed() => false,
@@ -378,7 +379,8 @@ impl NodeTask<'_> {
         }
     }
 
-    /// Recreates the lock directory to reset its sequence counter. Only warns if it has children.
+    /// Recreates the lock directory to reset its sequence counter. If that fails, for example
+    /// because the directory isn't empty, logs a warning.
     async fn reset_sequence_counter(&self) {
         if let Err(error) = self.session().recreate_node(self.directory).await {
             tracing::warn!(
@@ -394,8 +396,8 @@ impl NodeTask<'_> {
         loop {
             self.wait_until_connected().await;
             let sent = Instant::now();
-            // Record this before sending, because the session may end before the reply arrives.
-            // `run_task` then needs the flag to report the lease as released or lost.
+            // Set the flag before sending the delete, because the session may end before the reply
+            // arrives. `run_task` then uses the flag to decide if the lease was released or lost.
             let in_time = sent < self.heartbeat.deadline();
             let tried_before =
                 self.node.delete_sent_before_deadline.fetch_or(in_time, Ordering::AcqRel);

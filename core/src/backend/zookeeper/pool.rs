@@ -20,7 +20,7 @@ use crate::runtime::clock::Instant;
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of opening a session, or `None` while it is still opening.
-type OpenResult = Option<Result<Arc<Heartbeat>, RequestError>>;
+type SessionOpenResult = Option<Result<Arc<Heartbeat>, RequestError>>;
 
 /// A pool of ZooKeeper sessions, keyed by ttl.
 pub(super) struct SessionPool {
@@ -40,19 +40,20 @@ struct PoolState {
 }
 
 struct PoolEntry {
-    /// Distinguishes this session from a later one with the same ttl.
+    /// A unique number that distinguishes this session from others opened for the same ttl.
     generation: u64,
     ref_count: usize,
     idle_since: Instant,
-    open_result: watch::Receiver<OpenResult>,
+    open_result: watch::Receiver<SessionOpenResult>,
 }
 
-/// A reference to a pooled session. A session with references is never idle.
+/// A reference to a pooled session. The pool doesn't close a session as idle while it is
+/// referenced.
 pub(super) struct SessionRef {
     sessions: Arc<SessionPool>,
     ttl: Duration,
     generation: u64,
-    open_result: watch::Receiver<OpenResult>,
+    open_result: watch::Receiver<SessionOpenResult>,
 }
 
 impl Drop for SessionRef {
@@ -68,7 +69,7 @@ impl Drop for SessionRef {
 }
 
 impl SessionRef {
-    /// Waits until the session is open, or returns the error that prevented it.
+    /// Waits until the session is open, and returns its heartbeat. Fails if it can't be opened.
     pub(super) async fn heartbeat(&self) -> Result<Arc<Heartbeat>, RequestError> {
         let mut open_result = self.open_result.clone();
         match open_result.wait_for(Option::is_some).await {
@@ -121,7 +122,7 @@ impl SessionPool {
 
     /// Returns any connected session, or the session for `ttl` if there is none. Use this for
     /// requests that don't depend on the session timeout.
-    pub(super) fn get_any(self: &Arc<Self>, ttl: Duration) -> SessionRef {
+    pub(super) fn get_any_connected(self: &Arc<Self>, ttl: Duration) -> SessionRef {
         let open = self.state().by_ttl.iter().find_map(|(ttl, entry)| {
             let is_open =
                 matches!(&*entry.open_result.borrow(), Some(Ok(heartbeat)) if heartbeat.is_connected());
@@ -135,7 +136,7 @@ impl SessionPool {
         self: Arc<Self>,
         ttl: Duration,
         generation: u64,
-        open_result: watch::Sender<OpenResult>,
+        open_result: watch::Sender<SessionOpenResult>,
     ) {
         let opening = timeout(self.connect_timeout, self.config.open(ttl)).await;
         let session = opening.unwrap_or_else(|_| {
@@ -165,8 +166,8 @@ impl SessionPool {
         heartbeat.stop();
     }
 
-    /// Waits until the session has been unused for twice its ttl, and at least
-    /// [`MIN_IDLE_TIMEOUT`]. Then removes it from the pool.
+    /// Waits until the session has been unused for twice its ttl or [`MIN_IDLE_TIMEOUT`], whichever
+    /// is longer. Then removes it from the pool.
     async fn wait_until_idle(&self, ttl: Duration, generation: u64) {
         let limit = (ttl * 2).max(MIN_IDLE_TIMEOUT);
         loop {

@@ -3,7 +3,8 @@
 use super::layout::parse_limit;
 use crate::protocol::messages::NO_LIMIT;
 
-/// The lowest sequence number that is never granted the lock.
+/// The sequence number at which the counter is treated as exhausted. Nodes with this number or a
+/// higher one never get the lock.
 ///
 /// ZooKeeper's counter overflows at 2147483647, and then alternates between -2147483648 and
 /// 2147483647, which breaks the queue order. So the counter must be reset earlier, which requires
@@ -25,14 +26,15 @@ pub(super) enum QueuePosition {
 
 /// Returns the number that the server appended to a name, or `None` if the node isn't a waiter's.
 ///
-/// Ignores the sign of the overflowed value -2147483648, so such a node sorts after all others.
+/// After an overflow, the server appends -2147483648. This function ignores the sign, so such a
+/// node sorts last.
 pub(super) fn sequence_number(name: &str) -> Option<u32> {
     let digits = name.get(name.len().checked_sub(10)?..)?;
     if digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
-/// Returns the children that are waiters, in queue order. Equal sequence numbers, which occur only
-/// if an administrator has recreated the parent node, are ordered by name.
+/// Returns the child nodes that are waiters, sorted by sequence number and then by name. Sequence
+/// numbers can be equal only if an administrator has recreated the parent node.
 pub(super) fn sorted_waiters(children: Vec<String>) -> Vec<String> {
     let mut waiters: Vec<_> =
         children.into_iter().filter_map(|child| Some((sequence_number(&child)?, child))).collect();
@@ -42,8 +44,8 @@ pub(super) fn sorted_waiters(children: Vec<String>) -> Vec<String> {
 
 /// Returns the number of waiters that hold the lock.
 ///
-/// The holders are the longest prefix of the queue whose length exceeds none of its members'
-/// limits. New nodes always join at the end, so they never displace a holder.
+/// Waiters become holders in queue order, until one more holder would exceed its own limit or that
+/// of a holder ahead of it. New nodes always join at the end, so they never displace a holder.
 pub(super) fn holder_count(waiters: &[String]) -> usize {
     let mut min_limit = NO_LIMIT;
     let holds = |(before, child): &(usize, &String)| {
@@ -53,7 +55,7 @@ pub(super) fn holder_count(waiters: &[String]) -> usize {
     waiters.iter().enumerate().take_while(holds).count()
 }
 
-/// Returns the position of the child `own_name`. Ignores children that aren't waiters.
+/// Returns the queue position of the node named `own_name`. Ignores children that aren't waiters.
 pub(super) fn queue_position(own_name: &str, children: Vec<String>) -> QueuePosition {
     let mut waiters = sorted_waiters(children);
     match waiters.iter().position(|child| child == own_name) {
@@ -69,11 +71,11 @@ pub(super) fn queue_position(own_name: &str, children: Vec<String>) -> QueuePosi
     }
 }
 
-/// Returns the nodes that a waiter has to watch. `before` contains all earlier waiters.
+/// Returns the nodes that a waiter has to watch. `before` contains all waiters ahead of it.
 ///
-/// Let n be the smallest limit among this waiter and the earlier ones. The result has n nodes,
-/// including one with limit n unless that is the waiter's own limit. The waiter stays blocked while
-/// all n exist, so watching them can't miss a grant.
+/// Let n be the smallest limit among this waiter and those ahead of it. The result has n nodes,
+/// chosen so that either one of them or the waiter itself has limit n. The waiter stays blocked
+/// while all n nodes exist, so it only needs to wake when one of them is deleted.
 fn nodes_to_watch(own_limit: u32, mut before: Vec<String>) -> Vec<String> {
     let min_limit = before.iter().map(|child| parse_limit(child)).fold(own_limit, u32::min);
     if min_limit < own_limit

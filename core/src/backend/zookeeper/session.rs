@@ -21,8 +21,8 @@ use crate::config::settings::Settings;
 use crate::error::Result;
 use crate::runtime::clock::Instant;
 
-/// The id of the process that started `zookeeper-client`'s reactor thread, or 0 before it starts. A
-/// different id reveals a forked child, which lacks that thread.
+/// The id of the process that started `zookeeper-client`'s reactor thread, or 0 before it starts.
+/// If the current process has a different id, it is a forked child and lacks that thread.
 static REACTOR_PID: AtomicU32 = AtomicU32::new(0);
 
 /// The shortest session timeout that fencelock requests. Typical ensembles grant nothing shorter,
@@ -31,8 +31,8 @@ const MIN_SESSION_TIMEOUT: Duration = Duration::from_millis(400);
 /// The longest session timeout that fencelock requests. With a longer one, `zookeeper-client` could
 /// wait for minutes on an unresponsive server.
 const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The range of `zookeeper-client`'s connection timeout. `server_reply_timeout` can raise the
-/// maximum.
+/// The lower and upper bounds on `zookeeper-client`'s connection timeout. If `server_reply_timeout`
+/// is higher than the upper bound, it replaces that bound.
 const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -87,7 +87,7 @@ impl From<zk::SessionState> for ConnectionState {
     }
 }
 
-/// Reports changes of a session's connection. It doesn't keep the session open.
+/// Reports changes in a session's connection state, without keeping the session open.
 pub(super) struct ConnectionWatcher(zk::StateWatcher);
 
 impl ConnectionWatcher {
@@ -108,7 +108,8 @@ impl ConnectionWatcher {
 pub(super) struct NodeWatch(zk::OneshotWatcher);
 
 impl NodeWatch {
-    /// Waits for the first change. Returns true if the node was deleted.
+    /// Waits until the watch fires. Returns true if the node was deleted, and false for other
+    /// changes.
     pub(super) async fn wait_for_deletion(self) -> bool {
         match self.0.changed().await.event_type {
             zk::EventType::NodeDeleted => true,
@@ -260,7 +261,8 @@ impl Session {
     }
 
     /// Atomically deletes and recreates an empty node, which resets its sequence counter. The new
-    /// node is persistent, because other libraries check only once that a lock directory exists.
+    /// node is persistent, because other libraries assume that a lock directory never disappears
+    /// once they have seen it.
     pub(super) async fn recreate_node(&self, path: &str) -> Result<(), RequestError> {
         let mut multi = self.client.new_multi_writer();
         multi.add_delete(path, None)?;

@@ -17,7 +17,7 @@ pub(super) fn load_options(files: &TlsFiles) -> Result<TlsOptions> {
     let _ = aws_lc_rs::default_provider().install_default();
     let roots = match &files.ca {
         Some(ca) => read_pem_file("tls_ca", ca)?,
-        None => system_roots()?,
+        None => system_root_certificates()?,
     };
     let invalid_pem = |option: &str, path: &Path| {
         Error::invalid(format!("{option} {path:?} contains no usable PEM data"))
@@ -40,7 +40,7 @@ fn read_pem_file(option: &str, path: &Path) -> Result<String> {
 }
 
 /// Returns the system's root certificates as PEM, the format that `zookeeper-client` needs.
-fn system_roots() -> Result<String> {
+fn system_root_certificates() -> Result<String> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
         return Err(Error::invalid("the system has no certificate authorities; set tls_ca"));
@@ -52,7 +52,8 @@ fn system_roots() -> Result<String> {
 }
 
 fn encode_base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const BASE64_ALPHABET: &[u8; 64] =
+        b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len() * 3 / 2);
     for (row, group) in bytes.chunks(3).enumerate() {
         if row > 0 && row % 16 == 0 {
@@ -64,7 +65,7 @@ fn encode_base64(bytes: &[u8]) -> String {
         for digit in 0..4_usize {
             let index = (value >> (18 - 6 * digit)) & 63;
             text.push(if digit <= group.len() {
-                char::from(ALPHABET[index as usize])
+                char::from(BASE64_ALPHABET[index as usize])
             } else {
                 '='
             });
