@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use fencelock::{CallTimeout, Error, ErrorKind};
+use fencelock::{Error, ErrorKind};
 use fencelock_shared::duration;
 use pyo3::exceptions::{PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyEllipsis, PyInt, PyString};
+use pyo3::types::{PyBool, PyInt, PyString};
 
 use crate::errors::CallError;
 use crate::interpreter;
@@ -47,14 +47,6 @@ pub(crate) fn timeout(value: &Bound<'_, PyAny>) -> Result<Option<Duration>, Call
     let limit = maybe_seconds(value, "timeout", "0 to 10 years, or None = forever")?;
     fencelock::check_timeout(limit)?;
     Ok(limit)
-}
-
-/// Converts the timeout of an acquire. `...` = not given, `None` = wait forever.
-pub(crate) fn call_timeout(value: &Bound<'_, PyAny>) -> Result<CallTimeout, CallError> {
-    if value.is_instance_of::<PyEllipsis>() {
-        return Ok(CallTimeout::NotGiven);
-    }
-    Ok(timeout(value)?.map_or(CallTimeout::Forever, CallTimeout::After))
 }
 
 pub(crate) fn text(value: &Bound<'_, PyAny>, what: &str) -> Result<String, CallError> {

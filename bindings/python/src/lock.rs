@@ -1,5 +1,6 @@
 //! The native part of a lock.
 
+use fencelock::CallTimeout;
 use fencelock_shared::{CancelToken, operation};
 use pyo3::prelude::*;
 
@@ -34,13 +35,19 @@ impl Lock {
     /// Waits for the lock. `task_id` and `trace` describe the caller; see `_caller.py`.
     fn acquire(
         &self,
+        use_lock_timeout: bool,
         timeout: &Bound<'_, PyAny>,
         task_id: Option<u64>,
         trace: Option<&str>,
     ) -> Result<Call, CallError> {
+        let timeout = if use_lock_timeout {
+            CallTimeout::NotGiven
+        } else {
+            convert::timeout(timeout)?.map_or(CallTimeout::Forever, CallTimeout::After)
+        };
         let cancel = CancelToken::default();
         let caller = operation::caller(task_id, trace);
-        let work = self.0.acquire(caller, convert::call_timeout(timeout)?, cancel.cancelled());
+        let work = self.0.acquire(caller, timeout, cancel.cancelled());
         Ok(Call::interruptible(cancel, work))
     }
 

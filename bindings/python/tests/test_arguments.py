@@ -35,7 +35,7 @@ def test_g10_good_ttls(client: Client, value: float) -> None:
     client.lock("a", ttl=value)
 
 
-@pytest.mark.parametrize("value", ["5", True, False, [], object()])
+@pytest.mark.parametrize("value", ["5", True, False, [], object(), ...])
 def test_g10_a_timeout_is_a_number_or_none(client: Client, value: Any) -> None:
     with pytest.raises(TypeError, match="timeout must be a number of seconds, not"):
         client.lock("a", timeout=value)

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn g4_the_slow_waiter_ttl_outlasts_an_election_between_two_polls() {
+    fn g4_the_longer_waiter_ttl_outlasts_an_election_between_two_polls() {
         for (ttl, poll_interval, waiter_ttl) in [
             (ms(60_000), ms(10_000), ms(25_000)),
             (ms(24_000), ms(8_000), ms(24_000)),

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_that_is_slow_for_both_locks_does_not_change_the_ratio() {
+    fn a_round_that_delays_both_locks_does_not_change_the_ratio() {
         let turns = |times: [f64; 3]| Turns(times.map(|time| Samples::from_iter([time])).into());
         let row = speed_row("a", &turns([1.0, 50.0, 60.0]), "b", &turns([2.0, 100.0, 20.0]));
         assert_eq!(row, "| a | b | 0.50 | 50 against 20 µs |\n");

@@ -86,8 +86,7 @@ class Lock(Block):
         return native
 
     def _acquire_call(self, timeout: float | UseLockTimeout | None) -> _native.Call:
-        given = ... if timeout is LOCK_TIMEOUT else timeout  # `...` tells the core "not given"
-        return self._native_for_call().acquire(given, *caller())
+        return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, *caller())
 
     def _try_acquire_call(self) -> _native.Call:
         return self._native_for_call().try_acquire(*caller())
