@@ -12,7 +12,7 @@ if [[ ${1:-} == --quick ]]; then quick=$1 && shift; fi
 sections=$*
 
 # The drivers use the optimised builds that users get.
-make testkit python node java c
+make tools-bench testkit python node java c
 mvn -B -ntp -q -f tests/bench/java compile dependency:copy-dependencies
 export FENCELOCK_BENCH_PYTHON=$PWD/.venv/bin/python FENCELOCK_BENCH_C=$PWD/$out/driver-c
 mkdir -p $out

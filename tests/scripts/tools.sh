@@ -127,7 +127,7 @@ fetch_zookeeper() {
     [[ " $groups " == *" zookeeper "* && ! -d $tools/zookeeper ]] || return 0
     echo "fetching ZooKeeper with Maven"
     rm -rf "$tools/zookeeper.partial"
-    mvn -B -q -f tests/scripts/zookeeper.xml -DoutputDirectory="$tools/zookeeper.partial" \
+    mvn -B -q -f tests/scripts/zookeeper-pom.xml -DoutputDirectory="$tools/zookeeper.partial" \
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
     mv "$tools/zookeeper.partial" "$tools/zookeeper"
 }

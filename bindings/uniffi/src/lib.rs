@@ -1,5 +1,6 @@
 //! The native library for Kotlin. It translates types, errors and cancellation between uniffi and
-//! the core. The public API is handwritten on top of the generated code, in `kotlin/`.
+//! the core. The public API is handwritten on top of the generated code, in
+//! `bindings/java/kotlin`.
 //!
 //! Times are passed in seconds. The core checks their limits.
 

@@ -1,7 +1,7 @@
 """The Java code from the pages on replacing a lock compiles, and runs next to the old lock.
 
-The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, and ``pages/`` has the
-programs that call them.
+The blocks are bodies of methods. ``TEMPLATES`` makes a class of each, and ``doc_programs/`` has
+the programs that call them.
 """
 
 import os
@@ -74,7 +74,7 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
         title = re.findall(r"class (\w+)", template)[0]
         (sources / f"{title}.java").write_text(IMPORTS + template % code)
     path = f"{JAR}:{libraries}:{built}"
-    files = [*sources.glob("*.java"), *(HERE / "pages").glob("*.java")]
+    files = [*sources.glob("*.java"), *(HERE / "doc_programs").glob("*.java")]
     lint = ["-Xlint:all,-try,-processing,-classfile,-path", "-Werror", "-proc:none"]
     subprocess.run(["javac", *lint, "-cp", path, "-d", built, *files], check=True)
     return path
@@ -106,7 +106,7 @@ def test_g1_redisson_and_hazelcast_are_replaced_in_two_releases(classes: str) ->
         expected += [f"{name}, 0 next to 1 loses 0", f"{name}, 1 next to 2 loses 0"]
         expected += [f"{name}, 0 next to 2 loses some: true", "its tokens are lower: true"]
     expected += ["on one key: CONFLICT", "on one key: WRONGTYPE"]
-    assert run(classes, "TwoReleases", REDIS) == expected
+    assert run(classes, "RedissonAndHazelcastPages", REDIS) == expected
 
 
 def test_g1_shedlock_is_replaced_in_two_releases(classes: str) -> None:

@@ -65,7 +65,7 @@ def test_planted_deadlocks_of_two_languages_are_all_named(backend: str) -> None:
             begun = time.monotonic()
             while len(found := deadlocks(at)) < PLANTED:
                 assert time.monotonic() < begun + 60, f"{len(found)} of {PLANTED}"
-            names = [{standstill["name"] for standstill in circle} for circle in found]
+            names = [{edge["name"] for edge in cycle} for cycle in found]
             assert sorted(names, key=sorted) == sorted(
                 ({f"a{n}", f"b{n}"} for n in range(PLANTED)), key=sorted
             )

@@ -9,8 +9,8 @@ from types import TracebackType
 from typing import Any, Final, ParamSpec, TypeVar, cast
 
 from ._errors import InvalidArgument
+from ._exit_guard import guarded_exit, pending_exit
 from ._lease import Lease
-from ._with import guarded_exit, pending_exit
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")

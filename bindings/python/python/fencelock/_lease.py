@@ -9,9 +9,9 @@ from typing import Any, Self, TypeVar
 from . import _databases, _native
 from ._aio import bridge, no_op, register_user, run, run_uncancellable
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
+from ._exit_guard import guarded_exit, pending_exit
 from ._transaction import ExistingLease, transaction
 from ._wait import wait
-from ._with import guarded_exit, pending_exit
 
 _log = logging.getLogger("fencelock")
 

@@ -20,7 +20,7 @@ from typing import Any, Protocol, Self, TypeVar
 from . import _native
 from ._databases import Target, Transaction, check_begun, maybe_await, set_savepoint
 from ._errors import Conflict, FencelockError, InvalidArgument, LockLost, LockTimeout, Unsupported
-from ._with import guarded_exit, pending_exit
+from ._exit_guard import guarded_exit, pending_exit
 
 RETRY_BUDGET = 5.0
 """Seconds for which a lock without a timeout tries again to begin its transaction."""

@@ -309,9 +309,9 @@ async fn g10_the_minimum_permissions_work_with_sentinel() {
         }
     };
     query::<()>(service.primary(), &command("fencelock")).unwrap();
-    everywhere(&command("looker"));
+    everywhere(&command("discovery"));
     let url = service.url().replace("redis-sentinel://", "redis-sentinel://fencelock:secret@");
-    let options = || ClientOptions::new().sentinel_user("looker").sentinel_password("secret");
+    let options = || ClientOptions::new().sentinel_user("discovery").sentinel_password("secret");
     let client = Client::connect_with(&url, options()).await.unwrap();
     let lock = lock(&client, "a", LONG_TTL);
     let lease = lock.acquire().await.unwrap();
@@ -319,7 +319,7 @@ async fn g10_the_minimum_permissions_work_with_sentinel() {
     lease.release().await.unwrap();
     expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
 
-    everywhere(&["ACL", "SETUSER", "looker", "-@all"]);
+    everywhere(&["ACL", "SETUSER", "discovery", "-@all"]);
     let error = Client::connect_with(&url, options()).await.unwrap_err();
     assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
 }

@@ -13,10 +13,10 @@ import org.redisson.api.RedissonClient;
 import org.redisson.client.RedisException;
 
 /** Replaces the locks of Redisson and Hazelcast in two releases, as the pages say: REDIS-URL. */
-final class TwoReleases {
+final class RedissonAndHazelcastPages {
     private static volatile long lastToken;
 
-    private TwoReleases() {}
+    private RedissonAndHazelcastPages() {}
 
     public static void main(String[] arguments) throws Exception {
         String url = arguments[0];
@@ -47,7 +47,7 @@ final class TwoReleases {
                         old.unlock();
                     }
                 };
-        Runnable release1 = () -> page.Release1.locked(old, lock, TwoReleases::increment);
+        Runnable release1 = () -> page.Release1.locked(old, lock, RedissonAndHazelcastPages::increment);
         Runnable release2 =
                 () -> {
                     try (RustLock held = lock.acquire()) {
