@@ -17,9 +17,9 @@ pub(crate) enum RequestError {
     Redis(RedisError),
     /// The server closed a plaintext connection during the handshake, so it may expect TLS.
     ClosedByServer(RedisError),
-    /// One side does not accept the other's certificate.
+    /// The client or the server rejected the other's TLS certificate.
     Certificate(Arc<str>),
-    /// The TLS handshake failed for another reason.
+    /// The TLS handshake failed for a reason other than a rejected certificate.
     TlsHandshake(Arc<str>),
     /// The sentinels can't tell where the primary is.
     Sentinel { is_auth_failure: bool, text: Arc<str> },
@@ -54,7 +54,7 @@ impl From<io::Error> for RequestError {
 pub(crate) enum Redirection {
     /// The slot has moved permanently.
     Moved(String, u16),
-    /// Only this request goes to the other node.
+    /// The slot is being migrated, so only this one request is redirected.
     Ask(String, u16),
 }
 
@@ -100,7 +100,7 @@ impl RequestError {
     }
 
     /// Returns true if the server rejected the request because it is a replica.
-    pub(crate) fn is_from_replica(&self) -> bool {
+    pub(crate) fn is_rejected_by_replica(&self) -> bool {
         matches!(self, RequestError::Redis(error) if matches!(error_code(error), "READONLY" | "MASTERDOWN"))
     }
 
@@ -238,7 +238,7 @@ impl ServerName {
             "READONLY" if self.kind == DeploymentKind::Single => {
                 self.unavailable("is a read-only replica; locks need the primary").mark_permanent()
             }
-            "READONLY" => self.demoted_error(),
+            "READONLY" => self.primary_demoted_error(),
             "OOM" => self
                 .unavailable("is out of memory and rejects writes (maxmemory, noeviction)")
                 .mark_permanent(),
@@ -286,7 +286,7 @@ impl ServerName {
     }
 
     /// Returns the error for a primary that has become a replica.
-    pub(crate) fn demoted_error(&self) -> Error {
+    pub(crate) fn primary_demoted_error(&self) -> Error {
         self.unavailable("has become a replica; fencelock is looking for the new primary")
     }
 
@@ -295,7 +295,7 @@ impl ServerName {
     }
 
     /// Returns the error for a malformed reply. `what` names the request.
-    pub(crate) fn unexpected_reply(&self, what: &str) -> Error {
+    pub(crate) fn unexpected_reply_error(&self, what: &str) -> Error {
         Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply to {what}"))
     }
 }

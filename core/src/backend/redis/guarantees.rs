@@ -24,12 +24,12 @@ impl ServerInfo {
         ServerInfo(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
-    fn text(&self, field: &str) -> &str {
+    fn field(&self, field: &str) -> &str {
         self.0.get(field).map_or("", String::as_str)
     }
 
-    fn number(&self, field: &str) -> u64 {
-        self.text(field).parse().unwrap_or(0)
+    fn numeric_field(&self, field: &str) -> u64 {
+        self.field(field).parse().unwrap_or(0)
     }
 }
 
@@ -88,12 +88,13 @@ impl RedisInner {
         {
             Value::BulkString(text) => Ok(ServerInfo::parse(&String::from_utf8_lossy(&text))),
             Value::VerbatimString { text, .. } => Ok(ServerInfo::parse(&text)),
-            _ => Err(self.server.unexpected_reply("INFO")),
+            _ => Err(self.server.unexpected_reply_error("INFO")),
         }
     }
 
     fn failover_guarantee(&self, info: &ServerInfo) -> Guarantee {
-        let (replicas, required) = (info.number("connected_slaves"), u64::from(self.replicas));
+        let (replicas, required) =
+            (info.numeric_field("connected_slaves"), u64::from(self.replicas));
         let new = |safety, text: String| Guarantee::new("failover", safety, text);
         match required {
             0 if replicas == 0 => new(
@@ -120,7 +121,7 @@ impl RedisInner {
 
 fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
     let new = |safety, text| Guarantee::new("restart", safety, text);
-    if info.number("aof_enabled") == 0 {
+    if info.numeric_field("aof_enabled") == 0 {
         let text = "A restart forgets all locks since the last snapshot, so two may hold the same one for a while.";
         return new(Safety::Risk, text).with_remedy("redis-cli CONFIG SET appendonly yes");
     }
@@ -135,7 +136,7 @@ fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
 }
 
 fn memory_guarantee(info: &ServerInfo) -> Guarantee {
-    let (limit, policy) = (info.number("maxmemory"), info.text("maxmemory_policy"));
+    let (limit, policy) = (info.numeric_field("maxmemory"), info.field("maxmemory_policy"));
     let new = |safety, text: String| Guarantee::new("memory", safety, text);
     match policy {
         "" => new(Safety::Unknown, "The server doesn't say what it does when its memory is full.".into()),

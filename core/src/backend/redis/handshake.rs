@@ -72,7 +72,7 @@ impl RedisInner {
         permissions.arg(permission_test_key).arg(self.prefix.channel(self.client));
         let mut commands = redis::pipe();
         commands.cmd("INFO").arg("server");
-        commands.add_command(scripts::CHECK_PERMISSIONS.with_source(&permissions));
+        commands.add_command(scripts::CHECK_PERMISSIONS.to_eval_with_source(&permissions));
         if self.replicas > 0 {
             commands.cmd("WAIT").arg(0).arg(1);
         }
@@ -81,12 +81,12 @@ impl RedisInner {
             .map_err(|error| self.server.translate_error(&error))?;
         let mut replies = replies.into_iter();
         let (Some(info), Some(permissions)) = (replies.next(), replies.next()) else {
-            return Err(self.server.unexpected_reply("the handshake"));
+            return Err(self.server.unexpected_reply_error("the handshake"));
         };
         match info {
             Ok(info) => self.check_version(info)?,
-            // The version check only gives a clearer error, so the user doesn't need permission for
-            // INFO.
+            // Skip the version check if the user may not run INFO. The check only serves to give a
+            // clearer error on old servers.
             Err(error) if error.is_permission_denied() => {}
             Err(error) => return Err(self.server.translate_error(&error)),
         }
@@ -118,7 +118,7 @@ impl RedisInner {
     fn check_permissions(&self, reply: Result<Value, RequestError>) -> Result<()> {
         let rejected = reply.map_err(|error| self.server.translate_error(&error))?;
         let rejected: Vec<String> = from_redis_value(rejected)
-            .map_err(|_| self.server.unexpected_reply("the handshake"))?;
+            .map_err(|_| self.server.unexpected_reply_error("the handshake"))?;
         // Report only missing permissions. Other problems, such as a full or read-only server, may
         // clear up before the first acquire.
         let missing: Vec<&str> = rejected

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::{Cmd, Value, from_redis_value};
 
 use super::owner_value::LockValue;
-use super::replies::{bytes, newer_layout_error, parse_pttl, unsigned};
+use super::replies::{bytes, newer_layout_error, parse_pttl, parse_unsigned};
 use super::transport::manager::ConnectionManager;
 use super::{MAX_BATCH_SIZE, RedisInner, scripts};
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
@@ -20,20 +20,20 @@ use crate::token::Token;
 /// long.
 const MAX_VALUE_BYTES: usize = 1024;
 /// The maximum number of waiters, and of leases, that an inspection reads.
-const MAX_ENTRIES: usize = 1000;
+const MAX_INSPECTED_ENTRIES: usize = 1000;
 /// The largest database that is cheap to list. Scanning this many keys takes the server tens of
 /// milliseconds.
-const MAX_KEYS_FOR_CHEAP_LIST: u64 = 100_000;
+const MAX_KEYS_FOR_CHEAP_LISTING: u64 = 100_000;
 /// The number of keys that the server examines in one SCAN call.
 const SCAN_COUNT: usize = 500;
 
 impl RedisInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
-        let (call, slot) = self.inspect_call(name);
+        let (call, slot) = self.build_inspect_call(name);
         let reply = self.run(&scripts::INSPECT, &call, slot).await?;
         let parsed = InspectReply::parse(&reply)
-            .ok_or_else(|| self.server.unexpected_reply("an inspection"))?;
-        if parsed.is_newer() {
+            .ok_or_else(|| self.server.unexpected_reply_error("an inspection"))?;
+        if parsed.has_newer_layout() {
             return Err(newer_layout_error());
         }
         Ok(parsed.to_lock_info(name))
@@ -47,7 +47,7 @@ impl RedisInner {
         let value = match self.run(&scripts::INSPECT, &get, keys.slot).await? {
             Value::BulkString(value) => value,
             Value::Nil => return Ok(Vec::new()),
-            _ => return Err(self.server.unexpected_reply("GET")),
+            _ => return Err(self.server.unexpected_reply_error("GET")),
         };
         match LockValue::parse(&value) {
             LockValue::Newer => Err(newer_layout_error()),
@@ -56,22 +56,22 @@ impl RedisInner {
                 range.arg(keys.leases()).arg(0).arg(-1);
                 let members = self.run(&scripts::INSPECT, &range, keys.slot).await?;
                 let members: Vec<Vec<u8>> = from_redis_value(members)
-                    .map_err(|_| self.server.unexpected_reply("ZRANGE"))?;
+                    .map_err(|_| self.server.unexpected_reply_error("ZRANGE"))?;
                 Ok(members.into_iter().filter(|member| member.starts_with(b"fl1:")).collect())
             }
             _ => Ok(vec![value]),
         }
     }
 
-    /// Returns the locks that are held or have waiters. With an empty prefix, any string key could
-    /// be a foreign lock. Then a foreign lock is listed only if it has waiters.
+    /// Returns the locks that are held or have waiters. With an empty prefix, other clients' locks
+    /// can't be told apart from ordinary string keys, so they are listed only if they have waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let names: Vec<Name> = self.scan_all_names().await?.into_iter().collect();
         let mut infos = Vec::new();
         for batch in names.chunks(MAX_BATCH_SIZE) {
             let mut calls = self.new_batch(batch.len());
             for name in batch {
-                let (call, slot) = self.inspect_call(name);
+                let (call, slot) = self.build_inspect_call(name);
                 self.add_to_batch(&mut calls, call, slot);
             }
             let replies = self.run_all(&scripts::INSPECT, &calls, None).await;
@@ -83,7 +83,7 @@ impl RedisInner {
                     Err(error) => return Err(self.server.translate_error(&error)),
                 };
                 let parsed = InspectReply::parse(&reply)
-                    .ok_or_else(|| self.server.unexpected_reply("an inspection"))?;
+                    .ok_or_else(|| self.server.unexpected_reply_error("an inspection"))?;
                 let info = parsed.to_lock_info(name);
                 let may_be_other_data = info.state == LockState::Foreign && self.prefix.is_empty();
                 if if may_be_other_data { !info.queue.is_empty() } else { info.is_in_use() } {
@@ -94,12 +94,12 @@ impl RedisInner {
         Ok(infos)
     }
 
-    /// Returns true if no server has more than `MAX_KEYS_FOR_CHEAP_LIST` keys.
+    /// Returns true if no server has more than `MAX_KEYS_FOR_CHEAP_LISTING` keys.
     pub(super) async fn is_listing_cheap(&self) -> Result<bool> {
         for manager in self.managers().await? {
             let size = manager.send(&redis::cmd("DBSIZE")).await;
             let size = size.map_err(|error| self.server.translate_error(&error))?;
-            if unsigned(&size).is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LIST) {
+            if parse_unsigned(&size).is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LISTING) {
                 return Ok(false);
             }
         }
@@ -133,7 +133,7 @@ impl RedisInner {
             let reply =
                 manager.send(&scan).await.map_err(|error| self.server.translate_error(&error))?;
             let (next, keys): (String, Vec<Vec<u8>>) =
-                from_redis_value(reply).map_err(|_| self.server.unexpected_reply("SCAN"))?;
+                from_redis_value(reply).map_err(|_| self.server.unexpected_reply_error("SCAN"))?;
             names.extend(keys.iter().filter_map(|key| self.prefix.parse_lock_name(key)));
             if next == "0" {
                 return Ok(());
@@ -142,11 +142,11 @@ impl RedisInner {
         }
     }
 
-    fn inspect_call(&self, name: &Name) -> (Cmd, u16) {
+    fn build_inspect_call(&self, name: &Name) -> (Cmd, u16) {
         let keys = self.prefix.keys(name);
         let mut call = scripts::INSPECT.call(4);
         call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(keys.leases());
-        call.arg(MAX_VALUE_BYTES).arg(MAX_ENTRIES);
+        call.arg(MAX_VALUE_BYTES).arg(MAX_INSPECTED_ENTRIES);
         (call, keys.slot)
     }
 }
@@ -178,14 +178,14 @@ impl<'a> InspectReply<'a> {
         Some(InspectReply {
             value: bytes(value),
             remaining: parse_pttl(remaining)?,
-            token: bytes(record).and_then(parse_record_token),
+            token: bytes(record).and_then(parse_token_from_record),
             queue,
-            now: unsigned(now)?,
+            now: parse_unsigned(now)?,
             leases,
         })
     }
 
-    fn is_newer(&self) -> bool {
+    fn has_newer_layout(&self) -> bool {
         self.value.is_some_and(|value| LockValue::parse(value) == LockValue::Newer)
     }
 
@@ -275,7 +275,7 @@ fn member_and_score(entry: &[Value]) -> Option<(&[u8], u64)> {
 }
 
 /// Returns the token in a token record.
-fn parse_record_token(record: &[u8]) -> Option<Token> {
+fn parse_token_from_record(record: &[u8]) -> Option<Token> {
     let text = std::str::from_utf8(record).ok()?;
     Token::new(text.split(' ').next()?.parse().ok()?)
 }

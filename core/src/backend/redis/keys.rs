@@ -10,9 +10,9 @@ use crate::name::Name;
 use crate::protocol::owner::ClientId;
 use crate::runtime::fork::ForkSafeLazy;
 
-pub(super) const SLOTS: u16 = 16_384;
+pub(super) const SLOT_COUNT: u16 = 16_384;
 /// The prefix of all helper keys. The `1` is the version of the storage layout.
-const HELPER_PREFIX: &str = "~fl1:";
+const HELPER_KEY_PREFIX: &str = "~fl1:";
 /// The prefix that is reserved for helper keys, in every layout version.
 const RESERVED_PREFIX: &str = "~fl";
 
@@ -23,7 +23,7 @@ pub(super) struct Prefix(String);
 impl Prefix {
     pub(super) fn new(prefix: &str) -> Result<Self> {
         let braces = prefix.bytes().filter(|b| matches!(b, b'{' | b'}')).count();
-        let hash_tag = braces == 2 && hashed_part(prefix.as_bytes()).len() < prefix.len();
+        let hash_tag = braces == 2 && slot_hash_input(prefix.as_bytes()).len() < prefix.len();
         if prefix.contains('\0') || (braces > 0 && !hash_tag) {
             return Err(Error::invalid(format!(
                 "prefix is {prefix:?}; expected text without NUL that has no braces, or exactly one cluster hash tag such as {{app}}"
@@ -58,7 +58,7 @@ impl Prefix {
 
     /// Returns the prefix of all pub/sub channel names. The client id follows it.
     pub(super) fn channel_prefix(&self) -> String {
-        [&self.0, HELPER_PREFIX, "w:"].concat()
+        [&self.0, HELPER_KEY_PREFIX, "w:"].concat()
     }
 
     pub(super) fn channel(&self, client: ClientId) -> String {
@@ -67,19 +67,19 @@ impl Prefix {
 
     /// Returns the key that stores a quorum server's service state.
     pub(super) fn quorum_status_key(&self) -> String {
-        [&self.0, HELPER_PREFIX, "m"].concat()
+        [&self.0, HELPER_KEY_PREFIX, "m"].concat()
     }
 
     /// Returns a key that is never written. The handshake runs commands on it to test permissions.
     pub(super) fn permission_test_key(&self) -> String {
-        [&self.0, HELPER_PREFIX, "n"].concat()
+        [&self.0, HELPER_KEY_PREFIX, "n"].concat()
     }
 
     /// Returns a permission test key that hashes to `slot`. Returns `None` if the prefix has a hash
     /// tag, which pins all keys to one slot.
     pub(super) fn permission_test_key_in_slot(&self, slot: u16) -> Option<String> {
         (!self.0.contains('{'))
-            .then(|| [&self.0, HELPER_PREFIX, "n:{", &hash_tag_for_slot(slot), "}"].concat())
+            .then(|| [&self.0, HELPER_KEY_PREFIX, "n:{", &hash_tag_for_slot(slot), "}"].concat())
     }
 
     /// Returns the SCAN pattern for exactly the keys that begin with this prefix.
@@ -102,7 +102,7 @@ impl Prefix {
             return Name::new(rest).ok();
         }
         let (_tag, name) =
-            rest.strip_prefix(HELPER_PREFIX)?.strip_prefix("q:{")?.split_once("}:")?;
+            rest.strip_prefix(HELPER_KEY_PREFIX)?.strip_prefix("q:{")?.split_once("}:")?;
         Name::new(name).ok()
     }
 }
@@ -135,18 +135,19 @@ impl Keys<'_> {
     }
 
     fn helper_key(&self, kind: &str) -> String {
-        [self.prefix, HELPER_PREFIX, kind, &self.tag, "}:", &self.lock[self.name_offset..]].concat()
+        [self.prefix, HELPER_KEY_PREFIX, kind, &self.tag, "}:", &self.lock[self.name_offset..]]
+            .concat()
     }
 }
 
 /// Returns the cluster slot of a key.
 pub(super) fn slot(key: &[u8]) -> u16 {
-    crc16(hashed_part(key)) % SLOTS
+    crc16(slot_hash_input(key)) % SLOT_COUNT
 }
 
 /// Returns the part of a key that decides its slot. This is the text between the first `{` and the
 /// next `}`. If that text is missing or empty, it is the whole key.
-fn hashed_part(key: &[u8]) -> &[u8] {
+fn slot_hash_input(key: &[u8]) -> &[u8] {
     let inside = key.iter().position(|&b| b == b'{').map(|open| &key[open + 1..]);
     match inside.and_then(|rest| Some(&rest[..rest.iter().position(|&b| b == b'}')?])) {
         Some(tag) if !tag.is_empty() => tag,
@@ -165,13 +166,13 @@ fn hash_tag_for_slot(slot: u16) -> String {
 /// uses the digits `0`–`9` and `a`–`z`. The most significant digit comes first, without leading
 /// zeros. Each process builds the table once, in a few milliseconds.
 static SLOT_HASH_TAGS: ForkSafeLazy<Box<[u32]>> = ForkSafeLazy::new(|| {
-    const NONE: u32 = u32::MAX;
-    let mut tags = vec![NONE; usize::from(SLOTS)].into_boxed_slice();
+    const NO_TAG_YET: u32 = u32::MAX;
+    let mut tags = vec![NO_TAG_YET; usize::from(SLOT_COUNT)].into_boxed_slice();
     let mut missing = tags.len();
     let mut number = 0;
     while missing > 0 {
         let entry = &mut tags[usize::from(slot(base36(number).as_bytes()))];
-        if *entry == NONE {
+        if *entry == NO_TAG_YET {
             *entry = number;
             missing -= 1;
         }

@@ -59,8 +59,8 @@ mod transport;
 /// The maximum number of calls in one pipeline. Larger pipelines save round trips, but delay other
 /// requests.
 const MAX_BATCH_SIZE: usize = 500;
-/// The maximum number of renewal pipelines in flight. This is enough to hide a round trip of 50 ms.
-/// Without a limit, an acquire could queue behind the renewals of all leases.
+/// The maximum number of renewal pipelines in flight. This keeps the server busy even with a 50 ms
+/// round trip. Without a limit, an acquire could queue behind the renewals of all leases.
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
 /// The timeout for connecting to the primary that the sentinels report.
 const PRIMARY_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -126,7 +126,7 @@ impl Redis {
         let prefix = Prefix::new(&settings.prefix)?;
         let deployment = Deployment::parse(target)?;
         let limit = settings.connect_timeout;
-        let tls = Tls::for_deployment(&deployment, &settings.tls)?;
+        let tls = Tls::from_deployment_if_enabled(&deployment, &settings.tls)?;
         if !matches!(deployment.kind, DeploymentKind::Sentinel(_)) && !settings.sentinel.is_empty()
         {
             return Err(Error::invalid(
@@ -277,7 +277,7 @@ impl Backend for Redis {
 impl RedisInner {
     async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
         let (mut call, slot) = self.build_call(&scripts::ACQUIRE, waiter);
-        call.arg(&self.channel_prefix).arg(millis(waiter.ttl)).arg(match mode {
+        call.arg(&self.channel_prefix).arg(whole_millis(waiter.ttl)).arg(match mode {
             AcquireMode::Enqueue => "enqueue",
             AcquireMode::Poll => "poll",
             AcquireMode::Try => "try",
@@ -289,8 +289,8 @@ impl RedisInner {
         let replica_wait = self.replica_wait(waiter.ttl);
         let (reply, acknowledged) =
             self.run_with_replica_wait(&scripts::ACQUIRE, &call, slot, replica_wait).await?;
-        let reply = replies::parse_acquire(&reply)
-            .ok_or_else(|| self.server.unexpected_reply("an acquire"))?;
+        let reply = replies::parse_acquire_reply(&reply)
+            .ok_or_else(|| self.server.unexpected_reply_error("an acquire"))?;
         let granted = matches!(
             reply,
             replies::AcquireScriptReply::Reply(AcquireReply::Granted(..))
@@ -314,7 +314,7 @@ impl RedisInner {
             replies::AcquireScriptReply::AlreadyGranted(token) => {
                 self.observe_token(token.get());
                 if mode == AcquireMode::Poll {
-                    self.subscription.verify_if_message_missing();
+                    self.subscription.check_connection_if_message_lost();
                 }
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
@@ -334,10 +334,11 @@ impl RedisInner {
         let (mut call, slot) = self.build_call(&scripts::RELEASE, waiter);
         call.arg(&self.channel_prefix).arg(token).arg(u8::from(tombstone));
         if let Some(cooldown) = cooldown {
-            call.arg(millis(cooldown).max(1));
+            call.arg(whole_millis(cooldown).max(1));
         }
         let reply = self.run(&scripts::RELEASE, &call, slot).await?;
-        replies::parse_release(&reply).ok_or_else(|| self.server.unexpected_reply("a release"))
+        replies::parse_release_reply(&reply)
+            .ok_or_else(|| self.server.unexpected_reply_error("a release"))
     }
 
     async fn renew(&self, leases: &[Renewal]) -> Vec<Result<RenewReply>> {
@@ -352,7 +353,7 @@ impl RedisInner {
                 call.arg(keys.leases());
             }
             call.arg(owner_value::owner_value(waiter, self.client))
-                .arg(millis(*ttl))
+                .arg(whole_millis(*ttl))
                 .arg(token.get());
             self.add_to_batch(&mut batch, call, keys.slot);
         }
@@ -362,8 +363,8 @@ impl RedisInner {
         let replica_wait = self.replica_wait(shortest);
         let replies = self.run_all(&scripts::RENEW, &batch, replica_wait).await;
         let renewed = |reply: Result<Value, RequestError>| match reply {
-            Ok(value) => replies::parse_renew(&value)
-                .ok_or_else(|| self.server.unexpected_reply("a renewal")),
+            Ok(value) => replies::parse_renew_reply(&value)
+                .ok_or_else(|| self.server.unexpected_reply_error("a renewal")),
             Err(error) => Err(self.server.translate_error(&error)),
         };
         replies.into_iter().map(renewed).collect()
@@ -388,7 +389,7 @@ impl RedisInner {
             for result in self.run_all(&scripts::FORCE_RELEASE, &batch, None).await {
                 match result.map_err(|error| self.server.translate_error(&error))? {
                     Value::Int(released) => has_released |= released == 1,
-                    _ => return Err(self.server.unexpected_reply("a forced release")),
+                    _ => return Err(self.server.unexpected_reply_error("a forced release")),
                 }
             }
             if has_released {
@@ -431,7 +432,7 @@ impl RedisInner {
     fn replica_wait(&self, ttl: Duration) -> Option<ReplicaWait> {
         (self.replicas > 0).then(|| ReplicaWait {
             replicas: self.replicas,
-            timeout_ms: millis(
+            timeout_ms: whole_millis(
                 PollSchedule::FAST.request_timeout(ttl, self.request_timeout) * 2 / 5,
             )
             .max(1),
@@ -457,10 +458,15 @@ impl RedisInner {
             Route::Cluster(cluster) => Box::pin(cluster.run(slot, runner, call)).await,
         };
         reply.map_err(|error| {
-            // If this client has seen a token, the address used to point to a primary. A replica's
-            // error then means a failover, not a wrong URL.
-            let demoted = error.is_from_replica() && self.highest_token.load(Ordering::Relaxed) > 0;
-            if demoted { self.server.demoted_error() } else { self.server.translate_error(&error) }
+            // If this client has ever received a token, the server was once a primary. If it is a
+            // replica now, the cause is a failover, not a wrong URL.
+            let demoted =
+                error.is_rejected_by_replica() && self.highest_token.load(Ordering::Relaxed) > 0;
+            if demoted {
+                self.server.primary_demoted_error()
+            } else {
+                self.server.translate_error(&error)
+            }
         })
     }
 
@@ -492,7 +498,7 @@ impl RedisInner {
     }
 }
 
-fn millis(span: Duration) -> u64 {
-    // Valid options are whole milliseconds and at most 24 h.
+fn whole_millis(span: Duration) -> u64 {
+    // The cast can't overflow, because validated durations are at most 24 h.
     span.as_millis() as u64
 }

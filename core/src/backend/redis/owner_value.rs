@@ -14,8 +14,8 @@ use crate::protocol::owner::{ClientId, OwnerId};
 /// The maximum length of an owner value without its metadata: `fl1:`, both ids, the ttl and three
 /// colons. The longest ttl, 24 h, has 8 digits.
 const MAX_HEADER_BYTES: usize = 4 + 32 + 1 + 16 + 1 + 8 + 1;
-/// The extra capacity for the part of the metadata that identifies the calling task. A trace id
-/// isn't included.
+/// The bytes to reserve in an owner value for the metadata that identifies the calling task, not
+/// counting a trace id.
 const TASK_METADATA_BYTES: usize = 1 + 16 + 1 + 16;
 /// The prefix of the lock key's value while shared leases hold the lock.
 const GROUP_PREFIX: &[u8] = b"fl1:limit:";

@@ -18,7 +18,7 @@ pub(super) enum AcquireScriptReply {
     NewerLayout,
 }
 
-pub(super) fn parse_acquire(reply: &Value) -> Option<AcquireScriptReply> {
+pub(super) fn parse_acquire_reply(reply: &Value) -> Option<AcquireScriptReply> {
     if let Some(token) = bytes(reply) {
         let token = Token::new(std::str::from_utf8(token).ok()?.parse().ok()?)?;
         return Some(AcquireScriptReply::Reply(AcquireReply::Granted(token, Validity::FullTtl)));
@@ -29,11 +29,11 @@ pub(super) fn parse_acquire(reply: &Value) -> Option<AcquireScriptReply> {
     let (kind, fields) = fields.split_first()?;
     let parsed = match (bytes(kind)?, fields) {
         (b"granted", [token]) => {
-            return Some(AcquireScriptReply::AlreadyGranted(Token::new(unsigned(token)?)?));
+            return Some(AcquireScriptReply::AlreadyGranted(Token::new(parse_unsigned(token)?)?));
         }
         (b"queued", [remaining, min_token, first, foreign]) => AcquireReply::Queued(Queued {
             remaining: parse_pttl(remaining)?,
-            min_token: unsigned(min_token)?,
+            min_token: parse_unsigned(min_token)?,
             first: parse_flag(first)?,
             foreign: parse_flag(foreign)?,
         }),
@@ -45,7 +45,7 @@ pub(super) fn parse_acquire(reply: &Value) -> Option<AcquireScriptReply> {
     Some(AcquireScriptReply::Reply(parsed))
 }
 
-pub(super) fn parse_release(reply: &Value) -> Option<ReleaseReply> {
+pub(super) fn parse_release_reply(reply: &Value) -> Option<ReleaseReply> {
     match bytes(reply)? {
         b"released" => Some(ReleaseReply::Released),
         b"lost" => Some(ReleaseReply::Lost),
@@ -54,7 +54,7 @@ pub(super) fn parse_release(reply: &Value) -> Option<ReleaseReply> {
     }
 }
 
-pub(super) fn parse_renew(reply: &Value) -> Option<RenewReply> {
+pub(super) fn parse_renew_reply(reply: &Value) -> Option<RenewReply> {
     parse_flag(reply).map(|is_renewed| {
         if is_renewed { RenewReply::Renewed(Validity::FullTtl) } else { RenewReply::Lost }
     })
@@ -72,7 +72,7 @@ pub(super) fn parse_pttl(reply: &Value) -> Option<Option<Duration>> {
     match reply {
         Value::Int(-1) => Some(None),
         Value::Int(-2) => Some(Some(Duration::ZERO)),
-        other => Some(Some(Duration::from_millis(unsigned(other)?))),
+        other => Some(Some(Duration::from_millis(parse_unsigned(other)?))),
     }
 }
 
@@ -84,7 +84,7 @@ pub(super) fn bytes(reply: &Value) -> Option<&[u8]> {
     }
 }
 
-pub(super) fn unsigned(reply: &Value) -> Option<u64> {
+pub(super) fn parse_unsigned(reply: &Value) -> Option<u64> {
     match reply {
         Value::Int(number) => u64::try_from(*number).ok(),
         _ => None,
@@ -113,17 +113,17 @@ mod tests {
     fn g1_malformed_replies_are_not_grants() {
         let token = Token::new(7).unwrap();
         let text = |text: &str| Value::BulkString(text.into());
-        let granted = parse_acquire(&text("0000000000000007"));
+        let granted = parse_acquire_reply(&text("0000000000000007"));
         assert_eq!(
             granted,
             Some(AcquireScriptReply::Reply(AcquireReply::Granted(token, Validity::FullTtl)))
         );
         assert_eq!(
-            parse_acquire(&reply("granted", &[7])),
+            parse_acquire_reply(&reply("granted", &[7])),
             Some(AcquireScriptReply::AlreadyGranted(token))
         );
         for malformed in ["", "0", "-1", "7 H 6", "granted"] {
-            assert_eq!(parse_acquire(&text(malformed)), None, "{malformed:?}");
+            assert_eq!(parse_acquire_reply(&text(malformed)), None, "{malformed:?}");
         }
         for (kind, numbers) in [
             ("granted", &[0][..]),
@@ -134,16 +134,16 @@ mod tests {
             ("busy", &[1]),
             ("", &[]),
         ] {
-            assert_eq!(parse_acquire(&reply(kind, numbers)), None, "{kind} {numbers:?}");
+            assert_eq!(parse_acquire_reply(&reply(kind, numbers)), None, "{kind} {numbers:?}");
         }
-        assert_eq!(parse_acquire(&Value::Nil), None);
-        assert_eq!(parse_release(&Value::Okay), None);
-        assert_eq!(parse_renew(&Value::Int(2)), None);
+        assert_eq!(parse_acquire_reply(&Value::Nil), None);
+        assert_eq!(parse_release_reply(&Value::Okay), None);
+        assert_eq!(parse_renew_reply(&Value::Int(2)), None);
     }
 
     #[test]
     fn g4_a_key_without_expiry_differs_from_an_expired_key() {
-        let queued = |pttl| match parse_acquire(&reply("queued", &[pttl, 9, 1, 0])) {
+        let queued = |pttl| match parse_acquire_reply(&reply("queued", &[pttl, 9, 1, 0])) {
             Some(AcquireScriptReply::Reply(AcquireReply::Queued(queued))) => queued.remaining,
             other => panic!("{other:?}"),
         };

@@ -55,7 +55,7 @@ impl Script {
     }
 
     /// Converts an EVALSHA call into an EVAL call, for a server that hasn't cached the script.
-    pub(crate) fn with_source(&self, call: &Cmd) -> Cmd {
+    pub(crate) fn to_eval_with_source(&self, call: &Cmd) -> Cmd {
         let mut command = redis::cmd("EVAL");
         command.arg(self.source);
         for arg in call.args_iter().skip(2) {

@@ -13,7 +13,7 @@ highest_seen = tonumber(ARGV[5])
 local holder = redis.call('GET', LOCK)
 if holder == caller then
   -- The caller already holds the lock, through a handover or a request whose reply was lost. This
-  -- request may be late, so it must not shorten an expiry that a renewal has set.
+  -- request may have been delayed past a renewal, so it must not shorten the expiry.
   read_record()
   ttl = math.max(ttl, redis.call('PTTL', LOCK))
   redis.call('PEXPIRE', LOCK, ttl)
@@ -32,7 +32,7 @@ end
 if min_limit and limit > 1 then
   local expiry = redis.call('ZSCORE', LEASES, caller)
   if expiry and tonumber(expiry) * 1000 > now() then
-    -- An earlier call granted this waiter a lease that shares the lock.
+    -- This waiter already holds a shared lease, from a handover or a previous request.
     read_record()
     redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
     redis.call('ZADD', LEASES, math.max(tonumber(expiry), math.floor(now() / 1000) + ttl), caller)
@@ -44,8 +44,8 @@ end
 
 local rank
 if mode == 'poll' or redis.call('ZSCORE', QUEUE, id) then
-  -- A poll never enqueues. It may arrive after the waiter has withdrawn, and would then leave a
-  -- dead entry.
+  -- A poll never adds a queue entry. A delayed poll can arrive after the waiter has left the queue,
+  -- and that entry would be orphaned.
   rank = redis.call('ZRANK', QUEUE, caller)
   if not rank then
     return {'gone'}
@@ -97,7 +97,8 @@ if rank then
   first = rank == 0
 end
 if stop_reason == 'more' then
-  -- The handover stopped at MAX_HANDOVER_STEPS. Tell the waiter to poll at once, which resumes it.
+  -- The handover stopped at MAX_HANDOVER_STEPS. Tell the waiter to poll at once, so that its next
+  -- call continues the handover.
   first, remaining = true, 0
 end
 return {

@@ -1,5 +1,5 @@
 -- Grants a free lock that has no queue, which is the most common case. This fast path runs before
--- common.lua, because creating the functions there takes as long as this whole call.
+-- common.lua, because just defining that file's functions would double the script's run time.
 -- KEYS and ARGV: see common.lua, queue.lua and acquire.lua.
 if ARGV[4] ~= 'poll' and not ARGV[6] and redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
   local time, record = redis.call('TIME'), redis.call('GET', KEYS[3])

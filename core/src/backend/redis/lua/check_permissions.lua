@@ -1,7 +1,8 @@
 -- Tests if this user may run every command that the scripts use. The client runs this when it
 -- connects. A missing permission then fails the connect instead of a later release.
 -- KEYS: a helper key that does not exist.  ARGV: 1 this client's channel
--- This writes nothing: no command finds anything to change, and clients ignore the empty message.
+-- This writes nothing: the key doesn't exist, so no command changes it, and clients ignore the
+-- empty message.
 -- Returns one text for each command that the server rejected.
 local key = KEYS[1]
 local rejected = {}

@@ -1,5 +1,5 @@
--- Ends the lease with the given value, even a foreign one. If the lock has changed hands since the
--- client read that value, this does nothing.
+-- Ends the lease with the given value, even if a client other than fencelock holds it. If the lock
+-- has changed hands since the client read that value, this does nothing.
 -- ARGV: 1 the holder's value, 2 channel prefix
 -- Returns 1, or 0 if the lease no longer exists.
 local value, holder = ARGV[1], redis.call('GET', LOCK)

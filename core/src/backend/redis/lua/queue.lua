@@ -1,5 +1,5 @@
--- Grants the lock on one server and chooses the tokens. This part comes after common.lua.
--- KEYS: see common.lua. The fourth key has the leases.
+-- Functions that grant the lock and choose tokens, except in a quorum. They follow common.lua.
+-- KEYS: see common.lua. The fourth key stores the shared leases.
 --
 -- Leases with a limit above 1 can share the lock. Then the lock has no owner value, but
 --   fl1:limit:<n>   the smallest limit of these leases, or less. It lasts as long as the longest
@@ -115,7 +115,8 @@ local function grant(owner, ttl, limit)
   lost_token = lost_token or token - 1
   has_granted = true
   if limit > 1 then
-    -- Flag H tracks only exclusive leases. A shared lease is tracked by its entry in LEASES.
+    -- The token record's H (held) flag tracks only exclusive leases. A shared lease is tracked by
+    -- its entry in LEASES.
     flag = 'R'
     group.add(owner, ttl, limit)
   else

@@ -28,8 +28,8 @@ if layout and layout ~= '1' then
 end
 if holder ~= caller then
   if mode == 'poll' then
-    -- A poll never enqueues. It may arrive after the waiter has withdrawn, and would then leave a
-    -- dead entry.
+    -- A poll never adds a queue entry. A delayed poll can arrive after the waiter has left the
+    -- queue, and that entry would be orphaned.
     if not redis.call('ZRANK', QUEUE, caller) then
       return {'gone', now()}
     end
@@ -52,14 +52,15 @@ end
 
 read_record()
 if holder == caller then
-  -- This request may be late, so it must not shorten an expiry that a renewal has set.
+  -- This request may have been delayed past a renewal, so it must not shorten the expiry.
   local left = math.max(ttl, redis.call('PTTL', LOCK))
   if token and token >= min_token then
     redis.call('PEXPIRE', LOCK, left)
     return {'granted', now(), token}
   end
-  -- The vote's token is below min_token, so the caller has given the vote up. Pass it to an earlier
-  -- waiter if there is one. Otherwise, vote for the caller with a new token.
+  -- The vote's token is below min_token, so the caller has given the vote up. Pass the vote to a
+  -- waiter that is ahead of the caller, if there is one. Otherwise, vote for the caller with a new
+  -- token.
   local head = first_waiter()
   if head and head < caller then
     redis.call('DEL', LOCK)
@@ -81,8 +82,8 @@ if holder == caller then
   return {'granted', now(), token}
 end
 
--- If a later waiter has the vote, tell it to poll. Unless it has already won a majority, its poll
--- gives the vote back.
+-- If the vote's holder started waiting after the caller, tell the holder to poll. That poll gives
+-- the vote back, unless the holder has already won a majority.
 local client = holder and parse_owner(holder)
 if mode == 'enqueue' and client and caller < holder then
   redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. holder)

@@ -1,5 +1,5 @@
--- Revokes the vote for the lease with the given value, even a foreign one. If the vote has changed
--- hands since the client read that value, this does nothing.
+-- Revokes the vote with the given value, even if a client other than fencelock holds it. If the
+-- vote has changed hands since the client read that value, this does nothing.
 -- ARGV: 1 the holder's value, 2 channel prefix
 -- Returns 1, or 0 if the vote has another value now.
 if redis.call('GET', LOCK) ~= ARGV[1] then

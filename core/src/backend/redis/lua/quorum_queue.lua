@@ -1,5 +1,5 @@
--- Gives the vote of one independent server and chooses the tokens. This part comes after
--- common.lua, instead of queue.lua.
+-- Functions that give a quorum server's vote and choose its token. The quorum scripts include this
+-- file after common.lua, in place of queue.lua.
 -- KEYS: see common.lua. The last key is the status.
 --
 -- queue   ordered by ticket: the time, in microseconds, at which a waiter began to wait. Owner
@@ -23,10 +23,12 @@ local function info_field(section, field)
 end
 
 -- run_id changes with each restart, and each time a replica becomes a primary. It stays nil if the
--- server doesn't reveal it. state and since stay nil without a status of this run.
+-- server doesn't reveal it. `state` and `since` stay nil unless the stored status has the current
+-- run_id.
 local run_id, state, since
 
--- Reads the status. Returns true if there is one, even one of another run.
+-- Reads the server's status key. Returns true if the key exists, even if it was written before the
+-- last restart or promotion.
 local function read_status()
   local process_id = info_field('server', 'run_id:')
   local promotion_id = info_field('replication', 'master_replid2:')
@@ -53,8 +55,8 @@ end
 
 -- Gives the vote to `owner`, replacing any current vote. Call read_record first.
 local function grant(owner, ttl, min_token)
-  -- Without a token record, the last token is unknown. The ticket and the server's clock, less the
-  -- allowed skew of one second, serve as lower bounds.
+  -- Without a token record, the last token is unknown. Use two lower bounds instead: the waiter's
+  -- ticket, and the server's clock minus the allowed skew of one second.
   local next_token =
     math.max(token and token + 1 or now() - 1000000, parse_ticket(owner), min_token or 0)
   if state == 'out' then

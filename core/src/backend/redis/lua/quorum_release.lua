@@ -1,7 +1,7 @@
 -- Gives back the vote of one server, or removes the waiter's queue entry.
 -- ARGV: 1 owner value, 2 channel prefix, 3 token of the lease (0 = none), 4 '1' to leave a
 --   tombstone, 5 cooldown in ms, if any, 6 smallest token of a vote that stays, if any
--- Returns 1 if the lease still had this vote, now or at an earlier such call, and otherwise 0.
+-- Returns 1 if the lease still had this vote when it was first released, and otherwise 0.
 local caller, caller_token, cooldown = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
 
 local holder = redis.call('GET', LOCK)

@@ -1,4 +1,4 @@
--- Renews one vote. It never shortens the vote, and never votes again.
+-- Renews one vote. It never shortens the vote, and never recreates an expired one.
 -- KEYS: lock, token record.  ARGV: 1 owner value, 2 ttl ms, 3 token of the lease, 16 digits
 -- Returns {1 = renewed for a full ttl, or 0 = the lease has no vote here; server microseconds}
 local time = redis.call('TIME')

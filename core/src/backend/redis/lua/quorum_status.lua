@@ -1,5 +1,5 @@
--- Reads or sets the status of one server, which quorum_queue.lua describes. A server with the
--- status of another run is always taken out of service.
+-- Reads or sets the status of one server, which quorum_queue.lua describes. If the status predates
+-- the server's last restart or promotion, every action takes the server out of service.
 -- KEYS: the status
 -- ARGV: 1 action, 2 ms for which the server stays out of service. The actions are:
 --   'read'   changes nothing else

@@ -1,9 +1,10 @@
--- Releases a lease, withdraws a waiter, or cleans up after a loss, if release_fast.lua did not.
+-- Releases a lease, removes a waiter from the queue, or cleans up after a lost lease. This runs
+-- only if release_fast.lua didn't handle the call.
 -- `holder` comes from release_fast.lua.
 -- ARGV: 1 owner value, 2 channel prefix, 3 token (0 = none known), 4 '1' to leave a tombstone,
 --   5 cooldown in ms, if any
--- Returns 'released', 'lost' or 'unknown'. The token decides this, because a late request may have
--- granted the lock to the same owner id again.
+-- Returns 'released', 'lost' or 'unknown'. The result depends on the token, not the owner id,
+-- because a delayed acquire request may have granted the lock to the same owner id again.
 -- Redis calls: no queue 4, with a handover 10.
 local caller, caller_token, cooldown = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
 local id = string.sub(caller, 5, 36)
@@ -11,8 +12,8 @@ local id = string.sub(caller, 5, 36)
 local is_holder = holder == caller
 local min_limit = holder and tonumber(string.match(holder, '^fl1:limit:(%d+)$'))
 read_record()
--- These two are set only for a shared lease. An expired lease keeps its token in LEASES until
--- load_group removes it.
+-- lease_token and is_live are set only for a shared lease. An expired lease keeps its token in
+-- LEASES until load_group removes it.
 local lease_token, is_live
 if not is_holder and select(3, parse_owner(caller)) > 1 then
   lease_token = tonumber(redis.call('ZSCORE', LEASES, id) or nil)

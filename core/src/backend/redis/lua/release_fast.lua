@@ -1,8 +1,9 @@
--- Releases a lock that has no queue. This fast path runs before common.lua, for the same reason as
--- acquire_fast.lua.
+-- Releases a lock that has no queue. This fast path runs before common.lua, to save the cost of
+-- defining that file's functions.
 -- KEYS and ARGV: see common.lua and release.lua.
--- If the client asks for no tombstone, none of its acquire requests can still arrive and grant the
--- lock again. The token record therefore belongs to this lease, and its token needs no check.
+-- The client asks for a tombstone whenever one of its acquire requests may still be in flight.
+-- Without one, the lock can't have been granted to this owner id a second time. The token record
+-- therefore belongs to this lease, and its token needs no check.
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] and ARGV[4] == '0' and not ARGV[5]
   -- EXISTS counts the queue key twice here, so 1 means that the record exists and the queue

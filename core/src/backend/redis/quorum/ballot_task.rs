@@ -19,14 +19,14 @@ use crate::token::Token;
 
 pub(super) struct BallotTask {
     pub(super) waiter: Arc<LockRequest>,
-    state: Mutex<TaskState>,
+    state: Mutex<BallotTaskState>,
     /// Wakes the task when a request may have become due.
     request_due: Notify,
     /// Wakes the callers of `wait_for_result` when the [`BallotState`] may have changed.
     state_changed: Notify,
 }
 
-struct TaskState {
+struct BallotTaskState {
     ballot: Ballot,
     /// For each node, the error from its last request, if that request failed.
     errors: Vec<Option<(ErrorKind, String)>>,
@@ -37,7 +37,7 @@ struct TaskState {
 impl BallotTask {
     pub(super) fn new(waiter: Arc<LockRequest>, ballot: Ballot, nodes: usize) -> Self {
         let errors = vec![None; nodes];
-        let state = TaskState { ballot, errors, is_running: false, is_stopped: false };
+        let state = BallotTaskState { ballot, errors, is_running: false, is_stopped: false };
         BallotTask {
             waiter,
             state: Mutex::new(state),
@@ -49,7 +49,7 @@ impl BallotTask {
     /// Starts the task, unless it is running or has nothing to do.
     pub(super) fn ensure_running(self: &Arc<Self>, quorum: &Arc<QuorumInner>) {
         let mut state = self.lock();
-        if !state.is_running && !state.is_stopped && !state.ballot.is_complete(Instant::now()) {
+        if !state.is_running && !state.is_stopped && !state.ballot.has_all_votes(Instant::now()) {
             state.is_running = true;
             tokio::spawn(self.clone().run(quorum.clone()));
         }
@@ -66,7 +66,7 @@ impl BallotTask {
                 }
                 let requests =
                     state.ballot.due_requests(now, |node| quorum.may_send(node, &self.waiter, now));
-                if requests.is_empty() && replies.is_empty() && state.ballot.is_complete(now) {
+                if requests.is_empty() && replies.is_empty() && state.ballot.has_all_votes(now) {
                     state.is_running = false;
                     return;
                 }
@@ -120,7 +120,7 @@ impl BallotTask {
         output
     }
 
-    /// Waits for the result of an attempt.
+    /// Waits until the ballot has a result for the current acquire attempt, or `limit` has passed.
     pub(super) async fn wait_for_result(
         &self,
         quorum: &QuorumInner,
@@ -130,7 +130,7 @@ impl BallotTask {
         loop {
             let mut state_changed = std::pin::pin!(self.state_changed.notified());
             state_changed.as_mut().enable();
-            if let Some(result) = self.try_result(quorum) {
+            if let Some(result) = self.result_if_decided(quorum) {
                 return result;
             }
             tokio::select! {
@@ -140,7 +140,7 @@ impl BallotTask {
         }
     }
 
-    fn try_result(&self, quorum: &QuorumInner) -> Option<Result<AcquireReply>> {
+    fn result_if_decided(&self, quorum: &QuorumInner) -> Option<Result<AcquireReply>> {
         let state = self.lock();
         match state.ballot.state(Instant::now()) {
             BallotState::Won(token, until) => Token::new(token)
@@ -148,10 +148,11 @@ impl BallotTask {
             BallotState::Queued => Some(Ok(AcquireReply::Queued(quorum.queued_reply()))),
             BallotState::Busy => Some(Ok(AcquireReply::Busy)),
             BallotState::NoMajority => Some(Err(quorum.no_majority_error(&state.errors))),
-            // If more than a minority of the nodes has failed, waiting can't bring a majority.
+            // Fail early if so many nodes have failed that the rest can't form a majority.
             BallotState::Undecided => {
                 let failures = state.errors.iter().flatten().count();
-                (failures > quorum.minority()).then(|| Err(quorum.no_majority_error(&state.errors)))
+                (failures > quorum.max_failed_nodes())
+                    .then(|| Err(quorum.no_majority_error(&state.errors)))
             }
         }
     }
@@ -164,7 +165,7 @@ impl BallotTask {
         state.ballot.nodes_to_release()
     }
 
-    fn lock(&self) -> MutexGuard<'_, TaskState> {
+    fn lock(&self) -> MutexGuard<'_, BallotTaskState> {
         // No code under this lock can panic, so the data is intact.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

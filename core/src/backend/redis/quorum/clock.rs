@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::runtime::clock::Instant;
 
-/// The most that a server's clock may be ahead of the quorum clock. A server that exceeds this is
-/// taken out of service, because its votes would expire early.
+/// The maximum amount by which a server's clock may be ahead of the quorum clock. A server that
+/// exceeds this is taken out of service, because its votes would expire early.
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// A time in microseconds.
@@ -33,7 +33,7 @@ impl QuorumClock {
     /// Records the server time from a reply. Returns false if it is more than `MAX_CLOCK_SKEW`
     /// ahead of the quorum clock. A lagging clock is accepted, because it can't be told apart from
     /// a delayed reply.
-    pub(super) fn record_sample(
+    pub(super) fn record_server_time(
         &self,
         node: usize,
         time: Micros,
@@ -44,8 +44,9 @@ impl QuorumClock {
         let round_trip = sent.until(received);
         let middle = sent.plus(round_trip / 2);
         let estimate = &mut nodes[node];
-        // Inflate the stored round trip, so that a newer reply eventually replaces the estimate.
-        // Otherwise, clock drift would go unnoticed.
+        // Only a reply with a shorter round trip replaces the estimate. Increase the stored round
+        // trip a little each time, so that the estimate is eventually refreshed and follows clock
+        // drift.
         estimate.round_trip += estimate.round_trip / 1000;
         if estimate.offset.is_none() || round_trip <= estimate.round_trip {
             *estimate = OffsetEstimate { offset: Some(clock_offset(time, middle)), round_trip };
@@ -54,9 +55,10 @@ impl QuorumClock {
         clock_offset(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
     }
 
-    /// Returns false if a pushed message's time is more than `MAX_CLOCK_SKEW` ahead of the quorum
-    /// clock. A push has no measurable round trip, so it doesn't update the estimate.
-    pub(super) fn is_plausible(&self, time: Micros, received: Instant) -> bool {
+    /// Returns false if the timestamp in a pub/sub message is more than `MAX_CLOCK_SKEW` ahead of
+    /// the quorum clock. Such a message has no round trip to measure, so it doesn't update the
+    /// offset estimate.
+    pub(super) fn is_timestamp_plausible(&self, time: Micros, received: Instant) -> bool {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let median = median_offset(&nodes).unwrap_or_default();
         clock_offset(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
@@ -65,7 +67,7 @@ impl QuorumClock {
     /// Returns the quorum clock's time at this instant, or `None` before any node has replied.
     pub(super) fn time_at(&self, instant: Instant) -> Option<Micros> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        median_offset(&nodes)?.checked_add_unsigned(micros(instant))?.try_into().ok()
+        median_offset(&nodes)?.checked_add_unsigned(instant_to_micros(instant))?.try_into().ok()
     }
 
     /// Returns the nodes whose clocks are within `MAX_CLOCK_SKEW` of the quorum clock.
@@ -80,7 +82,8 @@ impl QuorumClock {
     }
 }
 
-/// Returns the median of the last known offsets, including those of silent nodes.
+/// Returns the median of the nodes' clock offsets. An unresponsive node counts with its last known
+/// offset.
 fn median_offset(nodes: &[OffsetEstimate]) -> Option<i64> {
     let mut known: Vec<_> = nodes.iter().filter_map(|estimate| estimate.offset).collect();
     known.sort_unstable();
@@ -88,10 +91,10 @@ fn median_offset(nodes: &[OffsetEstimate]) -> Option<i64> {
 }
 
 fn clock_offset(time: Micros, instant: Instant) -> i64 {
-    time as i64 - micros(instant) as i64
+    time as i64 - instant_to_micros(instant) as i64
 }
 
-fn micros(instant: Instant) -> u64 {
+fn instant_to_micros(instant: Instant) -> u64 {
     instant.as_nanos() / 1000
 }
 
@@ -107,13 +110,13 @@ mod tests {
     fn g5_the_quorum_clock_is_the_median_of_each_nodes_quickest_reply() {
         let clock = QuorumClock::new(3);
         assert_eq!(clock.time_at(at(0)), None);
-        assert!(clock.record_sample(0, 5_000_000, at(0), at(10)));
+        assert!(clock.record_server_time(0, 5_000_000, at(0), at(10)));
         assert_eq!(clock.time_at(at(5)), Some(5_000_000));
         // A slower reply is less exact, so it doesn't replace the estimate.
-        assert!(clock.record_sample(0, 5_900_000, at(0), at(100)));
+        assert!(clock.record_server_time(0, 5_900_000, at(0), at(100)));
         assert_eq!(clock.time_at(at(5)), Some(5_000_000));
-        assert!(clock.record_sample(1, 5_300_000, at(0), at(10)));
-        assert!(clock.record_sample(2, 5_100_000, at(0), at(10)));
+        assert!(clock.record_server_time(1, 5_300_000, at(0), at(10)));
+        assert!(clock.record_server_time(2, 5_100_000, at(0), at(10)));
         assert_eq!(clock.time_at(at(5)), Some(5_100_000));
     }
 
@@ -121,13 +124,16 @@ mod tests {
     fn g1_only_a_clock_that_jumped_ahead_is_rejected() {
         let clock = QuorumClock::new(3);
         for node in 0..3 {
-            assert!(clock.record_sample(node, 100_000_000, at(0), at(2)));
+            assert!(clock.record_server_time(node, 100_000_000, at(0), at(2)));
         }
-        assert!(clock.record_sample(0, 101_000_000, at(1_000), at(1_002)));
-        assert!(!clock.record_sample(0, 132_000_000, at(2_000), at(2_002)));
-        assert!(!clock.is_plausible(132_000_000, at(2_002)));
-        assert!(clock.record_sample(1, 72_000_000, at(2_000), at(2_002)));
-        assert!(clock.is_plausible(100_500_000, at(60_000)), "a push that was long on its way");
+        assert!(clock.record_server_time(0, 101_000_000, at(1_000), at(1_002)));
+        assert!(!clock.record_server_time(0, 132_000_000, at(2_000), at(2_002)));
+        assert!(!clock.is_timestamp_plausible(132_000_000, at(2_002)));
+        assert!(clock.record_server_time(1, 72_000_000, at(2_000), at(2_002)));
+        assert!(
+            clock.is_timestamp_plausible(100_500_000, at(60_000)),
+            "a push that was long on its way"
+        );
         assert_eq!(clock.nodes_in_sync(), [2]);
     }
 }

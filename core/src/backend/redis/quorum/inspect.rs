@@ -25,7 +25,7 @@ const MIN_STRAGGLER_WAIT: Duration = Duration::from_millis(100);
 
 impl QuorumInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
-        Ok(self.majority_view(self.query_all(|node| node.redis.inspect(name)).await?))
+        Ok(self.merge_into_majority_view(self.query_all(|node| node.redis.inspect(name)).await?))
     }
 
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
@@ -33,7 +33,7 @@ impl QuorumInner {
         for info in self.query_all(|node| node.redis.list()).await?.into_iter().flatten() {
             names.entry(info.name.clone()).or_default().push(info);
         }
-        let infos = names.into_values().map(|infos| self.majority_view(infos));
+        let infos = names.into_values().map(|infos| self.merge_into_majority_view(infos));
         Ok(infos.filter(LockInfo::is_in_use).collect())
     }
 
@@ -58,14 +58,18 @@ impl QuorumInner {
         let replies = self
             .query_all(|node| node.redis.run(&scripts::quorum::FORCE_RELEASE, &call, 0))
             .await?;
-        Ok(replies.iter().filter(|reply| **reply == Value::Int(1)).count() > self.minority())
+        Ok(replies.iter().filter(|reply| **reply == Value::Int(1)).count()
+            > self.max_failed_nodes())
     }
 
-    /// Returns the quorum's guarantees. Only memory and clock findings are kept from each server.
-    /// Restarts and failovers are safe, because the server then doesn't vote for `longest_ttl`.
+    /// Returns the quorum's guarantees. Of each server's own guarantees, only "memory" and "clock"
+    /// matter. A restart or failover is safe, because the server then stops voting until
+    /// `longest_ttl` has passed.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let (outage, per_node) =
-            tokio::join!(self.outage_guarantee(), self.query_all(|node| node.redis.guarantees()));
+        let (outage, per_node) = tokio::join!(
+            self.check_outage_tolerance(),
+            self.query_all(|node| node.redis.guarantees())
+        );
         let (mut all, per_node) = (vec![outage], per_node?);
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
         all.extend(per_node.into_iter().flatten().filter(matters));
@@ -74,7 +78,7 @@ impl QuorumInner {
 
     /// Returns the "outage" guarantee, which lists the servers that can't vote. As a side effect, a
     /// restarted server is taken out of service, as it would be by the next acquire.
-    async fn outage_guarantee(&self) -> Guarantee {
+    async fn check_outage_tolerance(&self) -> Guarantee {
         let problems = self.nodes.iter().map(|node| async move {
             let error = match with_timeout(
                 self.request_timeout / 2,
@@ -137,11 +141,12 @@ impl QuorumInner {
     /// Merges the servers' lock info into the view that a majority shares. A waiter with a minority
     /// of the votes is shown as waiting. A waiter known to only a minority is omitted, because it
     /// is just joining or leaving.
-    fn majority_view(&self, infos: Vec<LockInfo>) -> LockInfo {
+    fn merge_into_majority_view(&self, infos: Vec<LockInfo>) -> LockInfo {
         let majority_shows = |shows: &dyn Fn(&LockInfo) -> bool| {
             infos.iter().filter(|i| shows(i)).count() >= self.majority()
         };
-        // Each server has at most one holder.
+        // Each server reports at most one holder, so counting a holder's occurrences counts its
+        // votes.
         let votes = |holder: &HolderInfo| {
             let votes = infos.iter().flat_map(|info| &info.holders).filter(|other| {
                 (other.state, &other.owner, &other.metadata)
@@ -169,7 +174,8 @@ impl QuorumInner {
                 queue.entry(&waiter.owner).or_insert(waiter);
             }
         }
-        // Owner ids begin with the ticket, so they sort in the order of the queue.
+        // Owner ids begin with the time at which the waiter started waiting, so they sort in queue
+        // order.
         let queue = queue.into_values().cloned().collect();
         LockInfo::new(&infos[0].name, holder.into_iter().collect(), queue)
     }

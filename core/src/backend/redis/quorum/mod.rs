@@ -2,8 +2,8 @@
 //!
 //! Each server has a queue and gives one *vote*. The waiter with the votes of a majority holds the
 //! lock. Each owner id begins with a *ticket*: the time at which the waiter began to wait. So all
-//! servers queue in the same order. A waiter that hasn't won gives its votes back to an earlier
-//! waiter. So a split vote ends after one more round trip.
+//! servers queue in the same order. A waiter that hasn't won yields its votes to any waiter with an
+//! older ticket. This resolves a split vote in one more round trip.
 //!
 //! `ballot/` has the rules for clients, and `lua/quorum_*.lua` the rules for servers.
 
@@ -90,7 +90,7 @@ impl Quorum {
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
         let deployment = Deployment::parse(target)?;
-        let tls = Tls::for_deployment(&deployment, &settings.tls)?;
+        let tls = Tls::from_deployment_if_enabled(&deployment, &settings.tls)?;
         let name = ServerName::new(&deployment);
         let connector = Connector::new(deployment.settings.clone(), tls, settings.connect_timeout);
         let client = ClientId::random();
@@ -135,7 +135,8 @@ impl Quorum {
 }
 
 impl Backend for Quorum {
-    /// Creates an owner id that begins with the ticket, so that all servers see the same order.
+    /// Creates an owner id that begins with the current quorum time (the ticket), so that all
+    /// servers queue the waiters in the same order.
     fn new_owner_id(&self) -> OwnerId {
         self.inner.clock.time_at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
     }
@@ -213,7 +214,7 @@ impl QuorumInner {
     }
 
     /// Returns the number of servers that can fail while a majority remains.
-    fn minority(&self) -> usize {
+    fn max_failed_nodes(&self) -> usize {
         self.nodes.len() - self.majority()
     }
 
@@ -223,7 +224,7 @@ impl QuorumInner {
             node.redis.handshake().await?;
             let sent = Instant::now();
             let (state, time) = node.run_status_script("read", self.longest_ttl).await?;
-            self.clock.record_sample(index, time, sent, Instant::now());
+            self.clock.record_server_time(index, time, sent, Instant::now());
             Ok::<_, Error>(state)
         });
         let mut checks: FuturesUnordered<_> =
@@ -279,13 +280,14 @@ join_all(requests).await;
         mode: AcquireMode,
     ) -> Result<AcquireReply> {
         let owner = waiter.owner;
-        let limit = self.request_timeout_for(&waiter);
+        let limit = self.waiter_request_timeout(&waiter);
         let existing = self.tasks().get(&owner).cloned();
         let task = match existing {
             Some(task) => task,
             None => {
-                // The ticket is invalid if the owner id was created before the quorum clock was
-                // known. `Gone` makes the waiter start over with a new owner id.
+                // An owner id that was created before the quorum clock was known has no valid
+                // ticket (the timestamp that orders the queue). `Gone` makes the waiter start over
+                // with a new owner id.
                 let now = Instant::now();
                 let skew = self.clock.time_at(now).map(|time| owner.ticket().abs_diff(time));
                 if skew.is_none_or(|skew| u128::from(skew) > clock::MAX_CLOCK_SKEW.as_micros()) {
@@ -320,7 +322,8 @@ join_all(requests).await;
         let task = self.tasks().remove(&waiter.owner);
         let nodes_to_release = match task {
             Some(task) => task.stop(),
-            // An earlier release removed the ballot, but got no reply from a majority.
+            // This is a retry: the first release call removed the ballot, and then failed to reach
+            // a majority. Send the release to all nodes.
             None => (0..self.nodes.len()).map(|node| (node, tombstone)).collect(),
         };
         let mut pending = self.nodes.len();
@@ -348,7 +351,7 @@ join_all(requests).await;
             }
         }
         match last_error {
-            // No majority ever knew this waiter.
+            // The waiter contacted fewer than a majority of the nodes, so it can't hold the lock.
             None => Ok(ReleaseReply::Lost),
             Some(error) => Err(error),
         }
@@ -369,15 +372,16 @@ join_all(requests).await;
                 votes.add(result);
             }
             let is_decided = |votes: &RenewalTally| {
-                votes.renewed >= self.majority() || votes.lost > self.minority()
+                votes.renewed >= self.majority() || votes.lost > self.max_failed_nodes()
             };
             if votes.iter().all(is_decided) {
                 break;
             }
             replies += 1;
             if replies == self.majority() {
-                // An undecided lease may depend on an unresponsive server. Limit the wait, so that
-                // it doesn't delay the results for the other leases.
+                // A majority has replied, but some renewals still need the remaining servers, which
+                // may be down. Limit the wait, so that it doesn't delay the results for the other
+                // leases.
                 deadline = Instant::now().plus(self.request_timeout / 4);
             }
         }
@@ -386,7 +390,7 @@ join_all(requests).await;
             Some(until) if votes.renewed >= self.majority() => {
                 Ok(RenewReply::Renewed(Validity::Until(until)))
             }
-            _ if votes.lost > self.minority() => Ok(RenewReply::Lost),
+            _ if votes.lost > self.max_failed_nodes() => Ok(RenewReply::Lost),
             _ => Err(Error::unavailable(format!(
                 "fewer than {} servers of {} replied",
                 self.majority(),
@@ -408,7 +412,7 @@ join_all(requests).await;
         let received = Instant::now();
         let to_reply = |(lease, result): (&Renewal, Result<(bool, clock::Micros)>)| {
             let (has_vote, time) = result.ok()?;
-            let has_vote = has_vote && self.clock.record_sample(node, time, sent, received);
+            let has_vote = has_vote && self.clock.record_server_time(node, time, sent, received);
             let renewed =
                 |ballot: &mut Ballot, now| ballot.on_renewal(node, has_vote, sent, lease.ttl, now);
             let until = self.update_ballot(Some(lease.waiter.owner), renewed).flatten();
@@ -429,8 +433,8 @@ join_all(requests).await;
         reply
     }
 
-    /// Sends a request to one node. If the reply's time is more than `MAX_CLOCK_SKEW` ahead, this
-    /// takes the node out of service.
+    /// Sends a request to one node. Takes the node out of service if the reply shows that its clock
+    /// is more than `MAX_CLOCK_SKEW` ahead.
     async fn send_with_timeout(
         self: &Arc<Self>,
         index: usize,
@@ -450,10 +454,11 @@ join_all(requests).await;
             return Err(node.redis.server.unavailable("does not reply"));
         };
         if node.set_silent(false) {
-            self.update_all_ballots(|ballot, now| ballot.on_node_changed(index, now));
+            self.update_all_ballots(|ballot, now| ballot.poll_node_now(index, now));
         }
         let (reply, time) = reply?;
-        if time.is_none_or(|time| self.clock.record_sample(index, time, sent, Instant::now())) {
+        if time.is_none_or(|time| self.clock.record_server_time(index, time, sent, Instant::now()))
+        {
             return Ok(reply);
         }
         tracing::warn!(
@@ -468,7 +473,7 @@ join_all(requests).await;
         self.nodes[node].may_send(now, PollSchedule::FAST.poll_interval(waiter.ttl))
     }
 
-    fn request_timeout_for(&self, waiter: &LockRequest) -> Duration {
+    fn waiter_request_timeout(&self, waiter: &LockRequest) -> Duration {
         PollSchedule::FAST.request_timeout(waiter.ttl, self.request_timeout)
     }
 
@@ -484,7 +489,7 @@ join_all(requests).await;
         Queued { remaining: None, min_token: u64::MAX, first: false, foreign: false }
     }
 
-    /// Applies `change` to the ballot of this owner, if there is one.
+    /// Applies `change` to the ballot of the waiter with this owner id, if that ballot exists.
     fn update_ballot<T>(
         self: &Arc<Self>,
         owner: Option<OwnerId>,

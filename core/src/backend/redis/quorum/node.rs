@@ -10,10 +10,10 @@ use super::QuorumInner;
 use super::ballot::{NodeReply, NodeRequest, Queued};
 use super::clock::Micros;
 use crate::backend::redis::owner_value::owner_value;
-use crate::backend::redis::replies::{bytes, newer_layout_error, parse_pttl, unsigned};
+use crate::backend::redis::replies::{bytes, newer_layout_error, parse_pttl, parse_unsigned};
 use crate::backend::redis::scripts::{self, Script};
 use crate::backend::redis::transport::subscription::{Listener, parse_owner_id};
-use crate::backend::redis::{RedisInner, millis};
+use crate::backend::redis::{RedisInner, whole_millis};
 use crate::error::{Error, Result};
 use crate::protocol::messages::{LockRequest, Renewal};
 use crate::runtime::clock::Instant;
@@ -24,14 +24,14 @@ pub(super) struct Node {
     /// True if a request is overdue. The server then gets only one request per poll interval until
     /// it replies.
     is_silent: AtomicBool,
-    /// The last request failed or got no reply.
+    /// True if the last request failed or got no reply.
     is_unreachable: AtomicBool,
     /// The time of the last request that was let through while `is_silent` was set, in [`Instant`]
     /// nanoseconds.
     last_retry_at: AtomicU64,
 }
 
-/// The state that determines if a server may vote.
+/// A quorum server's service state. Only a server that is in service may vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServiceState {
     InServiceFor(Duration),
@@ -50,7 +50,7 @@ impl Node {
         }
     }
 
-    /// Returns true if a request may be sent now. A silent server gets only one per
+    /// Returns true if a request may be sent now. An unresponsive server gets only one request per
     /// `retry_interval`. Otherwise, requests would pile up on a frozen server, and all run when it
     /// resumes.
     pub(super) fn may_send(&self, now: Instant, retry_interval: Duration) -> bool {
@@ -72,7 +72,7 @@ impl Node {
         self.is_silent.swap(is_silent, Ordering::AcqRel)
     }
 
-    /// Logs if the server has become unreachable, or has recovered.
+    /// Logs a message when the server becomes unreachable or recovers.
     pub(super) fn log_reachability(&self, reply: &Result<NodeReply>) {
         match reply {
             Err(error) if !self.is_unreachable.swap(true, Ordering::AcqRel) => {
@@ -102,18 +102,18 @@ impl Node {
         match request {
             NodeRequest::Vote { is_queued, min_token } => {
                 let mut call = self.build_call(&scripts::quorum::ACQUIRE, waiter);
-                call.arg(&self.redis.channel_prefix).arg(millis(waiter.ttl));
+                call.arg(&self.redis.channel_prefix).arg(whole_millis(waiter.ttl));
                 call.arg(if is_queued { "poll" } else { "enqueue" });
-                call.arg(min_token).arg(millis(longest_ttl));
+                call.arg(min_token).arg(whole_millis(longest_ttl));
                 let reply = self.redis.run(&scripts::quorum::ACQUIRE, &call, 0).await?;
                 let (reply, time) = parse_vote_reply(&reply)
-                    .ok_or_else(|| self.redis.server.unexpected_reply("an acquire"))?;
+                    .ok_or_else(|| self.redis.server.unexpected_reply_error("an acquire"))?;
                 Ok((reply.ok_or_else(newer_layout_error)?, Some(time)))
             }
             NodeRequest::Raise(token) => {
-                let call = self.renew_call(waiter, waiter.ttl, token);
+                let call = self.build_renew_call(waiter, waiter.ttl, token);
                 let reply = self.redis.run(&scripts::quorum::RENEW, &call, 0).await?;
-                let (has_vote, time) = self.parse_renewal(&reply)?;
+                let (has_vote, time) = self.parse_renew_reply(&reply)?;
                 Ok((if has_vote { NodeReply::Raised } else { NodeReply::Lost }, Some(time)))
             }
             NodeRequest::Withdraw { min_token } => {
@@ -139,11 +139,11 @@ impl Node {
             .arg(token.map_or(0, Token::get))
             .arg(u8::from(tombstone));
         if let Some(cooldown) = cooldown {
-            call.arg(millis(cooldown).max(1));
+            call.arg(whole_millis(cooldown).max(1));
         }
         match self.redis.run(&scripts::quorum::RELEASE, &call, 0).await? {
             Value::Int(released) => Ok(released == 1),
-            _ => Err(self.redis.server.unexpected_reply("a release")),
+            _ => Err(self.redis.server.unexpected_reply_error("a release")),
         }
     }
 
@@ -151,40 +151,42 @@ impl Node {
     pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<(bool, Micros)>> {
         let mut batch = self.redis.new_batch(leases.len());
         for Renewal { waiter, token, ttl } in leases {
-            let call = self.renew_call(waiter, *ttl, token.get());
+            let call = self.build_renew_call(waiter, *ttl, token.get());
             self.redis.add_to_batch(&mut batch, call, 0);
         }
         let replies = self.redis.run_all(&scripts::quorum::RENEW, &batch, None).await;
         let renewed = |reply: std::result::Result<Value, _>| match reply {
-            Ok(reply) => self.parse_renewal(&reply),
+            Ok(reply) => self.parse_renew_reply(&reply),
             Err(error) => Err(self.redis.server.translate_error(&error)),
         };
         replies.into_iter().map(renewed).collect()
     }
 
-    /// Runs `quorum_status.lua`, which lists the values of `action`. Returns the resulting service
-    /// state and the server's time.
+    /// Runs `quorum_status.lua`; see that script for the values of `action`. Returns the resulting
+    /// service state and the server's time.
     pub(super) async fn run_status_script(
         &self,
         action: &str,
         out_for: Duration,
     ) -> Result<(ServiceState, Micros)> {
         let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(self.redis.prefix.quorum_status_key()).arg(action).arg(millis(out_for));
+        call.arg(self.redis.prefix.quorum_status_key()).arg(action).arg(whole_millis(out_for));
         let reply = self.redis.run(&scripts::quorum::STATUS, &call, 0).await?;
         let service = |reply: &Value| match reply {
             Value::Int(-2) => Some(ServiceState::OutOfService),
             Value::Int(-1) => Some(ServiceState::Uninitialized),
-            other => Some(ServiceState::InServiceFor(Duration::from_millis(unsigned(other)?))),
+            other => {
+                Some(ServiceState::InServiceFor(Duration::from_millis(parse_unsigned(other)?)))
+            }
         };
         let parsed = match &reply {
             Value::Array(fields) => match fields.as_slice() {
-                [status, time] => service(status).zip(unsigned(time)),
+                [status, time] => service(status).zip(parse_unsigned(time)),
                 _ => None,
             },
             _ => None,
         };
-        parsed.ok_or_else(|| self.redis.server.unexpected_reply("the handshake"))
+        parsed.ok_or_else(|| self.redis.server.unexpected_reply_error("the handshake"))
     }
 
     fn build_call(&self, script: &Script, waiter: &LockRequest) -> Cmd {
@@ -198,25 +200,25 @@ impl Node {
         call
     }
 
-    fn renew_call(&self, waiter: &LockRequest, ttl: Duration, token: u64) -> Cmd {
+    fn build_renew_call(&self, waiter: &LockRequest, ttl: Duration, token: u64) -> Cmd {
         let keys = self.redis.prefix.keys(&waiter.name);
         let mut call = scripts::quorum::RENEW.call(2);
         call.arg(&keys.lock).arg(keys.record()).arg(owner_value(waiter, self.redis.client));
-        call.arg(millis(ttl)).arg(format!("{token:016}"));
+        call.arg(whole_millis(ttl)).arg(format!("{token:016}"));
         call
     }
 
-    fn parse_renewal(&self, reply: &Value) -> Result<(bool, Micros)> {
+    fn parse_renew_reply(&self, reply: &Value) -> Result<(bool, Micros)> {
         let parsed = match reply {
             Value::Array(fields) => match fields.as_slice() {
                 [Value::Int(renewed @ (0 | 1)), time] => {
-                    unsigned(time).map(|time| (*renewed == 1, time))
+                    parse_unsigned(time).map(|time| (*renewed == 1, time))
                 }
                 _ => None,
             },
             _ => None,
         };
-        parsed.ok_or_else(|| self.redis.server.unexpected_reply("a renewal"))
+        parsed.ok_or_else(|| self.redis.server.unexpected_reply_error("a renewal"))
     }
 }
 
@@ -226,20 +228,20 @@ fn parse_vote_reply(reply: &Value) -> Option<(Option<NodeReply>, Micros)> {
     let Value::Array(fields) = reply else { return None };
     let [kind, time, fields @ ..] = fields.as_slice() else { return None };
     let reply = match (bytes(kind)?, fields) {
-        (b"granted", [token]) => NodeReply::Vote(unsigned(token)?),
+        (b"granted", [token]) => NodeReply::Vote(parse_unsigned(token)?),
         (b"queued", [remaining, min_token, first, foreign, earlier]) => NodeReply::Queued(Queued {
             remaining: parse_pttl(remaining)?,
-            min_token: unsigned(min_token)?,
-            is_first: unsigned(first)? == 1,
-            is_foreign: unsigned(foreign)? == 1,
-            has_earlier_waiter: unsigned(earlier)? == 1,
+            min_token: parse_unsigned(min_token)?,
+            is_first: parse_unsigned(first)? == 1,
+            is_foreign: parse_unsigned(foreign)? == 1,
+            has_earlier_waiter: parse_unsigned(earlier)? == 1,
         }),
         (b"out", [_]) => NodeReply::OutOfService,
         (b"gone", []) => NodeReply::Gone,
-        (b"newer", []) => return Some((None, unsigned(time)?)),
+        (b"newer", []) => return Some((None, parse_unsigned(time)?)),
         _ => return None,
     };
-    Some((Some(reply), unsigned(time)?))
+    Some((Some(reply), parse_unsigned(time)?))
 }
 
 /// Listens to the messages of one server.
@@ -251,7 +253,7 @@ pub(super) struct NodeListener {
 impl Listener for NodeListener {
     fn on_subscribed(&self) {
         if let Some(quorum) = self.quorum.upgrade() {
-            quorum.update_all_ballots(|ballot, now| ballot.on_node_changed(self.node, now));
+            quorum.update_all_ballots(|ballot, now| ballot.poll_node_now(self.node, now));
         }
     }
 
@@ -259,24 +261,24 @@ impl Listener for NodeListener {
         let Some(quorum) = self.quorum.upgrade() else { return };
         if let Some(value) = message.strip_prefix(b"poll ") {
             quorum.update_ballot(parse_owner_id(value), |ballot, now| {
-                ballot.on_node_changed(self.node, now)
+                ballot.poll_node_now(self.node, now)
             });
         } else if let Some(value) = message.strip_prefix(b"lost ") {
             quorum.update_ballot(parse_owner_id(value), |ballot, now| {
                 ballot.on_revoked(self.node, now)
             });
-        } else if let Some((value, token, time)) = parse_push(message)
-            && quorum.clock.is_plausible(time, Instant::now())
+        } else if let Some((value, token, time)) = parse_vote_message(message)
+            && quorum.clock.is_timestamp_plausible(time, Instant::now())
         {
             quorum.update_ballot(parse_owner_id(value), |ballot, now| {
-                ballot.on_push(self.node, token, now)
+                ballot.on_vote_pushed(self.node, token, now)
             });
         }
     }
 }
 
 /// Parses `<owner value> <token> <server microseconds>`.
-fn parse_push(message: &[u8]) -> Option<(&[u8], u64, Micros)> {
+fn parse_vote_message(message: &[u8]) -> Option<(&[u8], u64, Micros)> {
     let last = |message: &[u8]| -> Option<(usize, u64)> {
         let space = message.iter().rposition(|&b| b == b' ')?;
         Some((space, std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?))

@@ -25,7 +25,11 @@ impl QuorumNode {
     fn status(&mut self, action: &str, out_ms: u64) -> i64 {
         let mut call = scripts::quorum::STATUS.call(1);
         call.arg(self.prefix.quorum_status_key()).arg(action).arg(out_ms);
-        scripts::quorum::STATUS.with_source(&call).query::<(i64, u64)>(&mut self.raw).unwrap().0
+        scripts::quorum::STATUS
+            .to_eval_with_source(&call)
+            .query::<(i64, u64)>(&mut self.raw)
+            .unwrap()
+            .0
     }
 
     fn run<T: redis::FromRedisValue>(&mut self, command: &[&str]) -> T {
@@ -57,14 +61,14 @@ impl QuorumNode {
     fn request_vote(&mut self, owner: &str, mode: &str, min_token: u64) -> Vec<String> {
         let mut call = self.call(&scripts::quorum::ACQUIRE, owner);
         call.arg(30_000).arg(mode).arg(min_token).arg(30_000);
-        scripts::quorum::ACQUIRE.with_source(&call).query(&mut self.raw).unwrap()
+        scripts::quorum::ACQUIRE.to_eval_with_source(&call).query(&mut self.raw).unwrap()
     }
 
     /// Gives back the vote, unless its token is `min_token` or higher.
     fn forget(&mut self, owner: &str, min_token: u64) {
         let mut call = self.call(&scripts::quorum::RELEASE, owner);
         call.arg(0).arg(0).arg(0).arg(min_token);
-        scripts::quorum::RELEASE.with_source(&call).exec(&mut self.raw).unwrap();
+        scripts::quorum::RELEASE.to_eval_with_source(&call).exec(&mut self.raw).unwrap();
     }
 
     /// Returns the token of the server's vote.
@@ -229,7 +233,7 @@ fn g1_no_late_request_shortens_a_vote() {
     let renew = |server: &mut QuorumNode, ttl: u64| {
         let mut call = scripts::quorum::RENEW.call(2);
         call.arg(&lock).arg(&record).arg(&owner).arg(ttl).arg(format!("{token:016}"));
-        scripts::quorum::RENEW.with_source(&call).exec(&mut server.raw).unwrap();
+        scripts::quorum::RENEW.to_eval_with_source(&call).exec(&mut server.raw).unwrap();
     };
     let is_kept = [None, Some(token), Some(token + 1)].map(|min_token| {
         renew(&mut server, HOUR);

@@ -5,7 +5,7 @@
 //!
 //! - Renewals go to each node in one pipeline.
 //! - A WAIT follows on the same connection.
-//! - A late request is never sent again on its own, because its caller may have withdrawn.
+//! - A slow request is never resent automatically, because its waiter may have left the queue.
 //!
 //! A call is resent to another node only after a redirection. A node redirects before it runs
 //! anything, so no call runs twice.
@@ -28,13 +28,13 @@ use crate::backend::redis::transport::script_runner::{ScriptReply, ScriptRunner}
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
-/// The timeout for one node's reply, when another node can be asked instead.
+/// The reply timeout for requests that can be retried on another cluster node.
 pub(crate) const NODE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum interval between layout refreshes. The interval doubles after each failed refresh.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// The range from which the initial `next_index` is drawn. It is a `Duration` only because
 /// `OwnerId::jitter` supplies the random number.
-const START_INDEX_RANGE: Duration = Duration::from_millis(1);
+const RANDOM_START_INDEX_BOUND: Duration = Duration::from_millis(1);
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Cluster {
@@ -43,7 +43,8 @@ pub(crate) struct Cluster {
     table: Mutex<RoutingTable>,
     /// A round-robin counter that picks the node for the next refresh or subscription.
     next_index: AtomicUsize,
-    /// A request was dropped without a reply, so its node may be dead and the layout stale.
+    /// True if a request was dropped without a reply. Its node may be dead, so the slot layout may
+    /// be stale.
     may_be_stale: AtomicBool,
 }
 
@@ -82,7 +83,7 @@ impl Cluster {
             table: Mutex::new(table),
             // Start at a random node, to spread the clients over the cluster.
             next_index: AtomicUsize::new(
-                OwnerId::random().jitter(START_INDEX_RANGE).as_nanos() as usize
+                OwnerId::random().jitter(RANDOM_START_INDEX_BOUND).as_nanos() as usize,
             ),
             may_be_stale: AtomicBool::new(false),
         }
@@ -104,7 +105,7 @@ impl Cluster {
         };
         match error.redirection() {
             Some(Redirection::Moved(host, port)) => {
-                let manager = self.record_move(slot, self.redirect_address(&node, host, port));
+                let manager = self.record_slot_move(slot, self.redirect_address(&node, host, port));
                 runner.run(&manager, call, false).await
             }
             Some(Redirection::Ask(host, port)) => {
@@ -132,10 +133,10 @@ impl Cluster {
         let all: Vec<usize> = (0..calls.len()).collect();
         let mut moved = Vec::new();
         let mut ask_redirects = Vec::new();
-        for (i, node, result) in self.run_by_node(&all, slots, runner, &calls).await {
+        for (i, node, result) in self.run_grouped_by_node(&all, slots, runner, &calls).await {
             match result.as_ref().err().and_then(RequestError::redirection) {
                 Some(Redirection::Moved(host, port)) => {
-                    self.record_move(slots[i], self.redirect_address(&node, host, port));
+                    self.record_slot_move(slots[i], self.redirect_address(&node, host, port));
                     moved.push(i);
                 }
                 Some(Redirection::Ask(host, port)) => {
@@ -147,7 +148,7 @@ impl Cluster {
             results[i] = result;
         }
         if !moved.is_empty() {
-            for (i, _, result) in self.run_by_node(&moved, slots, runner, &calls).await {
+            for (i, _, result) in self.run_grouped_by_node(&moved, slots, runner, &calls).await {
                 results[i] = result;
             }
         }
@@ -165,7 +166,7 @@ impl Cluster {
     }
 
     /// Runs the calls at these indexes, with one pipeline per node.
-    async fn run_by_node(
+    async fn run_grouped_by_node(
         self: &Arc<Self>,
         indexes: &[usize],
         slots: &[u16],
@@ -204,7 +205,7 @@ impl Cluster {
 
     /// Returns the index of the node that serves `slot`, or 0 if that node is unknown.
     pub(crate) fn shard(&self, slot: u16) -> usize {
-        self.table().layout.owner(slot).unwrap_or_default()
+        self.table().layout.primary_index(slot).unwrap_or_default()
     }
 
     /// Returns each primary's connection manager, along with one slot that the primary serves.
@@ -228,7 +229,7 @@ impl Cluster {
         Ok(self.route(slot).await?.1)
     }
 
-    /// Returns the address of a node for a subscription, a different one each time.
+    /// Picks a node for the subscription in round-robin order, and returns its address.
     pub(crate) fn next_node(&self) -> ConnectionAddr {
         let table = self.table();
         let nodes = table.layout.nodes();
@@ -261,7 +262,7 @@ impl Cluster {
                 if table.is_closed {
                     return Err(RequestError::Closed);
                 }
-                if let Some(node) = table.layout.owner(slot) {
+                if let Some(node) = table.layout.primary_index(slot) {
                     return Ok((
                         table.layout.nodes()[node].clone(),
                         table.manager(node, &self.connector),
@@ -285,11 +286,11 @@ impl Cluster {
 
     /// Records that `slot` has moved to `address`, and returns that node's connection manager.
     /// Other slots may have moved too, so this also starts a layout refresh.
-    fn record_move(self: &Arc<Self>, slot: u16, address: NodeAddress) -> ConnectionManager {
+    fn record_slot_move(self: &Arc<Self>, slot: u16, address: NodeAddress) -> ConnectionManager {
         let manager = {
             let mut table = self.table();
             let node = table.layout.add_node(address);
-            table.layout.set_owner(slot, node);
+            table.layout.set_primary(slot, node);
             table.manager(node, &self.connector)
         };
         self.refresh_in_background();
@@ -318,7 +319,8 @@ impl Cluster {
     fn start_refresh(self: &Arc<Self>) -> RefreshResult {
         let mut table = self.table();
         match &table.refresh {
-            // Joins the running refresh, unless its runtime has shut down and dropped the sender.
+            // Wait for the refresh in progress, unless its runtime has shut down and dropped the
+            // sender.
             Some(outcome) if outcome.has_changed().is_ok() => outcome.clone(),
             _ => {
                 let (result, outcome) = watch::channel(None);
@@ -369,8 +371,8 @@ impl Cluster {
                 Err(_) => has_timed_out = true,
             }
         }
-        // Prefer the timeout, which callers retry, unless the last error points to a wrong password
-        // or TLS setting.
+        // If any node timed out, report a timeout, so that callers retry. But if the last error
+        // points to a wrong password or TLS setting, report that error.
         Err(if has_timed_out && last_error.is_outage() {
             RequestError::TimedOut(limit)
         } else {

@@ -53,7 +53,7 @@ const IGNORED_OPTIONS: &[&str] = &[
     "write_timeout",
 ];
 /// URL options that are accepted only with these values, which match what fencelock does anyway.
-const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
+const IGNORED_OPTION_VALUE_PAIRS: &[(&str, &str)] = &[
     ("skip_verify", "false"),
     ("ssl_cert_reqs", "cert_required"),
     ("ssl_cert_reqs", "required"),
@@ -88,13 +88,13 @@ impl Deployment {
         let scheme = target.scheme.as_str();
         let tls = scheme.starts_with("rediss");
         if tls && target.url.contains('#') {
-            return Err(invalid_url(
+            return Err(invalid_url_error(
                 "it ends in #…, but the server's certificate is always checked",
             ));
         }
         let rest = target.after_scheme();
         let (kind, addresses, info) = match scheme {
-            "redis" | "rediss" => parse_single(&format!("redis:{rest}"))?,
+            "redis" | "rediss" => parse_single_server_url(&format!("redis:{rest}"))?,
             "redis-cluster" | "rediss-cluster" => {
                 let parts = MultiHostUrl::parse(rest)?;
                 let (addresses, info) = parts.parse_servers(REDIS_PORT, parts.tail)?;
@@ -102,7 +102,7 @@ impl Deployment {
             }
             "redis-sentinel" | "rediss-sentinel" => {
                 let parts = MultiHostUrl::parse(rest)?;
-                let (service, tail) = split_service(parts.tail)?;
+                let (service, tail) = split_off_service_name(parts.tail)?;
                 let (addresses, info) = parts.parse_servers(SENTINEL_PORT, &tail)?;
                 (DeploymentKind::Sentinel(service), addresses, info)
             }
@@ -110,28 +110,29 @@ impl Deployment {
                 let parts = MultiHostUrl::parse(rest)?;
                 let (addresses, info) = parts.parse_servers(REDIS_PORT, parts.tail)?;
                 if !matches!(addresses.len(), 3 | 5) {
-                    return Err(invalid_url(&format!(
+                    return Err(invalid_url_error(&format!(
                         "it names {} servers; a quorum has 3 or 5",
                         addresses.len()
                     )));
                 }
                 if (1..addresses.len()).any(|n| addresses[..n].contains(&addresses[n])) {
-                    return Err(invalid_url("it names a server twice"));
+                    return Err(invalid_url_error("it names a server twice"));
                 }
                 (DeploymentKind::Quorum, addresses, info)
             }
-            _ => parse_single(&target.url)?,
+            _ => parse_single_server_url(&target.url)?,
         };
         let settings = apply_query_options(info.redis_settings().clone(), target)?;
         if settings.db() < 0 {
-            return Err(invalid_url("the database number is negative"));
+            return Err(invalid_url_error("the database number is negative"));
         }
         if kind == DeploymentKind::Cluster && settings.db() != 0 {
-            return Err(invalid_url("it names a database, and a cluster has only 0"));
+            return Err(invalid_url_error("it names a database, and a cluster has only 0"));
         }
         if settings.username().is_some() && settings.password().is_none() {
-            // The driver would ignore the name and connect as another user.
-            return Err(invalid_url("it has a user name without a password"));
+            // Without a password, the driver would ignore the user name and connect as the default
+            // user.
+            return Err(invalid_url_error("it has a user name without a password"));
         }
         let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
         Ok(Deployment { kind, addresses, settings, tls })
@@ -152,7 +153,7 @@ pub(crate) fn sentinel_settings(user: &SentinelCredentials) -> Result<RedisConne
     })
 }
 
-fn invalid_url(reason: &str) -> Error {
+fn invalid_url_error(reason: &str) -> Error {
     Error::invalid(format!("the Redis URL is not valid: {reason}; {URL_SYNTAX_HINT}"))
 }
 
@@ -166,7 +167,8 @@ fn apply_query_options(
     for (name, value) in target.options() {
         match name.to_ascii_lowercase().as_str() {
             "db" | "database" => {
-                let db = value.parse().map_err(|_| invalid_url("the database is not a number"))?;
+                let db =
+                    value.parse().map_err(|_| invalid_url_error("the database is not a number"))?;
                 settings = settings.set_db(db);
             }
             "user" | "username" if settings.username().is_none() => {
@@ -175,21 +177,22 @@ fn apply_query_options(
             "pass" | "password" if settings.password().is_none() => {
                 settings = settings.set_password(value);
             }
-            // Already set, by the driver or by the credentials before the host.
+            // The driver has already applied these options, unless credentials before the host
+            // override them.
             "user" | "username" | "pass" | "password" | "protocol" => {}
             lower if IGNORED_OPTIONS.contains(&lower) => ignored.push(name),
-            lower if IGNORED_OPTION_VALUES.contains(&(lower, &value.to_ascii_lowercase())) => {
+            lower if IGNORED_OPTION_VALUE_PAIRS.contains(&(lower, &value.to_ascii_lowercase())) => {
                 ignored.push(name);
             }
             "ssl_cert_reqs" | "ssl_check_hostname" | "skip_verify" | "verifypeer" => {
-                return Err(invalid_url(&format!(
+                return Err(invalid_url_error(&format!(
                     "{name} would skip a check, but the server's certificate is always checked"
                 )));
             }
             // Keep the option's name out of the error. If a password contains an unescaped `?`, the
             // name is part of that password.
             _ => {
-                return Err(invalid_url(
+                return Err(invalid_url_error(
                     "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore",
                 ));
             }
@@ -202,17 +205,19 @@ fn apply_query_options(
     Ok(settings)
 }
 
-fn parse_single(url: &str) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
+fn parse_single_server_url(
+    url: &str,
+) -> Result<(DeploymentKind, Vec<ConnectionAddr>, ConnectionInfo)> {
     let info = parse_with_driver(url)?;
     Ok((DeploymentKind::Single, vec![info.addr().clone()], info))
 }
 
-/// Lets the driver parse a URL for one server.
+/// Parses a single-server URL with the `redis` crate.
 fn parse_with_driver(url: &str) -> Result<ConnectionInfo> {
     url.into_connection_info().map_err(|error| {
         // The driver's text is "<reason> - <kind>".
         let text = error.to_string();
-        invalid_url(text.split(" - ").next().unwrap_or("it does not parse"))
+        invalid_url_error(text.split(" - ").next().unwrap_or("it does not parse"))
     })
 }
 
@@ -227,7 +232,7 @@ struct MultiHostUrl<'a> {
 
 impl<'a> MultiHostUrl<'a> {
     fn parse(rest: &'a str) -> Result<Self> {
-        let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
+        let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url_error("// is missing"))?;
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, tail) = rest.split_at(end);
         let at = authority.rfind('@').map_or(0, |at| at + 1);
@@ -245,7 +250,7 @@ impl<'a> MultiHostUrl<'a> {
         let mut first = None;
         for host in self.hosts.split(',') {
             if host.is_empty() {
-                return Err(invalid_url("a host is empty"));
+                return Err(invalid_url_error("a host is empty"));
             }
             // Colons between brackets belong to an IPv6 address.
             let port = host.rsplit(']').next().and_then(|rest| rest.split_once(':'));
@@ -255,20 +260,20 @@ impl<'a> MultiHostUrl<'a> {
             addresses.push(info.addr().clone());
             first.get_or_insert(info);
         }
-        let first = first.ok_or_else(|| invalid_url("it names no host"))?;
+        let first = first.ok_or_else(|| invalid_url_error("it names no host"))?;
         Ok((addresses, first))
     }
 }
 
 /// Splits `/service[/database][?query]` into the service name and the remaining
 /// `/[database][?query]`.
-fn split_service(tail: &str) -> Result<(String, String)> {
+fn split_off_service_name(tail: &str) -> Result<(String, String)> {
     let (path, query) = tail.split_at(tail.find(['?', '#']).unwrap_or(tail.len()));
     let path = path.strip_prefix('/').unwrap_or_default();
     let (service, database) = path.split_once('/').unwrap_or((path, ""));
     let service = percent_decode_str(service).decode_utf8_lossy().into_owned();
     if service.is_empty() {
-        return Err(invalid_url("the name of the service is missing"));
+        return Err(invalid_url_error("the name of the service is missing"));
     }
     Ok((service, format!("/{database}{query}")))
 }

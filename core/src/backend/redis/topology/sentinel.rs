@@ -35,7 +35,7 @@ pub(crate) const PRIMARY_CACHE_TTL: Duration = Duration::from_millis(100);
 pub(crate) struct Sentinels {
     members: Vec<Arc<Sentinel>>,
     /// The timeout for one sentinel's reply.
-    limit: Duration,
+    reply_timeout: Duration,
     /// The primary's address from the last successful query.
     last_primary: watch::Sender<Option<ConnectionAddr>>,
 }
@@ -43,9 +43,9 @@ pub(crate) struct Sentinels {
 struct Sentinel {
     service: String,
     manager: ConnectionManager,
-    /// The end of the period after a failure in which confirmations don't wait for this sentinel,
-    /// in [`Instant`] nanoseconds. The period is short, so that a stale minority can't decide alone
-    /// once this sentinel has recovered.
+    /// After this sentinel fails, `confirm_primary` doesn't wait for it until this time, in
+    /// [`Instant`] nanoseconds. The period is short, because the remaining sentinels may be a
+    /// minority with a stale view.
     skipped_until: AtomicU64,
 }
 
@@ -61,16 +61,17 @@ impl Sentinels {
         };
         Sentinels {
             members: addresses.into_iter().map(sentinel).collect(),
-            limit: REPLY_TIMEOUT.min(connector.timeout() / 2),
+            reply_timeout: REPLY_TIMEOUT.min(connector.timeout() / 2),
             last_primary: watch::Sender::new(None),
         }
     }
 
     /// Returns the primary's address, as reported by a majority of the sentinels. Without a
-    /// majority, all sentinels that reply in time must agree. One reply isn't trusted over another,
-    /// because a partitioned sentinel may still report the old primary.
+    /// majority, all sentinels that reply in time must agree. Conflicting replies are then an
+    /// error, because any of them may come from a partitioned sentinel that still reports the old
+    /// primary.
     pub(crate) async fn primary(&self) -> Result<ConnectionAddr, RequestError> {
-        self.query_all(self.limit, |_| true).await
+        self.query_all(self.reply_timeout, |_| true).await
     }
 
     /// Works like [`primary`](Self::primary), but doesn't wait for sentinels that have just failed.
@@ -78,7 +79,7 @@ impl Sentinels {
         let is_awaited = |sentinel: &Sentinel| {
             sentinel.skipped_until.load(Ordering::Relaxed) <= Instant::now().as_nanos()
         };
-        self.query_all(self.limit.min(CONFIRMATION_TIMEOUT), is_awaited).await
+        self.query_all(self.reply_timeout.min(CONFIRMATION_TIMEOUT), is_awaited).await
     }
 
     /// Waits until a query to the sentinels returns an address other than `primary`. This sends no
@@ -147,7 +148,7 @@ impl Sentinels {
                     error
                 }
                 Some(error) if !has_timed_out || !error.is_outage() => {
-                    primary_not_found(&format!("none can be reached ({})", error.text()))
+                    primary_not_found_error(&format!("none can be reached ({})", error.text()))
                 }
                 _ => RequestError::TimedOut(limit),
             }),
@@ -182,7 +183,7 @@ impl Sentinel {
             other => other.with_sentinel_hint(),
         })?;
         let address: Option<(String, u16)> = from_redis_value(reply)
-            .map_err(|_| primary_not_found("one sent an unexpected reply"))?;
+            .map_err(|_| primary_not_found_error("one sent an unexpected reply"))?;
         match address {
             Some((host, port)) => Ok(ConnectionAddr::Tcp(host, port)),
             None => Err(RequestError::Sentinel {
@@ -193,7 +194,7 @@ impl Sentinel {
     }
 }
 
-fn primary_not_found(reason: &str) -> RequestError {
+fn primary_not_found_error(reason: &str) -> RequestError {
     RequestError::Sentinel {
         is_auth_failure: false,
         text: Arc::from(format!("no sentinel says where the primary is: {reason}")),

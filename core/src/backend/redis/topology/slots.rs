@@ -2,13 +2,13 @@
 
 use redis::Value;
 
-use crate::backend::redis::keys::SLOTS;
-use crate::backend::redis::replies::{bytes, unsigned};
+use crate::backend::redis::keys::SLOT_COUNT;
+use crate::backend::redis::replies::{bytes, parse_unsigned};
 
 /// A host and a port.
 pub(crate) type NodeAddress = (String, u16);
 
-/// Marks a slot without a node.
+/// The placeholder node index for a slot that no node serves.
 const UNASSIGNED_SLOT: u16 = u16::MAX;
 
 /// The nodes of a cluster, and the primary of each slot.
@@ -16,7 +16,7 @@ const UNASSIGNED_SLOT: u16 = u16::MAX;
 pub(crate) struct SlotLayout {
     nodes: Vec<NodeAddress>,
     /// The index of each slot's primary in `nodes`. This is empty while no slot has a primary.
-    owners: Vec<u16>,
+    primary_indexes: Vec<u16>,
 }
 
 impl SlotLayout {
@@ -30,12 +30,12 @@ impl SlotLayout {
         for range in ranges {
             let Value::Array(fields) = range else { return None };
             let [first, last, nodes @ ..] = fields.as_slice() else { return None };
-            let (first, last) = (unsigned(first)?, unsigned(last)?);
+            let (first, last) = (parse_unsigned(first)?, parse_unsigned(last)?);
             for (n, node) in nodes.iter().enumerate() {
                 let index = layout.add_node(parse_address(node, queried)?);
                 if n == 0 {
-                    for slot in first..=last.min(u64::from(SLOTS) - 1) {
-                        layout.set_owner(slot as u16, index);
+                    for slot in first..=last.min(u64::from(SLOT_COUNT) - 1) {
+                        layout.set_primary(slot as u16, index);
                     }
                 }
             }
@@ -60,25 +60,25 @@ impl SlotLayout {
         })
     }
 
-    pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
-        self.owners
+    pub(crate) fn primary_index(&self, slot: u16) -> Option<usize> {
+        self.primary_indexes
             .get(usize::from(slot))
             .filter(|&&n| n != UNASSIGNED_SLOT)
             .map(|&n| usize::from(n))
     }
 
-    pub(crate) fn set_owner(&mut self, slot: u16, node: usize) {
-        if self.owners.is_empty() {
-            self.owners = vec![UNASSIGNED_SLOT; usize::from(SLOTS)];
+    pub(crate) fn set_primary(&mut self, slot: u16, node: usize) {
+        if self.primary_indexes.is_empty() {
+            self.primary_indexes = vec![UNASSIGNED_SLOT; usize::from(SLOT_COUNT)];
         }
-        self.owners[usize::from(slot)] = u16::try_from(node).unwrap_or(UNASSIGNED_SLOT);
+        self.primary_indexes[usize::from(slot)] = u16::try_from(node).unwrap_or(UNASSIGNED_SLOT);
     }
 
     /// Returns the index and the first slot of each node that serves slots.
     pub(crate) fn primaries(&self) -> Vec<(usize, u16)> {
         let mut primaries: Vec<(usize, u16)> = Vec::new();
-        for slot in 0..SLOTS {
-            if let Some(node) = self.owner(slot)
+        for slot in 0..SLOT_COUNT {
+            if let Some(node) = self.primary_index(slot)
                 && !primaries.iter().any(|(known, _)| *known == node)
             {
                 primaries.push((node, slot));
@@ -97,7 +97,7 @@ fn parse_address(node: &Value, queried: &NodeAddress) -> Option<NodeAddress> {
     };
     let host = bytes(host).and_then(|host| std::str::from_utf8(host).ok()).unwrap_or_default();
     let host = if matches!(host, "" | "?") { &queried.0 } else { host };
-    Some((host.to_owned(), u16::try_from(unsigned(port)?).ok()?))
+    Some((host.to_owned(), u16::try_from(parse_unsigned(port)?).ok()?))
 }
 
 #[cfg(test)]
@@ -121,7 +121,7 @@ mod tests {
             range(6, 6, vec![node(Value::Nil, 4)]),
         ]);
         let layout = SlotLayout::parse(&reply, &("asked".to_owned(), 9)).unwrap();
-        let owner = |slot| layout.owner(slot).map(|n| layout.nodes()[n].clone());
+        let owner = |slot| layout.primary_index(slot).map(|n| layout.nodes()[n].clone());
         assert_eq!(owner(5), Some(("a".to_owned(), 1)));
         assert_eq!(owner(16_383), Some(("asked".to_owned(), 3)));
         assert_eq!(owner(6), Some(("asked".to_owned(), 4)));
@@ -129,6 +129,6 @@ mod tests {
         assert_eq!(primaries, [0, 6, 7]);
         assert_eq!(layout.nodes().len(), 4);
         assert!(SlotLayout::parse(&Value::Nil, &("x".to_owned(), 1)).is_none());
-        assert_eq!(SlotLayout::default().owner(3), None);
+        assert_eq!(SlotLayout::default().primary_index(3), None);
     }
 }

@@ -27,17 +27,18 @@ const MAX_QUEUED_REQUESTS: usize = 4096;
 /// sent. A timeout alone isn't proof, because requests for locks with a short ttl time out very
 /// early.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
-/// A request that is dropped sooner than this may not have been written yet. So its missing reply
-/// says nothing about the connection.
+/// The time that a request may take to reach the socket. If it is cancelled sooner, it may never
+/// have been sent, so the missing reply doesn't suggest a dead connection.
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(10);
 /// The idle time after which a connection is checked for a disconnect before reuse. An idle
 /// connection may have no reader that would notice one.
-const IDLE_THRESHOLD: Duration = Duration::from_millis(50);
+const IDLE_CHECK_THRESHOLD: Duration = Duration::from_millis(50);
 /// The time for which a connection is kept while neither the primary nor any sentinel replies.
 /// Reconnecting wouldn't help, because only a sentinel can supply the address.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const SENTINEL_OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A connection to one server. After it is replaced, its requests in flight keep it alive.
+/// A connection to one server. If a new connection replaces it, it stays open until its pending
+/// requests finish.
 pub(crate) struct Connection {
     requests: MultiplexedConnection,
     /// The driver's I/O future, which writes queued requests and delivers replies. It is `None`
@@ -47,14 +48,14 @@ pub(crate) struct Connection {
     pub(crate) readers: Readers,
     /// The runtime that opened the connection.
     runtime: Handle,
-    /// A task is waiting until the socket accepts more bytes.
+    /// True while a task is waiting for the socket to become writable.
     is_awaiting_writable: AtomicBool,
     is_broken: AtomicBool,
     /// The time of the last request, in nanoseconds of [`Instant`].
     last_used: AtomicU64,
     /// The send time of the first request that timed out, and the socket's `read_count` at that
     /// time.
-    first_timeout: Mutex<Option<(Instant, u64)>>,
+    first_timed_out_request: Mutex<Option<(Instant, u64)>>,
     is_suspect: AtomicBool,
     address: ConnectionAddr,
     /// The primary's replica count when the connection was opened. It is set only with Sentinel.
@@ -87,11 +88,11 @@ impl Connection {
                     }
                     None => RequestError::Redis(error),
                 })?;
-        shared_socket.start_sharing();
+        shared_socket.hand_over_to_readers();
         let connection = Arc::new(Connection {
             requests,
-            // The I/O future is polled inside the callers' tasks. `unconstrained` keeps their
-            // cooperative budget in tokio from stalling it.
+            // The I/O future is polled inside the callers' tasks. `unconstrained` lets it make
+            // progress even if such a task has used up its tokio coop budget.
             io_future: Mutex::new(Some(Box::pin(unconstrained(io_future)))),
             shared_socket,
             readers: Readers::default(),
@@ -99,7 +100,7 @@ impl Connection {
             is_awaiting_writable: AtomicBool::new(false),
             is_broken: AtomicBool::new(false),
             last_used: AtomicU64::new(Instant::now().as_nanos()),
-            first_timeout: Mutex::new(None),
+            first_timed_out_request: Mutex::new(None),
             is_suspect: AtomicBool::new(false),
             address,
             initial_replica_count: AtomicUsize::new(0),
@@ -138,9 +139,9 @@ impl Connection {
                 let was_sent = registration.is_some();
                 self.readers.register(self, &mut registration);
                 // Drive the connection each time this future is polled, because the request may
-                // only now fit into the write queue. Also read, because a runtime that was blocked
-                // can wake this caller before its reader task. The caller could otherwise time out
-                // with its reply already in the socket.
+                // only now fit into the write queue. Also read from the socket: after a stall, the
+                // runtime may run this caller before the reader task. The caller could then time
+                // out although its reply has arrived.
                 self.drive(was_sent);
                 if was_sent {
                     polled = request.as_mut().poll(cx);
@@ -172,7 +173,7 @@ impl Connection {
             return false;
         }
         *io_future = Some(future);
-        if self.shared_socket.take_write_blocked()
+        if self.shared_socket.take_write_blocked_flag()
             && !self.is_awaiting_writable.swap(true, Ordering::AcqRel)
         {
             let connection = self.clone();
@@ -198,16 +199,17 @@ impl Connection {
 
     /// Returns true if the sentinels still name this server as the primary.
     ///
-    /// If the sentinels don't reply or disagree, this asks the server instead. The server must
-    /// still have all its replicas, because a failover would have promoted one. If the server
-    /// doesn't reply within `limit` either, this tries the sentinels again.
+    /// If the sentinels don't reply or disagree, this asks the server instead. It counts as the
+    /// primary only if it still has all its replicas, because a failover would have promoted one of
+    /// them. If the server doesn't reply within `limit` either, this tries the sentinels again.
     pub(crate) async fn is_primary(
         self: &Arc<Self>,
         sentinels: &Sentinels,
         limit: Duration,
     ) -> bool {
         let needed = self.initial_replica_count.load(Ordering::Relaxed).max(1);
-        let (mut role, deadline) = (pin!(self.check_role()), Instant::now().plus(STALL_TIMEOUT));
+        let (mut role, deadline) =
+            (pin!(self.check_role()), Instant::now().plus(SENTINEL_OUTAGE_TIMEOUT));
         while Instant::now() < deadline {
             if let Ok(primary) = sentinels.confirm_primary().await {
                 return primary == self.address;
@@ -243,7 +245,7 @@ impl Connection {
         let now = Instant::now();
         let last = Instant::from_nanos(self.last_used.swap(now.as_nanos(), Ordering::Relaxed));
         let is_trusted = !self.is_suspect.load(Ordering::Acquire);
-        if !is_trusted || last.until(now) > IDLE_THRESHOLD {
+        if !is_trusted || last.until(now) > IDLE_CHECK_THRESHOLD {
             self.drive(true);
         }
         !self.is_broken.load(Ordering::Acquire) && (is_trusted || !self.has_gone_silent())
@@ -252,21 +254,21 @@ impl Connection {
     /// Returns true if nothing has arrived for `SILENCE_TIMEOUT` since a timed-out request was
     /// sent.
     fn has_gone_silent(&self) -> bool {
-        let mut first_timeout = self.first_timeout();
-        match *first_timeout {
+        let mut first_timed_out_request = self.first_timed_out_request();
+        match *first_timed_out_request {
             Some((sent, read_count)) if read_count == self.shared_socket.read_count() => {
                 sent.until(Instant::now()) >= SILENCE_TIMEOUT
             }
             _ => {
-                *first_timeout = None;
+                *first_timed_out_request = None;
                 self.is_suspect.store(false, Ordering::Release);
                 false
             }
         }
     }
 
-    fn first_timeout(&self) -> MutexGuard<'_, Option<(Instant, u64)>> {
-        self.first_timeout.lock().unwrap_or_else(PoisonError::into_inner)
+    fn first_timed_out_request(&self) -> MutexGuard<'_, Option<(Instant, u64)>> {
+        self.first_timed_out_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -299,9 +301,9 @@ impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         let silent = self.read_count == self.connection.shared_socket.read_count();
         if !self.is_complete && silent && self.sent_at.until(Instant::now()) >= MAX_WRITE_DELAY {
-            let mut first_timeout = self.connection.first_timeout();
-            if first_timeout.is_none_or(|(_, read_count)| read_count != self.read_count) {
-                *first_timeout = Some((self.sent_at, self.read_count));
+            let mut first_timed_out_request = self.connection.first_timed_out_request();
+            if first_timed_out_request.is_none_or(|(_, read_count)| read_count != self.read_count) {
+                *first_timed_out_request = Some((self.sent_at, self.read_count));
             }
             self.connection.is_suspect.store(true, Ordering::Release);
         }

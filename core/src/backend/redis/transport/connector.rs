@@ -42,8 +42,8 @@ impl Connector {
     }
 
     pub(crate) async fn open(&self, address: &ConnectionAddr) -> Result<Socket, RequestError> {
-        // Let the TLS handshake time out before the connect timeout, because its error is more
-        // specific.
+        // Give the TLS handshake a shorter timeout than the whole connect, so that the user sees
+        // the more specific TLS error.
         let handshake = self.inner.timeout * 4 / 5;
         Socket::open(address, self.inner.tls.as_ref(), handshake).await
     }

@@ -51,7 +51,7 @@ struct OpenConnection {
     confirmed_until: Instant,
 }
 
-/// The time of the next attempt to connect, and the delay if that attempt fails.
+/// The time of the next connection attempt, and the delay to apply if that attempt fails.
 #[derive(Clone, Copy)]
 struct Backoff {
     next_attempt_at: Instant,
@@ -82,8 +82,8 @@ impl ConnectionManager {
         ConnectionManager { main: new_slot(endpoint, connector), replica_wait }
     }
 
-    /// Returns a manager that uses the second connection. WAIT blocks its connection, so on the
-    /// main connection it would delay releases.
+    /// Returns a manager that uses a separate connection for requests with WAIT. WAIT blocks its
+    /// connection, so it would delay releases on the main one.
     pub(crate) fn replica_wait_manager(&self) -> ConnectionManager {
         ConnectionManager {
             main: self.replica_wait.clone(),
@@ -129,7 +129,7 @@ impl ConnectionSlot {
         let error = RequestError::from(RedisError::from(error));
         // The server is now a replica, so reconnect. The new connection resolves the endpoint
         // again, which also follows a changed DNS name or load balancer.
-        if error.is_from_replica() {
+        if error.is_rejected_by_replica() {
             connection.mark_broken();
         }
         Err(error)
@@ -147,8 +147,8 @@ impl ConnectionSlot {
                     return Ok(connection.clone());
                 }
                 ConnectionState::Closed => return Err(RequestError::Closed),
-                // Joins the running attempt, unless its runtime has shut down and dropped the
-                // sender.
+                // Wait for the connection attempt in progress, unless its runtime has shut down and
+                // dropped the sender.
                 ConnectionState::Connecting(outcome) if outcome.has_changed().is_ok() => {
                     outcome.clone()
                 }
@@ -158,24 +158,25 @@ impl ConnectionSlot {
                 Ok(Some(result)) => result.clone()?,
                 _ => return Err(RequestError::RuntimeShutDown),
             };
-            // The joined attempt may have confirmed the primary too long before this request
-            // started. In that case, loop and confirm it again.
+            // If another request began the connection attempt, its confirmation of the primary may
+            // have expired before this request started. In that case, loop and confirm the primary
+            // again.
             if started <= current.confirmed_until {
                 return Ok(current.connection);
             }
         }
     }
 
-    /// Spawns a task that connects. Other requests wait for the same result, so one request's
-    /// timeout must not cancel the attempt.
+    /// Connects in a separate task, so that one request's timeout can't cancel an attempt that
+    /// other requests are waiting for.
     fn start_connecting(self: &Arc<Self>, state: &mut ConnectionState) -> ConnectResult {
         let (result, outcome) = watch::channel(None);
         let previous = std::mem::replace(state, ConnectionState::Connecting(outcome.clone()));
         let task = self.clone().run_connect_task(previous, result);
         match (&self.endpoint, Engine::current()) {
             // With Sentinel, this task also confirms the primary, so renewals often wait for it.
-            // Run it on the engine, where an application that blocks its own runtime can't stall
-            // it.
+            // Run it on the engine (fencelock's own runtime), so that it continues even if the
+            // application blocks its runtime.
             (Endpoint::Primary(_), Ok(engine)) => engine.spawn(task),
             _ => tokio::spawn(task),
         };
@@ -183,7 +184,7 @@ impl ConnectionSlot {
     }
 
     /// Returns the old connection if it still leads to the primary, and otherwise a new one.
-    async fn confirm_or_connect(
+    async fn confirm_primary_or_reconnect(
         &self,
         previous: ConnectionState,
     ) -> Result<OpenConnection, RequestError> {
@@ -217,7 +218,7 @@ impl ConnectionSlot {
             backoff = next;
             tokio::time::sleep(Instant::now().until(backoff.next_attempt_at)).await;
         }
-        let opened = self.confirm_or_connect(previous).await;
+        let opened = self.confirm_primary_or_reconnect(previous).await;
         let mut state = self.state();
         if !matches!(*state, ConnectionState::Closed) {
             *state = match &opened {

@@ -7,7 +7,7 @@ use redis::{Cmd, Pipeline, Value};
 
 use super::manager::ConnectionManager;
 use crate::backend::redis::error::RequestError;
-use crate::backend::redis::replies::unsigned;
+use crate::backend::redis::replies::parse_unsigned;
 use crate::backend::redis::scripts::Script;
 
 /// The maximum number of retries per call: one after NOSCRIPT, and one after READONLY.
@@ -22,19 +22,20 @@ pub(crate) struct ReplicaWait {
 
 impl ReplicaWait {
     /// Builds the WAIT command, which counts the replicas that have applied this connection's
-    /// writes. Replication is ordered, so those replicas also have all earlier writes by other
-    /// clients.
+    /// writes. Replication is ordered, so those replicas also have everything that other clients
+    /// wrote before.
     fn command(self) -> Cmd {
         let mut wait = redis::cmd("WAIT");
         wait.arg(self.replicas).arg(self.timeout_ms);
         wait
     }
 
-    fn check_acknowledged(
+    fn check_replicas_acknowledged(
         self,
         reply: Option<Result<Value, RequestError>>,
     ) -> Result<(), RequestError> {
-        let count = reply.and_then(Result::ok).and_then(|reply| unsigned(&reply)).unwrap_or(0);
+        let count =
+            reply.and_then(Result::ok).and_then(|reply| parse_unsigned(&reply)).unwrap_or(0);
         if count >= u64::from(self.replicas) {
             return Ok(());
         }
@@ -65,7 +66,7 @@ impl ScriptRunner<'_> {
             if !matches!(&reply, Err(error) if error.is_retryable()) {
                 break;
             }
-            reply = self.run_once(manager, &self.script.with_source(call), asking).await;
+            reply = self.run_once(manager, &self.script.to_eval_with_source(call), asking).await;
         }
         reply
     }
@@ -95,7 +96,7 @@ impl ScriptRunner<'_> {
         }
         let value = replies.next().ok_or(RequestError::NoNodeForSlot)??;
         let acknowledged = match self.replica_wait {
-            Some(replica_wait) => replica_wait.check_acknowledged(replies.next()),
+            Some(replica_wait) => replica_wait.check_replicas_acknowledged(replies.next()),
             None => Ok(()),
         };
         Ok((value, acknowledged))
@@ -121,7 +122,7 @@ impl ScriptRunner<'_> {
                 if failed.binary_search(&i).is_ok() {
                     let first = retries.is_empty();
                     retries.add_command(if first {
-                        self.script.with_source(call)
+                        self.script.to_eval_with_source(call)
                     } else {
                         call.clone()
                     });
@@ -149,7 +150,7 @@ impl ScriptRunner<'_> {
             Ok(results) => results,
             Err(error) => return vec![Err(error); count],
         };
-        if let Err(error) = replica_wait.check_acknowledged(results.pop()) {
+        if let Err(error) = replica_wait.check_replicas_acknowledged(results.pop()) {
             for result in results.iter_mut().filter(|result| result.is_ok()) {
                 *result = Err(error.clone());
             }

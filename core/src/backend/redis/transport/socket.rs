@@ -26,7 +26,7 @@ const KEEPALIVE_RETRIES: u32 = 3;
 /// The maximum time that sent bytes may stay unacknowledged.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A socket, with TLS or without.
+/// A socket to a Redis server, with or without TLS.
 pub(crate) struct Socket {
     stream: Stream,
     shared_socket: Arc<SharedSocket>,
@@ -113,8 +113,8 @@ impl AsyncRead for Socket {
                 if let Poll::Ready(Err(error)) = &polled
                     && let Some(certificate_error) = tls::certificate_error(error)
                 {
-                    // The driver keeps only the text of an I/O error, so this stores the typed
-                    // error.
+                    // The driver keeps only the text of an I/O error, so save the typed certificate
+                    // error here for the caller.
                     let _ = this.certificate_error.set(certificate_error);
                 }
                 polled

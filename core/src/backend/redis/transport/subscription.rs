@@ -26,9 +26,9 @@ pub(crate) trait Listener: Send + Sync {
 
     fn on_message(&self, message: &[u8]);
 
-    /// Returns true if a grant's message may have been lost. This is called when a waiter finds out
-    /// by polling that it already holds the lock.
-    fn is_message_missing(&self) -> bool {
+    /// Returns true if a handover message may have been lost. This is called when a waiter finds
+    /// out by polling that it already holds the lock.
+    fn may_have_lost_message(&self) -> bool {
         true
     }
 }
@@ -43,8 +43,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// long as the client.
 ///
 /// It sends no pings, so an idle client costs the server no commands. Instead, TCP keepalive probes
-/// the connection. If a poll finds a grant whose message is missing, fencelock subscribes again,
-/// which tests the connection. Until then, a lost message delays a waiter by one poll interval.
+/// the connection. If a waiter learns of a handover by polling instead of by message, fencelock
+/// tests the connection by subscribing again. A lost message delays a waiter by one poll interval.
 pub(crate) struct Subscription {
     inner: Arc<SubscriptionInner>,
     task: Mutex<Option<AbortHandle>>,
@@ -61,7 +61,7 @@ struct SubscriptionInner {
     check_requested: Notify,
 }
 
-/// The way in which a waiter treats a handover message.
+/// Determines if a handover message grants the lock, or only prompts the waiter to poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushMode {
     /// The waiter holds the lock as soon as the message arrives.
@@ -92,22 +92,22 @@ impl Subscription {
         Subscription { inner: Arc::new(inner), task: Mutex::default() }
     }
 
-    /// Starts listening, unless the subscription already runs.
+    /// Starts listening, unless the subscription is already running.
     pub(crate) fn start(&self) {
         if self.inner.is_running.swap(true, Ordering::AcqRel) {
             return;
         }
         let mut task = self.task();
         if !self.inner.is_closed.load(Ordering::Acquire) {
-            let running = RunningGuard(self.inner.clone());
+            let running = RunningFlagGuard(self.inner.clone());
             *task = Some(tokio::spawn(async move { running.0.run().await }).abort_handle());
         }
     }
 
     /// Tests the connection if a handover message may have been lost. Call this when a waiter finds
     /// out by polling that it already holds the lock.
-    pub(crate) fn verify_if_message_missing(&self) {
-        if self.inner.listener.is_message_missing() {
+    pub(crate) fn check_connection_if_message_lost(&self) {
+        if self.inner.listener.may_have_lost_message() {
             self.inner.check_requested.notify_one();
         }
     }
@@ -134,9 +134,9 @@ impl Drop for Subscription {
 
 /// Clears `is_running` when the subscription's task ends, for example because its runtime shuts
 /// down. The next queued waiter then starts a new task.
-struct RunningGuard(Arc<SubscriptionInner>);
+struct RunningFlagGuard(Arc<SubscriptionInner>);
 
-impl Drop for RunningGuard {
+impl Drop for RunningFlagGuard {
     fn drop(&mut self) {
         self.0.is_running.store(false, Ordering::Release);
     }
@@ -214,7 +214,7 @@ impl SubscriptionInner {
 pub(crate) struct WaiterNotifier {
     events: Arc<dyn EventSink>,
     push_mode: PushMode,
-    /// A grant's message has arrived since the last call of `is_message_missing`.
+    /// True if a handover message has arrived since the last call of `may_have_lost_message`.
     has_received_grant: AtomicBool,
 }
 
@@ -245,10 +245,10 @@ impl Listener for WaiterNotifier {
         }
     }
 
-    /// With [`PushMode::Hint`], waiters always find their grants by polling, so that alone doesn't
-    /// suggest a lost message. Any handover message since the last check proves that the
-    /// subscription works.
-    fn is_message_missing(&self) -> bool {
+    /// With [`PushMode::Hint`], waiters always get the lock by polling, even if no message was
+    /// lost. In that mode, this returns true only if no handover message has arrived since the last
+    /// call.
+    fn may_have_lost_message(&self) -> bool {
         self.push_mode == PushMode::Grant || !self.has_received_grant.swap(false, Ordering::AcqRel)
     }
 }

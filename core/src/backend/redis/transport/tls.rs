@@ -29,7 +29,7 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Creates the TLS settings, or returns `None` if the URL doesn't use TLS.
-    pub(crate) fn for_deployment(
+    pub(crate) fn from_deployment_if_enabled(
         deployment: &Deployment,
         files: &TlsFiles,
     ) -> Result<Option<Self>> {
@@ -73,8 +73,8 @@ impl Tls {
         Ok(Tls { config: Arc::new(config) })
     }
 
-    /// Performs the TLS handshake, with `limit` as its timeout. A server that doesn't speak TLS
-    /// might otherwise never reply.
+    /// Performs the TLS handshake, with `limit` as its timeout. The timeout is needed because a
+    /// server that doesn't speak TLS may never reply.
     pub(crate) async fn connect(
         &self,
         host: &str,

@@ -10,14 +10,15 @@ use std::time::Duration;
 use crate::protocol::timing::{PollSchedule, claim_window, deadline};
 use crate::runtime::clock::Instant;
 
-/// The shortest and the longest poll interval while a foreign client has the vote. Only the first
-/// waiter in the queue polls this often.
-const FOREIGN_POLL_INTERVALS: (Duration, Duration) =
+/// The minimum and maximum poll interval while a client other than fencelock holds the lock key.
+/// Only the first waiter in the queue polls this often.
+const FOREIGN_HOLDER_POLL_RANGE: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_millis(200));
 /// The retry delay after a first error. Each further error doubles it, up to the poll interval.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
-/// The minimum time that `try_acquire` waits for later waiters to give their votes back.
-const MIN_TRY_WAIT: Duration = Duration::from_millis(50);
+/// The minimum time that `try_acquire` waits for votes that are held by waiters behind it in the
+/// queue. Those waiters give their votes back unless they have won.
+const MIN_TRY_ACQUIRE_WAIT: Duration = Duration::from_millis(50);
 
 /// A request to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +28,8 @@ pub(super) enum NodeRequest {
     Vote { is_queued: bool, min_token: u64 },
     /// Asks the node to raise its vote's token to the given value.
     Raise(u64),
-    /// Asks the node to drop this waiter's vote and queue entry. A vote with a token of at least
-    /// `min_token` is newer than this request, and stays.
+    /// Asks the node to drop this waiter's vote and queue entry. The node keeps a vote whose token
+    /// is at least `min_token`, because it gave that vote after this request was built.
     Withdraw { min_token: u64 },
 }
 
@@ -41,9 +42,10 @@ pub(super) enum NodeReply {
     Gone,
     /// The node is temporarily not voting, after a restart, data loss or a clock jump.
     OutOfService,
-    /// The node raised the token of its vote.
+    /// The node increased its vote's token, as a `Raise` request asked it to.
     Raised,
-    /// The node has neither a vote nor, after a withdrawal, a queue entry for this waiter.
+    /// The node no longer votes for this waiter. If the request was a `Withdraw`, the waiter's
+    /// queue entry is gone too.
     Lost,
     /// The node did not reply, or it replied with an error.
     Failed,
@@ -53,11 +55,12 @@ pub(super) enum NodeReply {
 pub(super) struct Queued {
     /// The time until the holder's vote expires, or `None` if it never expires.
     pub(super) remaining: Option<Duration>,
-    /// The smallest token that a later vote can have.
+    /// The smallest token that the node can use for any future vote.
     pub(super) min_token: u64,
     pub(super) is_first: bool,
     pub(super) is_foreign: bool,
-    /// An earlier waiter has the vote or waits for it.
+    /// True if another waiter is ahead of this one, and either holds the node's vote or is queued
+    /// for it.
     pub(super) has_earlier_waiter: bool,
 }
 
@@ -66,7 +69,7 @@ pub(super) struct Queued {
 pub(super) enum BallotState {
     /// The waiter holds the lock, with this token and until this instant.
     Won(u64, Instant),
-    /// The waiter is queued: a majority of the nodes has replied.
+    /// A majority of the nodes has replied, but the waiter hasn't won yet and stays queued.
     Queued,
     /// `try_acquire` didn't get the lock.
     Busy,
@@ -84,14 +87,14 @@ struct Vote {
 }
 
 /// A ballot's state for one node: the node's vote, if any, and the request schedule.
-struct NodeVote {
+struct NodeVoteState {
     vote: Option<Vote>,
-    /// The lowest token that the client still accepts from this node. It has given up all votes
-    /// with lower tokens.
+    /// The lowest token that the client still accepts from this node. The client has given up all
+    /// votes with lower tokens.
     min_token: u64,
     /// The last "queued" reply, with the send time of its request.
     queued: Option<(Instant, Queued)>,
-    /// The highest token that the node has pushed.
+    /// The highest token of any vote that the node has announced over pub/sub.
     pushed_token: u64,
     in_flight: Option<(NodeRequest, Instant)>,
     /// The time of the next request.
@@ -102,15 +105,17 @@ struct NodeVote {
     foreign_poll_interval: Duration,
     /// The time of the node's last reply, not counting errors and "out of service".
     last_reply_at: Option<Instant>,
-    /// The node was asked for its vote, so it may have a vote or a queue entry to release.
+    /// True if the node was asked for its vote. It may then have a vote or a queue entry to
+    /// release.
     was_contacted: bool,
-    /// A vote request went unanswered. It may still reach the node and enqueue the waiter.
+    /// True if a vote request went unanswered. That request may still reach the node and enqueue
+    /// the waiter.
     has_unanswered_request: bool,
 }
 
 /// The votes of all nodes for one waiter, from its first attempt to its release.
 pub(super) struct Ballot {
-    node_votes: Vec<NodeVote>,
+    node_votes: Vec<NodeVoteState>,
     ttl: Duration,
     jitter: Duration,
     started_at: Instant,
@@ -127,7 +132,7 @@ impl Ballot {
         is_try: bool,
         now: Instant,
     ) -> Self {
-        let node_vote = || NodeVote {
+        let node_vote = || NodeVoteState {
             vote: None,
             min_token: 0,
             queued: None,
@@ -136,7 +141,7 @@ impl Ballot {
             next_request_at: now,
             backoff_until: now,
             backoff: MIN_BACKOFF,
-            foreign_poll_interval: FOREIGN_POLL_INTERVALS.0,
+            foreign_poll_interval: FOREIGN_HOLDER_POLL_RANGE.0,
             last_reply_at: None,
             was_contacted: false,
             has_unanswered_request: false,
@@ -161,8 +166,8 @@ impl Ballot {
         mut may_send: impl FnMut(usize) -> bool,
     ) -> Vec<(usize, NodeRequest)> {
         let (lease_token, poll_interval) = (self.lease_token, self.poll_interval());
-        let lacks_majority = lease_token.is_none() && self.lacks_majority(now);
-        let highest = self.token_to_raise_to(now);
+        let is_majority_unreachable = lease_token.is_none() && self.is_majority_unreachable(now);
+        let highest = self.target_token_for_raise(now);
         let mut requests = Vec::new();
         for (node, node_vote) in self.node_votes.iter_mut().enumerate() {
             if node_vote.in_flight.is_some() || now < node_vote.backoff_until {
@@ -180,7 +185,7 @@ impl Ballot {
             }
             let request = match raise {
                 Some(token) => NodeRequest::Raise(token),
-                None if lacks_majority
+                None if is_majority_unreachable
                     && (node_vote.vote.is_some() || node_vote.queued.is_some()) =>
                 {
                     node_vote.build_withdraw_request()
@@ -205,21 +210,21 @@ impl Ballot {
             wakeup = wakeup.min(due_at.max(node_vote.backoff_until));
         }
         if self.is_try && self.lease_token.is_none() {
-            wakeup = wakeup.min(self.try_deadline());
+            wakeup = wakeup.min(self.try_acquire_deadline());
         }
         wakeup.max(now.plus(Duration::from_micros(100)))
     }
 
-    /// Returns true if all nodes vote for this lease. Then no request is needed until a vote
-    /// expires.
-    pub(super) fn is_complete(&self, now: Instant) -> bool {
+    /// Returns true if the ballot is won and every node has given its vote. No request is then
+    /// needed until a vote expires.
+    pub(super) fn has_all_votes(&self, now: Instant) -> bool {
         self.lease_token.is_some()
             && self.node_votes.iter().all(|node_vote| {
                 node_vote.in_flight.is_none() && node_vote.valid_vote(now).is_some()
             })
     }
 
-    /// Processes the reply to the last request.
+    /// Processes a node's reply to the request that was in flight.
     pub(super) fn on_reply(&mut self, node: usize, reply: NodeReply, now: Instant) {
         let (poll_interval, jitter, ttl) = (self.poll_interval(), self.jitter, self.ttl);
         let node_vote = &mut self.node_votes[node];
@@ -237,7 +242,8 @@ impl Ballot {
             NodeReply::Queued(queued) => {
                 node_vote.has_unanswered_request = false;
                 node_vote.queued = Some((sent, queued));
-                // A vote that the node pushed in the meantime counts, unless this reply is newer.
+                // The node may have announced a vote over pub/sub while this request was in flight.
+                // Keep that vote, unless its token shows that it predates this reply.
                 node_vote.vote = node_vote.vote.filter(|vote| vote.token >= queued.min_token);
                 node_vote.next_request_at =
                     now.plus(node_vote.poll_delay(queued, poll_interval, jitter));
@@ -271,7 +277,8 @@ impl Ballot {
             NodeReply::Failed => {
                 node_vote.has_unanswered_request |= matches!(request, NodeRequest::Vote { .. });
                 if self.lease_token.is_none() && matches!(request, NodeRequest::Raise(_)) {
-                    // The node may or may not have raised the token. Only a new vote settles that.
+                    // The `Raise` failed, so the vote's token on the node is unknown. Give the vote
+                    // up and ask for a new one.
                     node_vote.give_up_vote();
                 }
                 node_vote.next_request_at = now;
@@ -281,8 +288,8 @@ impl Ballot {
         self.try_to_win(now);
     }
 
-    /// Processes a vote that the node pushed.
-    pub(super) fn on_push(&mut self, node: usize, token: u64, now: Instant) {
+    /// Processes a vote that the node announced over pub/sub.
+    pub(super) fn on_vote_pushed(&mut self, node: usize, token: u64, now: Instant) {
         let ttl = self.ttl;
         let node_vote = &mut self.node_votes[node];
         node_vote.pushed_token = node_vote.pushed_token.max(token);
@@ -292,12 +299,12 @@ impl Ballot {
 
     /// Schedules an immediate request to this node, because its queue or its vote may have changed.
     /// A ballot that has already won keeps its votes.
-    pub(super) fn on_node_changed(&mut self, node: usize, now: Instant) {
+    pub(super) fn poll_node_now(&mut self, node: usize, now: Instant) {
         self.node_votes[node].next_request_at = now;
     }
 
-    /// Drops a vote that a forced release has revoked. A winning ballot never requests this vote
-    /// again, because that would undo the forced release.
+    /// Drops a vote that a forced release has revoked. If the ballot is already won, the vote is
+    /// never requested again, because that would undo the forced release.
     pub(super) fn on_revoked(&mut self, node: usize, now: Instant) {
         let node_vote = &mut self.node_votes[node];
         node_vote.vote = None;
@@ -316,8 +323,9 @@ impl Ballot {
     ) -> Option<Instant> {
         let lease_token = self.lease_token?;
         let node_vote = &mut self.node_votes[node];
-        // A late request can still take away a vote below `min_token`. A renewal that was sent
-        // before the node's last reply may have renewed such a vote.
+        // If this renewal was sent before the node's last reply, it may have renewed an old vote,
+        // with a token below `min_token`. Such a vote is unreliable, because a delayed request can
+        // still make the node pass it on.
         let may_be_old = node_vote.last_reply_at > Some(sent) && lease_token < node_vote.min_token;
         // Ignore the renewal of a vote that the client no longer counts. The node may have restored
         // that vote from an old snapshot.
@@ -331,55 +339,58 @@ impl Ballot {
             node_vote.vote = None;
             node_vote.next_request_at = now;
         }
-        self.majority_expiry(lease_token)
+        self.majority_expires_at(lease_token)
     }
 
     /// Returns true if the ballot was won, but no longer has valid votes from a majority.
     pub(super) fn is_lost(&self, now: Instant) -> bool {
-        self.lease_token.is_some() && self.votes(now).count() < self.majority()
+        self.lease_token.is_some() && self.valid_votes(now).count() < self.majority()
     }
 
     pub(super) fn state(&self, now: Instant) -> BallotState {
         if let Some(token) = self.lease_token {
-            return BallotState::Won(token, self.majority_expiry(token).unwrap_or_default());
+            return BallotState::Won(token, self.majority_expires_at(token).unwrap_or_default());
         }
         let replies =
             self.node_votes.iter().filter(|node_vote| node_vote.last_reply_at.is_some()).count();
         if self.is_try {
-            // A single node may not have seen the last release yet. Report `Busy` only if earlier
-            // waiters rule out a majority, or at the deadline.
-            let has_earlier_waiter = |node_vote: &&NodeVote| {
+            // One "queued" reply doesn't prove that the lock is held, because that node may not
+            // have seen the last release yet. Report `Busy` only at the deadline, or if other
+            // waiters are ahead on so many nodes that a majority is impossible.
+            let has_earlier_waiter = |node_vote: &&NodeVoteState| {
                 node_vote.queued.is_some_and(|(_, queued)| queued.has_earlier_waiter)
             };
             let blocked = self.node_votes.iter().filter(has_earlier_waiter).count();
-            if self.node_votes.len() - blocked < self.majority() || now >= self.try_deadline() {
+            if self.node_votes.len() - blocked < self.majority()
+                || now >= self.try_acquire_deadline()
+            {
                 return BallotState::Busy;
             }
             return BallotState::Undecided;
         }
         match replies >= self.majority() {
-            _ if self.lacks_majority(now) => BallotState::NoMajority,
+            _ if self.is_majority_unreachable(now) => BallotState::NoMajority,
             true => BallotState::Queued,
             false => BallotState::Undecided,
         }
     }
 
-    /// Returns the time at which `try_acquire` stops waiting for later waiters to give their votes
-    /// back. That is one round trip, and at least `MIN_TRY_WAIT`, after a majority has queued the
-    /// waiter.
-    fn try_deadline(&self) -> Instant {
+    /// Returns the time at which `try_acquire` stops waiting for votes. Once a majority has queued
+    /// the waiter, it waits for one more round trip or `MIN_TRY_ACQUIRE_WAIT`, whichever is longer.
+    fn try_acquire_deadline(&self) -> Instant {
         let queued = self.node_votes.iter().filter(|node_vote| node_vote.queued.is_some());
         let mut replies: Vec<_> = queued.filter_map(|node_vote| node_vote.last_reply_at).collect();
         replies.sort_unstable();
         replies.get(self.majority() - 1).map_or(Instant::NEVER, |last_reply_at| {
-            last_reply_at.plus(self.started_at.until(*last_reply_at).max(MIN_TRY_WAIT))
+            last_reply_at.plus(self.started_at.until(*last_reply_at).max(MIN_TRY_ACQUIRE_WAIT))
         })
     }
 
-    /// Returns the nodes that may have a vote or a queue entry of this waiter. The flag is true if
-    /// a request may still arrive at the node, which then needs a tombstone.
+    /// Returns the nodes that may have a vote or a queue entry of this waiter. Each node's flag is
+    /// true if a vote request may still be on its way. The release must then leave a tombstone, so
+    /// that the node rejects that request.
     pub(super) fn nodes_to_release(&self) -> Vec<(usize, bool)> {
-        let entry = |(node, node_vote): (usize, &NodeVote)| {
+        let entry = |(node, node_vote): (usize, &NodeVoteState)| {
             let is_in_flight = matches!(node_vote.in_flight, Some((NodeRequest::Vote { .. }, _)));
             node_vote
                 .was_contacted
@@ -391,33 +402,35 @@ impl Ballot {
     /// Returns the nodes that haven't replied for two poll intervals.
     pub(super) fn silent_nodes(&self, now: Instant) -> Vec<usize> {
         let silence_limit = self.poll_interval() * 2;
-        let is_silent = |node_vote: &NodeVote| {
+        let is_silent = |node_vote: &NodeVoteState| {
             node_vote.last_reply_at.unwrap_or(self.started_at).plus(silence_limit) <= now
         };
         (0..self.node_votes.len()).filter(|&node| is_silent(&self.node_votes[node])).collect()
     }
 
-    fn lacks_majority(&self, now: Instant) -> bool {
+    fn is_majority_unreachable(&self, now: Instant) -> bool {
         self.node_votes.len() - self.silent_nodes(now).len() < self.majority()
     }
 
-    fn votes(&self, now: Instant) -> impl Iterator<Item = Vote> {
+    fn valid_votes(&self, now: Instant) -> impl Iterator<Item = Vote> {
         self.node_votes.iter().filter_map(move |node_vote| node_vote.valid_vote(now))
     }
 
     /// Declares the ballot won, by setting `lease_token`, if a majority of the votes agrees on a
     /// safe token.
     ///
-    /// A safe token is higher than that of every earlier lease. Each earlier token is stored on a
-    /// majority, which overlaps the current votes in at least `votes + majority - nodes` nodes. So
-    /// that many of the highest tokens are safe. The chosen token must in turn be stored on a
-    /// majority. Votes with a `Raise` in flight are excluded, because their nodes may already store
-    /// a higher token. `inspect` would then report the wrong token.
+    /// A token is safe if it exceeds the tokens of all previous leases. Each previous token is
+    /// stored on a majority of the nodes. So at least `n = votes + majority - nodes` of the current
+    /// voters know it, and voted with a higher token. The `n` highest tokens are therefore safe.
+    /// The chosen token must also be stored on a majority, for the sake of the next lease. Votes
+    /// with a `Raise` in flight are excluded, because their nodes may already store a higher token.
+    /// `inspect` would then report the wrong token.
     fn try_to_win(&mut self, now: Instant) {
-        let is_raised =
-            |node_vote: &&NodeVote| matches!(node_vote.in_flight, Some((NodeRequest::Raise(_), _)));
+        let is_raised = |node_vote: &&NodeVoteState| {
+            matches!(node_vote.in_flight, Some((NodeRequest::Raise(_), _)))
+        };
         let settled = self.node_votes.iter().filter(|node_vote| !is_raised(node_vote));
-        let (tokens, majority) = (tokens_descending(settled, now), self.majority());
+        let (tokens, majority) = (vote_tokens_highest_first(settled, now), self.majority());
         if self.lease_token.is_none() && tokens.len() >= majority {
             let above_all = tokens[tokens.len() + majority - self.node_votes.len() - 1];
             if above_all == tokens[majority - 1] {
@@ -428,13 +441,13 @@ impl Ballot {
 
     /// Returns the highest token among the votes, if a majority has voted but the ballot isn't won.
     /// Votes with lower tokens must be raised to it.
-    fn token_to_raise_to(&self, now: Instant) -> Option<u64> {
-        let tokens = tokens_descending(self.node_votes.iter(), now);
+    fn target_token_for_raise(&self, now: Instant) -> Option<u64> {
+        let tokens = vote_tokens_highest_first(self.node_votes.iter(), now);
         (self.lease_token.is_none() && tokens.len() >= self.majority()).then(|| tokens[0])
     }
 
-    /// Returns the time until which a majority votes for a lease with this token.
-    fn majority_expiry(&self, token: u64) -> Option<Instant> {
+    /// Returns the time at which a lease with this token loses its majority, as its votes expire.
+    fn majority_expires_at(&self, token: u64) -> Option<Instant> {
         let votes = self.node_votes.iter().filter_map(|node_vote| node_vote.vote);
         let mut expiries: Vec<_> =
             votes.filter(|vote| vote.token >= token).map(|vote| vote.until).collect();
@@ -444,20 +457,23 @@ impl Ballot {
 }
 
 /// Returns the tokens of the votes, highest first.
-fn tokens_descending<'a>(node_votes: impl Iterator<Item = &'a NodeVote>, now: Instant) -> Vec<u64> {
+fn vote_tokens_highest_first<'a>(
+    node_votes: impl Iterator<Item = &'a NodeVoteState>,
+    now: Instant,
+) -> Vec<u64> {
     let votes = node_votes.filter_map(|node_vote| node_vote.valid_vote(now));
     let mut tokens: Vec<_> = votes.map(|vote| vote.token).collect();
     tokens.sort_unstable_by(|a, b| b.cmp(a));
     tokens
 }
 
-impl NodeVote {
+impl NodeVoteState {
     fn valid_vote(&self, now: Instant) -> Option<Vote> {
         self.vote.filter(|vote| now < vote.until)
     }
 
-    /// Records a vote. Replies and pushes can arrive out of order, so this never lowers the token
-    /// or the expiry.
+    /// Records a vote. Replies and pub/sub messages can arrive out of order, so this never lowers
+    /// the token or the expiry.
     fn record_vote(&mut self, token: u64, until: Instant) {
         let vote = self.vote.get_or_insert(Vote { token, until });
         vote.token = vote.token.max(token);
@@ -473,8 +489,9 @@ impl NodeVote {
 
     fn build_vote_request(&mut self, lease_token: Option<u64>) -> NodeRequest {
         if lease_token.is_some() {
-            // The lease's deadline may rely on this vote. Clear the vote here, so that
-            // `give_up_vote` doesn't raise `min_token` and free it on the node.
+            // The lease's deadline may rely on this vote, so the node must keep it. Clear it only
+            // locally. Otherwise, `give_up_vote` would raise `min_token`, which lets the node pass
+            // the vote on.
             self.vote = None;
         }
         self.give_up_vote();
@@ -484,8 +501,8 @@ impl NodeVote {
     }
 
     fn build_withdraw_request(&mut self) -> NodeRequest {
-        // Stop counting the vote before the request is sent, because the node may pass it on at
-        // once.
+        // Stop counting the vote before the request is sent, because the node may immediately give
+        // the vote to another waiter.
         self.give_up_vote();
         if let Some((_, queued)) = self.queued.take() {
             self.min_token = self.min_token.max(queued.min_token);
@@ -493,9 +510,9 @@ impl NodeVote {
         NodeRequest::Withdraw { min_token: self.min_token }
     }
 
-    /// Accepts a pushed vote if it is newer than the node's last "queued" reply. The vote was
-    /// granted after that reply's request was sent, so the claim window is measured from the send
-    /// time.
+    /// Accepts a vote that was announced over pub/sub, if the node gave it after its last "queued"
+    /// reply. The exact time of the vote is unknown. To be safe, its claim window starts when the
+    /// request for that reply was sent.
     fn claim_pushed_vote(&mut self, ttl: Duration, now: Instant) {
         let Some((sent, queued)) = self.queued else { return };
         if self.pushed_token < queued.min_token.max(self.min_token) {
@@ -519,7 +536,7 @@ impl NodeVote {
     ) -> Duration {
         if queued.is_first && queued.is_foreign {
             let poll = self.foreign_poll_interval;
-            self.foreign_poll_interval = (poll * 2).min(FOREIGN_POLL_INTERVALS.1);
+            self.foreign_poll_interval = (poll * 2).min(FOREIGN_HOLDER_POLL_RANGE.1);
             return poll.min(poll_interval);
         }
         match queued.remaining {

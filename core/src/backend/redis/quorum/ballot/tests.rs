@@ -111,9 +111,9 @@ fn g1_a_vote_that_may_be_given_away_no_longer_counts() {
     ballot.on_reply(1, queued(8), at(1));
     ballot.on_reply(2, queued(8), at(1));
     // An earlier waiter waits at node 0.
-    ballot.on_node_changed(0, at(2));
+    ballot.poll_node_now(0, at(2));
     assert_eq!(due(&mut ballot, 2), [(0, vote(8))]);
-    ballot.on_push(1, 8, at(3));
+    ballot.on_vote_pushed(1, 8, at(3));
     assert_eq!(won(&ballot, 3), None);
     ballot.on_reply(0, NodeReply::Vote(8), at(3));
     assert_eq!(won(&ballot, 3), Some(8));
@@ -123,14 +123,14 @@ fn g1_a_vote_that_may_be_given_away_no_longer_counts() {
 fn g1_a_push_counts_only_after_a_reply_and_from_min_token_on() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
-    ballot.on_push(0, 9, at(1));
-    ballot.on_push(1, 9, at(1));
+    ballot.on_vote_pushed(0, 9, at(1));
+    ballot.on_vote_pushed(1, 9, at(1));
     assert_eq!(won(&ballot, 1), None, "no reply says that these votes came later");
     ballot.on_reply(0, queued(10), at(1));
     ballot.on_reply(1, queued(10), at(1));
     assert_eq!(won(&ballot, 1), None, "below min_token");
-    ballot.on_push(0, 10, at(2));
-    ballot.on_push(1, 10, at(2));
+    ballot.on_vote_pushed(0, 10, at(2));
+    ballot.on_vote_pushed(1, 10, at(2));
     assert_eq!(won(&ballot, 2), Some(10));
 }
 
@@ -141,9 +141,9 @@ fn g1_a_lease_never_puts_its_votes_at_risk() {
     for node in 0..3 {
         ballot.on_reply(node, NodeReply::Vote(7), at(1));
     }
-    ballot.on_node_changed(0, at(2));
+    ballot.poll_node_now(0, at(2));
     assert_eq!(due(&mut ballot, 2), []);
-    assert!(ballot.is_complete(at(2)));
+    assert!(ballot.has_all_votes(at(2)));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn g4_no_lease_begins_with_a_node_that_is_asked_to_forget_it() {
     ballot.on_reply(0, queued(8), at(2_101));
     let late = 4_200;
     assert_eq!(due(&mut ballot, late), [(0, NodeRequest::Withdraw { min_token: 8 })]);
-    ballot.on_push(0, 8, at(late));
+    ballot.on_vote_pushed(0, 8, at(late));
     ballot.on_reply(1, NodeReply::Vote(8), at(late));
     ballot.on_reply(0, NodeReply::Lost, at(late + 1));
     assert!(!ballot.is_lost(at(late + 1)));
@@ -244,7 +244,7 @@ fn g2_a_renewal_counts_no_vote_that_an_older_request_can_take() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(9), at(1));
-    ballot.on_node_changed(0, at(2));
+    ballot.poll_node_now(0, at(2));
     assert_eq!(due(&mut ballot, 2), [(0, vote(10))]);
     ballot.on_reply(1, NodeReply::Vote(7), at(3));
     ballot.on_reply(2, NodeReply::Vote(7), at(3));
@@ -260,7 +260,7 @@ fn g1_a_renewal_counts_no_vote_that_a_snapshot_brought_back() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(5), at(1));
-    ballot.on_node_changed(0, at(2));
+    ballot.poll_node_now(0, at(2));
     due(&mut ballot, 2);
     ballot.on_reply(0, queued(7), at(3));
     ballot.on_reply(1, NodeReply::Vote(7), at(3));
@@ -315,9 +315,9 @@ fn renewed_before_a_reply() -> Ballot {
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
     ballot.on_reply(1, NodeReply::Vote(7), at(1));
     ballot.on_reply(2, queued(7), at(1));
-    ballot.on_node_changed(2, at(1));
+    ballot.poll_node_now(2, at(1));
     assert_eq!(due(&mut ballot, 1), [(2, NodeRequest::Vote { is_queued: true, min_token: 7 })]);
-    ballot.on_push(2, 7, at(1));
+    ballot.on_vote_pushed(2, 7, at(1));
     ballot.on_renewal(0, true, at(2), TTL * 10, at(3));
     assert_eq!(ballot.on_renewal(2, true, at(2), TTL * 10, at(3)), Some(deadline(at(2), TTL * 10)));
     ballot
@@ -328,7 +328,7 @@ fn g2_no_late_reply_or_push_shortens_a_renewed_vote() {
     for reply in [NodeReply::Vote(7), queued(7)] {
         let mut ballot = renewed_before_a_reply();
         ballot.on_reply(2, reply, at(4));
-        ballot.on_push(2, 7, at(5));
+        ballot.on_vote_pushed(2, 7, at(5));
         assert_eq!(ballot.state(at(5)), BallotState::Won(7, deadline(at(2), TTL * 10)));
     }
 }
@@ -337,7 +337,7 @@ fn g2_no_late_reply_or_push_shortens_a_renewed_vote() {
 fn g1_a_lease_never_gives_back_a_vote_that_its_deadline_may_rely_on() {
     let mut ballot = renewed_before_a_reply();
     ballot.on_reply(2, queued(8), at(4));
-    ballot.on_push(2, 8, at(5));
+    ballot.on_vote_pushed(2, 8, at(5));
     assert_eq!(due(&mut ballot, 4_000), [(1, vote(7)), (2, vote(7))]);
 }
 
@@ -346,7 +346,7 @@ fn g2_the_renewal_of_a_vote_that_was_given_back_does_not_count_for_the_next_vote
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(9), at(1));
-    ballot.on_node_changed(0, at(2));
+    ballot.poll_node_now(0, at(2));
     assert_eq!(due(&mut ballot, 2), [(0, vote(10))]);
     ballot.on_reply(1, NodeReply::Vote(7), at(3));
     ballot.on_reply(2, NodeReply::Vote(7), at(3));

@@ -1,9 +1,9 @@
 //! Decides which thread or task reads the replies of a connection.
 //!
-//! At most one blocked thread reads its own replies. Each runtime with waiting callers gets a
-//! reader task, which wakes them faster than the engine's thread could. A Node or Python event loop
-//! reads the replies to its own calls. The engine reads all other replies: those for renewals,
-//! background releases and further blocked threads.
+//! At most one thread in a blocking call reads its own replies. Each runtime with waiting callers
+//! gets a reader task, which wakes them faster than the engine's thread could. A Node or Python
+//! event loop reads the replies to its own calls. The engine reads all other replies: those for
+//! renewals, background releases and any other threads in blocking calls.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,15 +29,15 @@ const MAX_IDLE_WAKEUPS: u32 = 16;
 #[derive(Default)]
 pub(crate) struct Readers {
     readers: Mutex<Vec<Reader>>,
-    /// A blocked thread is reading. Only one may do so, because otherwise each reply would wake all
-    /// of them.
+    /// True while a thread in a blocking call reads the socket itself. If several threads did so,
+    /// each reply would wake all of them.
     has_reading_thread: AtomicBool,
 }
 
 struct Reader {
     /// The executor whose callers this reader serves.
     executor: ExecutorId,
-    /// The number of callers that wait for a reply.
+    /// The number of callers that are waiting for a reply.
     callers: usize,
     /// The number of wake-ups in a row without a waiting caller.
     idle_wakeups: u32,
@@ -60,7 +60,7 @@ impl ReaderHandle {
 
 impl Drop for ReaderHandle {
     fn drop(&mut self) {
-        // Aborts the task, because it would keep the socket open.
+        // Abort the reader task, which would otherwise keep the socket open.
         if let ReaderHandle::Task(task) = self {
             task.abort();
         }
@@ -129,7 +129,7 @@ impl Readers {
 
     /// Counts a wake-up, and removes the executor's reader after `MAX_IDLE_WAKEUPS` idle ones.
     /// Returns true if the reader remains.
-    fn retain_reader_if_active(&self, executor: ExecutorId) -> bool {
+    fn keep_reader_unless_idle(&self, executor: ExecutorId) -> bool {
         let mut readers = self.lock();
         let Some(index) = readers.iter().position(|reader| reader.executor == executor) else {
             return false;
@@ -194,7 +194,7 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
         connection.shared_socket().register()
     };
     // tokio panics if the caller's runtime was built without I/O support. In that case, run the
-    // reader on the engine.
+    // reader on the engine, which is fencelock's own runtime.
     let (runtime, socket) = match catch_unwind(AssertUnwindSafe(|| register(&runtime))) {
         Ok(Ok(socket)) => (runtime, Some(socket)),
         _ => (Handle::current(), register(&Handle::current()).ok()),
@@ -206,7 +206,7 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
 
 /// Reads the replies that have arrived. Returns false if this executor no longer needs a reader.
 fn read_replies(connection: &Arc<Connection>, executor: ExecutorId) -> bool {
-    connection.drive(true) && connection.readers.retain_reader_if_active(executor)
+    connection.drive(true) && connection.readers.keep_reader_unless_idle(executor)
 }
 
 /// Reads replies for one runtime's callers. `socket` is `None` if the process has run out of file

@@ -23,8 +23,9 @@ pub(crate) const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A non-blocking socket that any thread can read and write.
 pub(crate) struct SharedSocket {
     stream: Stream,
-    /// True once the connection's readers have taken over from [`SocketIo`] in watching the socket.
-    is_shared: AtomicBool,
+    /// True once the connection's readers, rather than [`SocketIo`], watch the socket for
+    /// readiness.
+    is_watched_by_readers: AtomicBool,
     /// True if data may have arrived since the last read.
     is_readable: AtomicBool,
     /// True if a write would have blocked, so unsent bytes remain.
@@ -53,23 +54,24 @@ impl SharedSocket {
     fn new(stream: Stream) -> Arc<Self> {
         Arc::new(SharedSocket {
             stream,
-            is_shared: AtomicBool::new(false),
+            is_watched_by_readers: AtomicBool::new(false),
             is_readable: AtomicBool::new(true),
             is_write_blocked: AtomicBool::new(false),
             read_count: AtomicU64::new(0),
         })
     }
 
-    /// Makes the connection's readers responsible for watching the socket, instead of [`SocketIo`].
-    pub(crate) fn start_sharing(&self) {
-        self.is_shared.store(true, Ordering::Release);
+    /// Stops [`SocketIo`] from watching the socket for readiness. From now on, the connection's
+    /// readers watch it.
+    pub(crate) fn hand_over_to_readers(&self) {
+        self.is_watched_by_readers.store(true, Ordering::Release);
     }
 
     pub(crate) fn mark_readable(&self) {
         self.is_readable.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn take_write_blocked(&self) -> bool {
+    pub(crate) fn take_write_blocked_flag(&self) -> bool {
         self.is_write_blocked.swap(false, Ordering::Relaxed)
     }
 
@@ -118,7 +120,7 @@ impl SharedSocket {
 }
 
 /// Implements `AsyncRead` and `AsyncWrite` for a [`SharedSocket`]. The runtime that opened the
-/// socket watches it until [`SharedSocket::start_sharing`].
+/// socket watches it until [`SharedSocket::hand_over_to_readers`].
 pub(crate) struct SocketIo {
     shared_socket: Arc<SharedSocket>,
     registered: Option<AsyncFd<OwnedFd>>,
@@ -130,8 +132,8 @@ impl SocketIo {
     }
 
     /// Returns the registered socket, or `None` once the connection's readers watch it.
-    fn registered(&mut self) -> Option<&AsyncFd<OwnedFd>> {
-        if self.shared_socket.is_shared.load(Ordering::Acquire) {
+    fn registered_fd(&mut self) -> Option<&AsyncFd<OwnedFd>> {
+        if self.shared_socket.is_watched_by_readers.load(Ordering::Acquire) {
             self.registered = None;
         }
         self.registered.as_ref()
@@ -148,7 +150,7 @@ impl AsyncRead for SocketIo {
         let shared_socket = this.shared_socket.clone();
         let capacity = buffer.remaining().min(MAX_READ_BYTES);
         loop {
-            let registered = this.registered();
+            let registered = this.registered_fd();
             if registered.is_none() && !shared_socket.is_readable.load(Ordering::Relaxed) {
                 return Poll::Pending;
             }
@@ -188,7 +190,7 @@ impl AsyncWrite for SocketIo {
         loop {
             match this.shared_socket.write(bytes) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    match this.registered() {
+                    match this.registered_fd() {
                         Some(registered) => ready!(registered.poll_write_ready(cx))?.clear_ready(),
                         None => {
                             this.shared_socket.is_write_blocked.store(true, Ordering::Relaxed);
