@@ -7,8 +7,10 @@ waits for the end of its input. Then it writes into the file when it gets and re
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -53,11 +55,26 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
     }
 
 
+@pytest.fixture(params=["redis", "redis behind a slow link", "mongodb", "zookeeper"])
+def url(request: pytest.FixtureRequest) -> Iterator[str]:
+    backend, _, link = request.param.partition(" ")
+    server = os.environ[f"FENCELOCK_TEST_{backend.upper()}_URL"]
+    if not link:
+        yield server
+        return
+    command = [os.environ["FENCELOCK_TEST_KIT"], "serve", "proxy", str(urlsplit(server).port)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as kit:
+        assert kit.stdin is not None and kit.stdout is not None
+        proxy = kit.stdout.readline().strip()
+        print("delay 1", file=kit.stdin, flush=True)
+        assert kit.stdout.readline() == "ok\n"
+        yield proxy
+
+
 def contend(
-    programs: dict[str, list[str]], backend: str, limits: dict[str, int], file: Path
+    programs: dict[str, list[str]], url: str, limits: dict[str, int], file: Path
 ) -> list[tuple[str, str]]:
     """Lets all processes contend. Returns each token and each end of a turn, in their order."""
-    url = os.environ[f"FENCELOCK_TEST_{backend.upper()}_URL"]
     name = f"five-languages/{file}"
     file.touch()
     peers = {
@@ -108,15 +125,11 @@ def most_at_once(events: list[tuple[str, str]], limits: dict[str, int]) -> int:
     return most
 
 
-BACKENDS = pytest.mark.parametrize("backend", ["redis", "mongodb", "zookeeper"])
-
-
-@BACKENDS
 def test_g1_g3_one_lock_in_five_languages(
-    programs: dict[str, list[str]], backend: str, tmp_path: Path
+    programs: dict[str, list[str]], url: str, tmp_path: Path
 ) -> None:
     limits = dict.fromkeys(programs, 1)
-    events = contend(programs, backend, limits, tmp_path / "turns")
+    events = contend(programs, url, limits, tmp_path / "turns")
     assert most_at_once(events, limits) == 1
     turns = [(language, int(event)) for language, event in events if event != "end"]
     assert all(earlier[1] < later[1] for earlier, later in pairwise(turns)), "tokens do not rise"
@@ -125,10 +138,9 @@ def test_g1_g3_one_lock_in_five_languages(
     assert handed_over > len(turns) // 2
 
 
-@BACKENDS
 def test_g1_readers_writers_and_semaphores_of_five_languages(
-    programs: dict[str, list[str]], backend: str, tmp_path: Path
+    programs: dict[str, list[str]], url: str, tmp_path: Path
 ) -> None:
     limits = {"rust": 1, "python": 2, "node": 0, "java": 3, "c": 0}
-    events = contend(programs, backend, limits, tmp_path / "turns")
+    events = contend(programs, url, limits, tmp_path / "turns")
     assert most_at_once(events, limits) >= 2, "nobody shared the lock"

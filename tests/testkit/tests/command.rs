@@ -1,4 +1,4 @@
-//! Tests that the command leaves no server behind, however it ends.
+//! Tests the command. It must leave no server behind, however it ends.
 
 #![allow(clippy::unwrap_used, reason = "a test fails if its helper fails")]
 
@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use fencelock_testkit::process::wait_for;
+use fencelock_testkit::redis::RedisServer;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 fn testkit(arguments: &[&str]) -> Command {
@@ -79,4 +80,19 @@ fn a_server_that_exits_is_reported_with_its_log() {
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(error.contains("echo has exited; the end of its log:\n--port "), "{error}");
+}
+
+#[test]
+fn a_served_proxy_cuts_and_heals_on_request() {
+    let server = RedisServer::start();
+    let mut child = testkit(&["serve", "proxy", &server.port().to_string()]).spawn().unwrap();
+    let url = read_line(&mut child);
+    for (request, is_reachable) in [("cut", false), ("heal", true), ("delay 1", true)] {
+        writeln!(child.stdin.as_ref().unwrap(), "{request}").unwrap();
+        assert_eq!(read_line(&mut child), "ok");
+        let ping = redis::Client::open(url.as_str())
+            .and_then(|mut client| redis::cmd("PING").exec(&mut client));
+        assert_eq!(ping.is_ok(), is_reachable, "after {request}");
+    }
+    assert!(child.wait().unwrap().success());
 }

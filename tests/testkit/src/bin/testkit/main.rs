@@ -8,7 +8,9 @@ mod sql;
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
+use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::RedisServer;
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
@@ -17,14 +19,17 @@ use signal_hook::iterator::Signals;
 const USAGE: &str = "\
 usage: testkit run SERVICE[,SERVICE...] COMMAND [ARGUMENT...]
        testkit serve redis
+       testkit serve proxy PORT
 
 run    Runs a command with its own servers, and ends them however the command ends.
        The services are redis, mongodb, zookeeper, postgresql, mariadb, and all.
        The command finds each one in FENCELOCK_TEST_<SERVICE>_URL, and this program in
        FENCELOCK_TEST_KIT. If a service's variable is already set, the service isn't started.
 
-serve  Starts a server for one test, and prints its URL. Each input line is `freeze` or `thaw`,
-       and the reply is `ok`. The server ends when the input closes.";
+serve  Starts a server for one test, and prints its URL. Each input line is a request, and
+       the reply is `ok`. The server ends when the input closes.
+       Redis takes `freeze` and `thaw`. The proxy stands in front of the Redis at this port, and
+       takes `delay MILLISECONDS`, `cut` and `heal`.";
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
@@ -36,6 +41,9 @@ fn main() -> ExitCode {
             run(&services.to_string_lossy(), program, arguments)
         }
         [verb, service] if verb == "serve" && service == "redis" => serve_redis(),
+        [verb, service, port] if verb == "serve" && service == "proxy" => {
+            serve_proxy(port.to_string_lossy().parse().expect("PORT must be a number"))
+        }
         _ => {
             eprintln!("{USAGE}");
             ExitCode::from(2)
@@ -68,13 +76,28 @@ fn run(names: &str, program: &OsString, arguments: &[OsString]) -> ExitCode {
 
 fn serve_redis() -> ExitCode {
     let server = RedisServer::start();
-    println!("{}", server.url());
+    serve(&server.url(), |request| match request {
+        ["freeze"] => server.freeze(),
+        ["thaw"] => server.thaw(),
+        other => panic!("unknown request {other:?}; expected freeze or thaw"),
+    })
+}
+
+fn serve_proxy(server_port: u16) -> ExitCode {
+    let proxy = Proxy::to(server_port);
+    serve(&proxy.redis_url(), |request| match request {
+        ["delay", ms] => proxy.delay(Duration::from_millis(ms.parse().expect("milliseconds"))),
+        ["cut"] => proxy.cut(),
+        ["heal"] => proxy.heal(),
+        other => panic!("unknown request {other:?}; expected delay MILLISECONDS, cut or heal"),
+    })
+}
+
+/// Prints the URL, and then passes the words of each input line to `handle`.
+fn serve(url: &str, handle: impl Fn(&[&str])) -> ExitCode {
+    println!("{url}");
     for line in std::io::stdin().lines() {
-        match line.unwrap().as_str() {
-            "freeze" => server.freeze(),
-            "thaw" => server.thaw(),
-            other => panic!("unknown request {other:?}; expected freeze or thaw"),
-        }
+        handle(&line.unwrap().split_whitespace().collect::<Vec<_>>());
         println!("ok");
     }
     ExitCode::SUCCESS
