@@ -4,8 +4,9 @@ use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// This range is below the ports that the system gives to outgoing connections.
-const PORT_RANGE: Range<u16> = 12_000..32_000;
+/// A node of a Redis Cluster also listens on its port plus 10,000. That second port must be outside
+/// this range, and below the ports that the system gives to outgoing connections.
+const PORT_RANGE: Range<u16> = 12_000..22_000;
 
 /// A port on loopback. It is reserved until this value is dropped.
 pub struct Port {
