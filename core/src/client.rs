@@ -117,7 +117,7 @@ impl Client {
         Lock::new(self.handle.clone(), names, options)
     }
 
-    /// Returns the state of one name in the backend. Cancel-safe.
+    /// Returns a lock's current holders and waiters. Cancel-safe.
     ///
     /// # Errors
     ///
@@ -142,11 +142,11 @@ impl Client {
 
     /// Finds deadlocks: threads or tasks that wait for each other. Cancel-safe.
     ///
-    /// The search covers the locks of this backend and prefix, in all languages. It lists all locks
-    /// twice, so use it for inspection only.
+    /// The search covers the locks of this backend and prefix, whichever language their clients
+    /// use. It lists all locks twice, so use it for inspection only.
     ///
-    /// During a long wait, an acquire also runs this search automatically and logs its own
-    /// deadlock.
+    /// During a long wait, an acquire also runs this search automatically and logs a warning if it
+    /// is part of a deadlock.
     pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
@@ -188,14 +188,14 @@ impl Client {
         self.handle.close().await;
     }
 
-    /// Returns true if no release or withdrawal is in progress. Bindings check this at exit,
-    /// because dropped leases are released in the background.
+    /// Returns true if no acquire or background cleanup is in progress. Bindings check this at
+    /// exit, because dropped leases are released in the background.
     #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
         self.handle.existing().is_none_or(|inner| inner.is_settled())
     }
 
-    /// Waits until no release or withdrawal is in progress, even if the server is slow.
+    /// Waits until no acquire or background cleanup is in progress. There is no timeout.
     /// Cancel-safe.
     #[doc(hidden)]
     pub async fn settled(&self) {

@@ -11,7 +11,7 @@ use crate::name::Name;
 
 /// The kind of an error, with a stable code that is the same in every language.
 ///
-/// Future versions only add codes.
+/// Future versions may add codes, but never change or remove one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -28,7 +28,8 @@ pub enum ErrorKind {
     Forked,
     /// An argument, option or URL is not allowed. The message lists the allowed values.
     InvalidArgument,
-    /// This version can't use the server, the URL scheme or the stored layout.
+    /// This version of fencelock doesn't support the server, the URL scheme or the stored data
+    /// format.
     Unsupported,
     /// The backend didn't reply, or can't serve locks now.
     Unavailable,
@@ -93,14 +94,14 @@ pub struct Error {
     kind: ErrorKind,
     message: String,
     source: Option<Source>,
-    blockers: Option<Box<Blockers>>,
+    blockers: Option<Box<TimeoutDetails>>,
     is_permanent: bool,
-    was_applied: bool,
+    was_request_applied: bool,
 }
 
-/// The state of a lock at the end of a failed wait.
+/// The holders and waiters that were blocking an acquire when it timed out.
 #[derive(Debug)]
-struct Blockers {
+struct TimeoutDetails {
     info: Arc<LockInfo>,
     ahead: usize,
 }
@@ -126,7 +127,7 @@ impl Error {
             source: None,
             blockers: None,
             is_permanent: false,
-            was_applied: false,
+            was_request_applied: false,
         }
     }
 
@@ -163,7 +164,7 @@ impl Error {
 
     /// Adds the lock's holders and the number of waiters ahead to a timeout error.
     ///
-    /// `owner` and `waited` belong to the waiter that timed out.
+    /// `owner` is the id of the waiter that timed out, and `waited` is the duration of its wait.
     pub(crate) fn with_lock_info(
         mut self,
         info: Arc<LockInfo>,
@@ -172,12 +173,12 @@ impl Error {
     ) -> Self {
         let ahead = waiters_ahead(&info, owner, waited);
         self.message += &describe_blockers(&info, ahead);
-        self.blockers = Some(Box::new(Blockers { info, ahead }));
+        self.blockers = Some(Box::new(TimeoutDetails { info, ahead }));
         self
     }
 
     /// Appends `text` to the message.
-    pub(crate) fn with_suffix(mut self, text: &str) -> Self {
+    pub(crate) fn with_message_suffix(mut self, text: &str) -> Self {
         self.message += text;
         self
     }
@@ -196,9 +197,9 @@ impl Error {
 
     /// Records that the failed request still took effect on the server. The caller must undo that
     /// effect.
-    pub(crate) fn mark_applied(mut self) -> Self {
+    pub(crate) fn mark_request_applied(mut self) -> Self {
         self.is_permanent = true;
-        self.was_applied = true;
+        self.was_request_applied = true;
         self
     }
 
@@ -208,8 +209,8 @@ impl Error {
     }
 
     /// Returns true if the failed request still took effect on the server.
-    pub(crate) fn was_applied(&self) -> bool {
-        self.was_applied
+    pub(crate) fn was_request_applied(&self) -> bool {
+        self.was_request_applied
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {

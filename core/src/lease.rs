@@ -53,7 +53,8 @@ impl Lease {
         self.0.leases.iter().map(|held| (held.waiter.name.as_str(), held.token))
     }
 
-    /// Returns the name of the lock. If there are several names, it is the first in byte order.
+    /// Returns the name of the lock. For a lock over several names, returns the one that sorts
+    /// first.
     pub fn name(&self) -> &str {
         self.0.leases.first().waiter.name.as_str()
     }
@@ -64,7 +65,7 @@ impl Lease {
         self.0.leases.first().waiter.owner.to_string()
     }
 
-    /// Checks that a transaction can run under this lease; see [`fence`](crate::fence). For
+    /// Checks that this lease can protect a database transaction; see [`fence`](crate::fence). For
     /// bindings.
     #[doc(hidden)]
     pub fn check_transaction(&self) -> Result<()> {
@@ -115,15 +116,15 @@ impl Lease {
 
     /// Waits until the lease is lost. Cancel-safe.
     ///
-    /// Completes shortly after the deadline at the latest, even if the server doesn't respond.
-    /// Never completes if the lease is released.
+    /// If the server stops responding, this completes shortly after the lease's deadline. Never
+    /// completes if the lease is released.
     pub async fn lost(&self) {
         if self.ended().await == LeaseEnd::Released {
             std::future::pending().await
         }
     }
 
-    /// Waits until the lease ends, lost or released. Cancel-safe.
+    /// Waits until the lease is lost or released. Cancel-safe.
     pub async fn ended(&self) -> LeaseEnd {
         self.0.leases.ended().await
     }
@@ -134,7 +135,7 @@ impl Lease {
     /// child (guarantee G9).
     #[doc(hidden)]
     pub fn check_process(&self) -> Result<()> {
-        self.0.client.check_fork()
+        self.0.client.check_not_forked()
     }
 
     /// Returns a watcher that doesn't keep the lease alive. When you drop the lease, the watcher
@@ -202,8 +203,8 @@ impl Lease {
         lease.combine_results(result, lease.release().await)
     }
 
-    /// Merges the results of the protected work and the release. A lost lease turns success into an
-    /// error, and other release errors don't.
+    /// Merges the results of the protected work and the release. If the work succeeded but the
+    /// lease was lost, returns `Lost`. Other release errors don't affect the result.
     pub(crate) fn combine_results<T, E: From<Error>>(
         &self,
         result: Result<T, E>,

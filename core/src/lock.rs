@@ -24,8 +24,8 @@ use crate::runtime::engine::Engine;
 pub struct Lock {
     handle: Arc<ClientHandle>,
     spec: Arc<LockSpec>,
-    /// The caller set by a binding. If `None`, the current task or thread is used, together with
-    /// `trace`.
+    /// The task that acquires are attributed to, if a binding has set one. By default, they are
+    /// attributed to the current task or thread.
     caller: Option<Caller>,
     trace: Option<Arc<str>>,
 }
@@ -40,7 +40,7 @@ impl Lock {
         Ok(Lock { handle, spec: Arc::new(spec), caller: None, trace: None })
     }
 
-    /// Returns the name. If there are several names, it is the first in byte order.
+    /// Returns the lock's name. For a lock over several names, returns the one that sorts first.
     pub fn name(&self) -> &str {
         self.spec.names[0].as_str()
     }
@@ -72,7 +72,7 @@ impl Lock {
         Lock { caller: Some(caller), ..self.clone() }
     }
 
-    /// Checks that a transaction can run under this lock; see [`fence`](crate::fence). For
+    /// Checks that this lock can protect a database transaction; see [`fence`](crate::fence). For
     /// bindings.
     #[doc(hidden)]
     pub fn check_transaction(&self) -> Result<()> {

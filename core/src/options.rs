@@ -23,13 +23,13 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// |---|---|---|
 /// | `timeout` | none: wait forever | 0 to 10 years; 0 makes one attempt |
 /// | `ttl` | 30 s | 100 ms to 24 h, whole milliseconds (rounded down) |
-/// | `renew` | `true` | `false` = a fixed lease that ends at ttl |
+/// | `renew` | `true` | with `false`, the lease expires after its ttl |
 /// | `max_hold` | none | longer than ttl |
 /// | `min_hold` | none | up to 24 h; not with ZooKeeper |
 /// | `limit` | 1 | 1 to 1,000,000 |
-/// | `shared` | no | instead of `limit` |
+/// | `shared` | no | can't be combined with `limit` |
 /// | `metadata` | host, pid, language | up to 256 bytes without control characters |
-/// | `group` | the name up to its last `/` | as `metadata` |
+/// | `group` | the name up to its last `/` | same limits as `metadata` |
 #[derive(Clone, Debug)]
 pub struct LockOptions {
     pub(crate) timeout: Option<Duration>,
@@ -104,11 +104,11 @@ impl LockOptions {
         self
     }
 
-    /// Sets the minimum time that the lock stays taken after it is acquired. Default: none.
+    /// Sets the minimum time that the lock stays unavailable once it is acquired. Default: none.
     ///
-    /// If you release the lease earlier, the release returns at once, and the name is in *cooldown*
-    /// until this time is over. So a short job runs only once, even if all your servers start it at
-    /// the same time.
+    /// If you release the lease before that time is over, the call returns at once, but the lock
+    /// stays unavailable (in *cooldown*) for the remainder. So a short job runs only once, even if
+    /// all your servers start it at the same time.
     ///
     /// If the holder crashes, there is no cooldown.
     #[must_use]
@@ -117,11 +117,10 @@ impl LockOptions {
         self
     }
 
-    /// Sets how many leases of the name may exist at the same time, this one included. Default 1:
-    /// an exclusive lock.
+    /// Sets the maximum number of concurrent holders. Default 1: an exclusive lock.
     ///
     /// With a higher limit, the lock is a semaphore. If locks with different limits use the same
-    /// name, the lowest limit among the holders and the new lease applies.
+    /// name, an acquire must satisfy both its own limit and those of all current holders.
     #[must_use]
     pub fn limit(mut self, limit: u32) -> Self {
         self.limit = Some(limit);
@@ -154,7 +153,7 @@ impl LockOptions {
         self
     }
 
-    /// Checks the options for a client with these settings.
+    /// Validates these lock options against their allowed ranges and the client's settings.
     pub(crate) fn validate(mut self, settings: &Settings) -> Result<Self> {
         check_timeout(self.timeout)?;
         self.ttl = settings.check_ttl(self.ttl)?;
@@ -181,7 +180,7 @@ impl LockOptions {
         }
         for (option, text) in [("metadata", &self.metadata), ("group", &self.group)] {
             if let Some(text) = text {
-                check_text(option, text)?;
+                check_text_option(option, text)?;
             }
         }
         Ok(self)
@@ -193,7 +192,7 @@ impl LockOptions {
     }
 }
 
-fn check_text(option: &str, text: &str) -> Result<()> {
+fn check_text_option(option: &str, text: &str) -> Result<()> {
     if text.len() > MAX_TEXT_BYTES || text.chars().any(char::is_control) {
         return Err(Error::invalid(format!(
             "{option} has {} bytes; expected up to {MAX_TEXT_BYTES} bytes of UTF-8 without control characters",
@@ -203,7 +202,7 @@ fn check_text(option: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The timeout that one call passes to an acquire. For bindings.
+/// The timeout argument of a single acquire call. For bindings.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallTimeout {
@@ -248,7 +247,7 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
 /// | `replicas` (Redis) | `fl.replicas` | 0 | 0 to 100 |
 /// | `longest_ttl` (Redis quorum) | `fl.longest_ttl_ms` | 30 s | 3 s to 24 h, the same for all clients |
-/// | `tls_ca` (Redis, ZooKeeper) | `fl.tls_ca` | the system's authorities | a PEM file |
+/// | `tls_ca` (Redis, ZooKeeper) | `fl.tls_ca` | the system's trusted CAs | a PEM file |
 /// | `tls_cert`, `tls_key` (Redis, ZooKeeper) | `fl.tls_cert`, `fl.tls_key` | none | PEM files, both or neither |
 /// | `sentinel_user`, `sentinel_password` (Redis) | `fl.sentinel_user`, `fl.sentinel_password` | none | |
 /// | `lazy` | `fl.lazy` | `false` | `true`, `false` |
@@ -273,17 +272,17 @@ pub struct ClientOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeLayout {
-    /// `_c_<guid>-lock-<sequence>`: excludes Curator's `InterProcessMutex` and go-zk.
+    /// `_c_<guid>-lock-<sequence>`: compatible with Curator's `InterProcessMutex` and go-zk.
     #[default]
     Curator,
-    /// `<guid>__lock__<sequence>`: excludes kazoo's `Lock`, but not Curator.
+    /// `<guid>__lock__<sequence>`: compatible with kazoo's `Lock`, but not with Curator.
     Kazoo,
-    /// Excludes Curator's `InterProcessReadWriteLock`, and shares with its readers.
+    /// Compatible with Curator's `InterProcessReadWriteLock`. Shared locks act as its read locks.
     CuratorRw,
-    /// Excludes kazoo's `WriteLock` and `ReadLock`, and shares with its readers.
+    /// Compatible with kazoo's `WriteLock` and `ReadLock`. Shared locks act as read locks.
     KazooRw,
-    /// `<sequence>`: excludes hand-written locks that sort the names as strings. Supports exclusive
-    /// locks only.
+    /// `<sequence>`: compatible with hand-written locks that sort the node names as strings.
+    /// Supports exclusive locks only.
     Plain,
 }
 
@@ -310,14 +309,16 @@ impl ClientOptions {
         Self::default()
     }
 
-    /// Sets the timeout for the first connection, and for an acquire that never gets a reply.
+    /// Sets the timeout for the initial connection. It also limits how long an acquire waits for
+    /// the backend's first reply.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self
     }
 
-    /// Sets the timeout for one request. Requests for a lock are also limited to that lock's ttl.
+    /// Sets the timeout for one request. If a lock's ttl is shorter, the ttl is the timeout for
+    /// that lock's requests.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = Some(timeout);
@@ -345,8 +346,8 @@ impl ClientOptions {
         self
     }
 
-    /// Sets how waiters name their nodes (ZooKeeper). The names decide which other libraries the
-    /// lock excludes.
+    /// Sets how waiters name their nodes (ZooKeeper). The names determine which other libraries'
+    /// locks are compatible.
     #[must_use]
     pub fn node_layout(mut self, layout: NodeLayout) -> Self {
         self.node_layout = Some(layout);
@@ -367,8 +368,8 @@ impl ClientOptions {
 
     /// Sets the longest ttl that a lock may have (experimental Redis quorum). Default 30 s.
     ///
-    /// A server that restarted or lost its data doesn't vote for this long, so that all leases it
-    /// lost can expire. All clients of these servers must use the same value.
+    /// After a restart or data loss, a server grants no locks for this long, so that the leases
+    /// that it lost expire first. All clients of these servers must use the same value.
     #[must_use]
     pub fn longest_ttl(mut self, longest: Duration) -> Self {
         self.longest_ttl = Some(longest);

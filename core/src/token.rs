@@ -26,8 +26,8 @@ impl Token {
         }
     }
 
-    /// Returns the token `value`, or the first token if `value` is zero.
-    pub(crate) fn at_least(value: u64) -> Self {
+    /// Creates a token from `value`. Zero isn't a valid token, so it becomes 1.
+    pub(crate) fn new_clamped(value: u64) -> Self {
         Token(NonZeroU64::new(value).unwrap_or(NonZeroU64::MIN))
     }
 }

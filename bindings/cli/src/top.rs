@@ -114,7 +114,8 @@ fn watch(
         // A slow or unreachable server must not delay a key press.
         while !is_listed || begun.elapsed() < every {
             if !is_listed
-                && let Some(found) = runtime.block_on_for(INPUT_POLL_INTERVAL, listing.as_mut())
+                && let Some(found) =
+                    runtime.block_on_with_timeout(INPUT_POLL_INTERVAL, listing.as_mut())
             {
                 is_listed = true;
                 screen.show(found);

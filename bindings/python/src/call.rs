@@ -75,7 +75,8 @@ impl Call {
             Err(closed) => return finish(py, operation::poll_once(work, closed)),
         };
         let call = runtime.enter();
-        let mut outcome = py.detach(|| runtime.block_on_for(SIGNAL_POLL_INTERVAL, work.as_mut()));
+        let mut outcome =
+            py.detach(|| runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut()));
         if outcome.is_none() && !is_main_thread(py)? {
             outcome = Some(py.detach(|| runtime.block_on(&mut work)));
         }
@@ -88,10 +89,13 @@ impl Call {
                 // An acquire withdraws from the queue, and this waits briefly for that. Other work
                 // is dropped.
                 self.interrupt.cancel();
-                drop(py.detach(|| runtime.block_on_for(2 * SIGNAL_POLL_INTERVAL, work.as_mut())));
+                drop(py.detach(|| {
+                    runtime.block_on_with_timeout(2 * SIGNAL_POLL_INTERVAL, work.as_mut())
+                }));
                 return Err(interrupt.into());
             }
-            outcome = py.detach(|| runtime.block_on_for(SIGNAL_POLL_INTERVAL, work.as_mut()));
+            outcome =
+                py.detach(|| runtime.block_on_with_timeout(SIGNAL_POLL_INTERVAL, work.as_mut()));
         }
     }
 

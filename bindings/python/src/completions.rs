@@ -112,7 +112,7 @@ impl Completions {
     fn drain(&self, py: Python<'_>) -> Vec<(u64, Py<PyAny>, Py<PyAny>)> {
         match &self.event_loop {
             // A thread of the parent process may have locked the queue during the fork.
-            Some(event_loop) if !event_loop.is_here() => return Vec::new(),
+            Some(event_loop) if !event_loop.is_in_original_process() => return Vec::new(),
             Some(event_loop) => {
                 self.queue.state().is_reading = true;
                 event_loop.turn();

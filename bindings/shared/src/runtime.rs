@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use fencelock::engine::{Engine, EventLoop, PerProcess, process_id, report_process};
+use fencelock::engine::{Engine, EventLoop, PerProcess, cache_process_id, process_id};
 use fencelock::{Error, ErrorKind, Result};
 use tokio::runtime::Builder;
 
@@ -52,7 +52,7 @@ impl Runtime {
     /// `Closed` after [`close_all`]; `Internal` when no thread can be started.
     pub fn current() -> Result<&'static Runtime> {
         check_open()?;
-        RUNTIME.get_or_try_make(Runtime::start)
+        RUNTIME.get_or_try_init(Runtime::start)
     }
 
     /// Returns the runtime of this process, if it was started.
@@ -65,7 +65,7 @@ impl Runtime {
         let mask = SavedMask::block_signals();
         // tokio panics when it can't start any thread.
         let started = panic::catch(|| {
-            let engine = Engine::for_host(signals::block)?;
+            let engine = Engine::current_for_binding(signals::block)?;
             let callback_pool = Builder::new_current_thread()
                 .max_blocking_threads(MAX_CALLBACK_THREADS)
                 .thread_name("fencelock-host")
@@ -91,13 +91,13 @@ impl Runtime {
         self.engine.block_on(work)
     }
 
-    /// Runs work on the calling thread for at most `limit`; see [`Engine::block_on_for`].
-    pub fn block_on_for<F: Future + ?Sized>(
+    /// Runs work on the calling thread for at most `limit`; see [`Engine::block_on_with_timeout`].
+    pub fn block_on_with_timeout<F: Future + ?Sized>(
         &self,
         limit: Duration,
         work: Pin<&mut F>,
     ) -> Option<F::Output> {
-        self.engine.block_on_for(limit, work)
+        self.engine.block_on_with_timeout(limit, work)
     }
 
     /// Starts work on the calling thread. The engine's thread continues it.
@@ -149,14 +149,14 @@ impl Drop for CallGuard<'_> {
 fn register_fork_handler() {
     static IS_REGISTERED: AtomicBool = AtomicBool::new(false);
     extern "C" fn in_child() {
-        report_process();
+        cache_process_id();
     }
     if !IS_REGISTERED.swap(true, Ordering::Relaxed) {
         // SAFETY: the function only asks for the process id and stores it, which a forked child may
         // do.
         let status = unsafe { libc::pthread_atfork(None, None, Some(in_child)) };
         if status == 0 {
-            report_process();
+            cache_process_id();
         }
     }
 }

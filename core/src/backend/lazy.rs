@@ -89,12 +89,12 @@ impl Backend for LazyBackend {
     ) -> ReplyFuture<ReleaseReply> {
         match self.0.connected.get() {
             Some(backend) => backend.release(waiter, token, tombstone),
-            // Without a connection, the backend has never seen this waiter.
+            // No connection was ever made, so the server has nothing to release.
             None => Box::pin(std::future::ready(Ok(ReleaseReply::Lost))),
         }
     }
 
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
@@ -103,7 +103,7 @@ impl Backend for LazyBackend {
     ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
         self.connect_and_send(move |backend| {
-            backend.release_after(&waiter, token, tombstone, cooldown)
+            backend.release_with_cooldown(&waiter, token, tombstone, cooldown)
         })
     }
 

@@ -15,22 +15,22 @@ use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::ClientId;
-use crate::protocol::table::{LockRecord, Owner, TableEnv};
+use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
 use crate::runtime::clock::{Instant, unix_micros};
 use crate::runtime::fork::PerProcess;
 use crate::token::Token;
 
 /// The `memory:` backend: one client of a [`Namespace`].
-pub(super) struct Memory {
+pub(super) struct MemoryBackend {
     namespace: Arc<Mutex<Namespace>>,
     client: ClientId,
 }
 
-impl Memory {
+impl MemoryBackend {
     /// Opens the namespace of the URL. `memory:` is private to the client, and `memory:NAME` is
     /// shared within the process.
     pub(super) fn open(url: &BackendUrl, events: &Arc<dyn EventSink>) -> Result<Self> {
-        let name = url.after_scheme();
+        let name = url.without_scheme();
         let namespace = if name.is_empty() {
             Arc::default()
         } else if name.contains(['/', '?']) {
@@ -40,14 +40,14 @@ impl Memory {
         } else {
             shared_namespace(name)
         };
-        let memory = Memory { namespace, client: ClientId::random() };
+        let memory = MemoryBackend { namespace, client: ClientId::random() };
         memory.namespace().env.clients.insert(memory.client, Arc::downgrade(events));
         Ok(memory)
     }
 
     /// Releases a lease or withdraws a waiter. No tombstone is needed, because in-memory requests
     /// can't arrive late.
-    fn release_owner(
+    fn release_or_withdraw(
         &self,
         waiter: &LockRequest,
         token: Option<Token>,
@@ -66,7 +66,7 @@ impl Memory {
     }
 }
 
-impl Drop for Memory {
+impl Drop for MemoryBackend {
     fn drop(&mut self) {
         self.namespace().env.clients.remove(&self.client);
     }
@@ -88,7 +88,7 @@ fn ready_reply<T: Send + 'static>(value: T) -> ReplyFuture<T> {
     Box::pin(std::future::ready(Ok(value)))
 }
 
-impl Backend for Memory {
+impl Backend for MemoryBackend {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let owner = Owner::new(waiter, self.client);
         ready_reply(
@@ -103,17 +103,17 @@ impl Backend for Memory {
         token: Option<Token>,
         _tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        self.release_owner(waiter, token, Duration::ZERO)
+        self.release_or_withdraw(waiter, token, Duration::ZERO)
     }
 
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
         _tombstone: bool,
         cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        self.release_owner(waiter, Some(token), cooldown)
+        self.release_or_withdraw(waiter, Some(token), cooldown)
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
@@ -159,14 +159,14 @@ impl Backend for Memory {
 #[derive(Default)]
 struct Namespace {
     locks: HashMap<Name, LockRecord>,
-    env: MemoryEnv,
+    env: MemoryContext,
 }
 
-/// The clients and the last token of a namespace.
+/// The state that all locks in a namespace share: the connected clients and the token counter.
 ///
 /// All names share one token counter, so an unused name takes no memory.
 #[derive(Default)]
-struct MemoryEnv {
+struct MemoryContext {
     clients: HashMap<ClientId, Weak<dyn EventSink>>,
     last_token: u64,
 }
@@ -176,7 +176,7 @@ impl Namespace {
     fn update_record<T>(
         &mut self,
         name: &Name,
-        operation: impl FnOnce(&mut LockRecord, &mut MemoryEnv) -> T,
+        operation: impl FnOnce(&mut LockRecord, &mut MemoryContext) -> T,
     ) -> T {
         let mut record = self.locks.remove(name).unwrap_or_default();
         let result = operation(&mut record, &mut self.env);
@@ -187,7 +187,7 @@ impl Namespace {
     }
 }
 
-impl MemoryEnv {
+impl MemoryContext {
     fn notify(&self, client: ClientId, send: impl FnOnce(&dyn EventSink)) {
         if let Some(events) = self.clients.get(&client).and_then(Weak::upgrade) {
             send(&*events);
@@ -195,21 +195,22 @@ impl MemoryEnv {
     }
 }
 
-impl TableEnv for MemoryEnv {
+impl LockRecordContext for MemoryContext {
     fn now(&self) -> Instant {
         Instant::now()
     }
 
     fn next_token(&mut self) -> Token {
         self.last_token = self.min_token();
-        Token::at_least(self.last_token)
+        Token::new_clamped(self.last_token)
     }
 
     fn min_token(&self) -> u64 {
         unix_micros().max(self.last_token + 1)
     }
 
-    /// Always true: the leases of a closed client last until their ttl, as on a server.
+    /// Always returns true, so that a dropped client's leases last until they expire, as they would
+    /// on a server.
     fn is_alive(&mut self, _client: ClientId) -> bool {
         true
     }

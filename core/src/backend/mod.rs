@@ -50,15 +50,16 @@ pub(crate) trait EventSink: Send + Sync {
     /// Called when the backend has granted the lock to this waiter.
     fn on_granted(&self, owner: OwnerId, token: u64);
 
-    /// Called when this waiter's lock may have changed. The waiter then polls the backend.
-    fn on_changed(&self, owner: OwnerId);
+    /// Called when the state of the lock that this waiter wants may have changed. The waiter then
+    /// polls the backend.
+    fn on_lock_changed(&self, owner: OwnerId);
 
     /// Called when notifications may have been missed, for example after a reconnect. Every waiter
     /// then polls the backend.
-    fn on_all_changed(&self);
+    fn on_notifications_missed(&self);
 
     /// Called when this lease's session is known to last at least until `until`.
-    fn on_extended(&self, owner: OwnerId, until: Instant);
+    fn on_lease_extended(&self, owner: OwnerId, until: Instant);
 
     /// Called when a lease was force-released or its session has ended.
     fn on_revoked(&self, owner: OwnerId);
@@ -81,8 +82,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
 
     /// Releases a lease, or withdraws a waiter if `token` is `None`.
     ///
-    /// If the lock was granted to the waiter in the meantime, the withdrawal releases that lease
-    /// too.
+    /// If the waiter was granted the lock before this request arrives, that lease is released too.
     ///
     /// If `tombstone` is true, the backend records that the owner id has ended. A delayed acquire
     /// request with that id is then rejected.
@@ -93,11 +93,11 @@ pub(crate) trait Backend: Send + Sync + 'static {
         tombstone: bool,
     ) -> ReplyFuture<ReleaseReply>;
 
-    /// Releases a lease like [`release`](Backend::release), but keeps its name taken for
-    /// `cooldown`.
+    /// Releases a lease like [`release`](Backend::release), but keeps the lock unavailable until
+    /// `cooldown` has passed.
     ///
     /// Never called on backends that don't support `min_hold`.
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
@@ -107,8 +107,8 @@ pub(crate) trait Backend: Send + Sync + 'static {
         self.release(waiter, Some(token), tombstone)
     }
 
-    /// Renews leases and returns one result per lease, in the same order. An outer error applies to
-    /// all leases.
+    /// Renews leases and returns one result per lease, in the same order. If the whole request
+    /// fails, returns a single error instead.
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>>;
 
     /// Returns the index of the shard that stores this name.
@@ -127,7 +127,8 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Returns the guarantees of the deployment, as reported by its servers.
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>>;
 
-    /// Returns the risk that the server evicts held locks, or `None` if no such setting was found.
+    /// Checks if the server is configured to evict held locks. Returns a description of that risk,
+    /// or `None`.
     fn eviction_risk(&self) -> ReplyFuture<Option<Guarantee>> {
         Box::pin(std::future::ready(Ok(None)))
     }

@@ -57,9 +57,9 @@ pub(crate) async fn connect(
 ) -> Result<Arc<dyn Backend>> {
     match url.backend_kind()? {
         #[cfg(feature = "memory")]
-        BackendKind::Memory => Ok(Arc::new(memory::Memory::open(url, &events)?)),
+        BackendKind::Memory => Ok(Arc::new(memory::MemoryBackend::open(url, &events)?)),
         #[cfg(feature = "file")]
-        BackendKind::File => Ok(Arc::new(file::FileLocks::open(url, events).await?)),
+        BackendKind::File => Ok(Arc::new(file::FileBackend::open(url, events).await?)),
         #[cfg(feature = "redis")]
         BackendKind::Redis => {
             Ok(Arc::new(Box::pin(redis::Redis::connect(url, settings, events)).await?))

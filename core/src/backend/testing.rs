@@ -16,7 +16,7 @@ pub(crate) const fn ms(n: u64) -> Duration {
 }
 
 #[track_caller]
-pub(crate) fn granted(reply: AcquireReply) -> (Token, Validity) {
+pub(crate) fn expect_granted(reply: AcquireReply) -> (Token, Validity) {
     match reply {
         AcquireReply::Granted(token, term) => (token, term),
         other => panic!("not granted: {other:?}"),
@@ -24,7 +24,7 @@ pub(crate) fn granted(reply: AcquireReply) -> (Token, Validity) {
 }
 
 #[track_caller]
-pub(crate) fn queued(reply: AcquireReply) -> Queued {
+pub(crate) fn expect_queued(reply: AcquireReply) -> Queued {
     match reply {
         AcquireReply::Queued(queued) => queued,
         other => panic!("not queued: {other:?}"),

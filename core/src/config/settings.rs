@@ -12,9 +12,9 @@ use crate::runtime::unix::host_name;
 const CLIENT_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(3600);
 const MAX_REPLICAS: u32 = 100;
-/// The minimum for the `longest_ttl` option. Below it, a quorum server that loses its data twice
-/// could issue the same token again.
-const MIN_LONGEST_TTL: Duration = Duration::from_secs(3);
+/// The minimum for the `longest_ttl` option. With a smaller value, a Redis quorum server that loses
+/// its data twice could issue the same token again.
+const LONGEST_TTL_LOWER_BOUND: Duration = Duration::from_secs(3);
 
 /// The kind of backend that a URL selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,8 @@ pub(crate) enum BackendKind {
 }
 
 impl BackendKind {
-    /// Returns how often waiters poll, and how long their heartbeat is valid.
+    /// Returns how often waiters poll the backend, and how long a queue entry survives without a
+    /// poll.
     pub(crate) fn poll_schedule(self) -> PollSchedule {
         if self == BackendKind::MongoDb { PollSchedule::SLOW } else { PollSchedule::FAST }
     }
@@ -37,7 +38,7 @@ impl BackendKind {
     /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
     /// The watchdog doesn't renew such leases. The backend extends them through
-    /// [`EventSink::on_extended`](crate::backend::EventSink::on_extended).
+    /// [`EventSink::on_lease_extended`](crate::backend::EventSink::on_lease_extended).
     pub(crate) fn uses_sessions(self) -> bool {
         self == BackendKind::ZooKeeper
     }
@@ -131,7 +132,7 @@ impl ClientOptions {
             (Quorum, longest) => longest.unwrap_or(Duration::from_secs(30)),
             _ => *TTL_RANGE.end(),
         };
-        if !(MIN_LONGEST_TTL..=*TTL_RANGE.end()).contains(&longest_ttl) {
+        if !(LONGEST_TTL_LOWER_BOUND..=*TTL_RANGE.end()).contains(&longest_ttl) {
             return Err(Error::invalid(format!(
                 "longest_ttl is {longest_ttl:?}; expected 3 s to 24 h"
             )));
@@ -218,8 +219,8 @@ impl Settings {
                 "min_hold doesn't work with ZooKeeper, where a lease can't outlast its holder's session",
             ));
         }
-        // A quorum server that lost its data stops voting for `longest_ttl`. A longer cooldown
-        // could still be running when that server votes again.
+        // A quorum server that lost its data grants no locks until `longest_ttl` has passed. With a
+        // longer `min_hold`, it could then grant a lock whose cooldown is still running.
         if min_hold > self.longest_ttl {
             return Err(Error::invalid(format!(
                 "min_hold is {min_hold:?}; expected up to {:?}",

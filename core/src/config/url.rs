@@ -74,7 +74,7 @@ impl BackendUrl {
     }
 
     /// Returns the rest of the URL after the scheme and its colon.
-    pub(crate) fn after_scheme(&self) -> &str {
+    pub(crate) fn without_scheme(&self) -> &str {
         self.url.split_once(':').map_or("", |(_, rest)| rest)
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 
-/// Threads or tasks that wait for each other. None of them can continue until another one gives up.
+/// Threads or tasks that wait for each other. They stay blocked until one of them gives up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deadlock {
@@ -47,7 +47,10 @@ impl Deadlock {
     /// A listing isn't atomic, so it can show a cycle whose edges never existed at the same time.
     /// Owner ids are never reused, so an edge in both listings existed throughout the time between
     /// them.
-    pub(crate) fn retain_confirmed(candidates: Vec<Deadlock>, later: &[LockInfo]) -> Vec<Deadlock> {
+    pub(crate) fn retain_confirmed_deadlocks(
+        candidates: Vec<Deadlock>,
+        later: &[LockInfo],
+    ) -> Vec<Deadlock> {
         let still_exists = |WaitEdge { waiter, name, holder }: &WaitEdge| {
             later.iter().any(|info| {
                 info.name == *name
@@ -63,7 +66,7 @@ impl Deadlock {
         self.cycle.iter().any(|edge| edge.waiter.task_id.as_deref() == Some(task))
     }
 
-    /// Finds the deadlocks in a list of all locks. Each task is in at most one of them.
+    /// Finds the deadlocks in a list of all locks. Each task appears in at most one deadlock.
     ///
     /// A waiter may still get its lock if any holder can make progress. So a waiter is stuck only
     /// if all holders of its lock are stuck.
@@ -210,8 +213,8 @@ mod tests {
             found[0].to_string(),
             "\"a\" waits for \"y\", which \"b\" holds; \"b\" waits for \"x\", which \"a\" holds"
         );
-        assert_eq!(Deadlock::retain_confirmed(found.clone(), &first), found);
+        assert_eq!(Deadlock::retain_confirmed_deadlocks(found.clone(), &first), found);
         let later = [info("x", &["a"], &[]), info("y", &["b"], &["a"])];
-        assert_eq!(Deadlock::retain_confirmed(found, &later), []);
+        assert_eq!(Deadlock::retain_confirmed_deadlocks(found, &later), []);
     }
 }

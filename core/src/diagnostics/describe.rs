@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 
-/// Returns the number of waiters ahead of `owner`, which has been waiting for `waited`.
+/// Returns the number of waiters queued ahead of the waiter with the id `owner`. `waited` is the
+/// time that this waiter has spent waiting.
 pub(crate) fn waiters_ahead(info: &LockInfo, owner: Option<&str>, waited: Duration) -> usize {
     let position = info.queue.iter().position(|waiter| Some(waiter.owner.as_str()) == owner);
     // `owner` may not be in the queue, because it never joined or was already removed. In that

@@ -7,11 +7,11 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Guarantee {
-    /// The subject: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions` or `reach`.
+    /// The kind of risk: `restart`, `memory`, `failover`, `outage`, `clock`, `sessions` or `reach`.
     pub subject: &'static str,
     /// Tells whether locks are safe from this risk.
     pub safety: Safety,
-    /// One sentence about the consequences.
+    /// A sentence that explains how this risk affects locks.
     pub text: String,
     /// The command or setting that reduces the risk, if there is one.
     pub remedy: Option<String>,

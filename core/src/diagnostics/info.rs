@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use crate::token::Token;
 
-/// The state of a name as the backend sees it.
+/// The state of a lock, as the backend reports it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockState {
-    /// The name has no lease.
+    /// No client holds the lock.
     #[default]
     Free,
-    /// A fencelock lease holds the name.
+    /// A fencelock client holds the lock.
     Held,
-    /// The last lease was released, but the name stays taken until its
+    /// The last lease was released, but the lock can't be acquired until that lease's
     /// [`min_hold`](crate::LockOptions::min_hold) is over.
     Cooldown,
-    /// A client of another library holds the name.
+    /// A client of another library holds the lock.
     Foreign,
 }
 
@@ -32,7 +32,7 @@ impl LockState {
     }
 }
 
-/// The state of one name in the backend at one instant.
+/// A snapshot of one lock's state in the backend.
 ///
 /// It may be out of date when you get it. Use it for inspection, never for decisions.
 ///
@@ -47,23 +47,23 @@ pub struct LockInfo {
     /// The holder's owner id, as 32 hexadecimal digits. If another library holds the lock, this is
     /// the value that it stored.
     pub owner: Option<String>,
-    /// The fencing token of the lease. `None` for a foreign holder.
+    /// The fencing token of the lease. `None` if another library holds the lock.
     pub token: Option<Token>,
     /// The time for which the lease has been held.
     pub held: Option<Duration>,
-    /// The time until the lease ends without a renewal. `None` if it never ends, or if the name is
-    /// free.
+    /// The time until the lease expires, unless it is renewed. `None` if it never ends, or if the
+    /// name is free.
     pub ttl_left: Option<Duration>,
     /// The metadata of the holder.
     pub metadata: Option<String>,
-    /// All leases of the name, oldest first.
+    /// All holders of the lock, oldest first.
     pub holders: Vec<HolderInfo>,
     /// The waiters, in the order in which they get the lock.
     pub queue: Vec<WaiterInfo>,
 }
 
 impl LockInfo {
-    /// Creates the state of a name from its leases and waiters.
+    /// Creates a lock's snapshot from its holders and waiters.
     pub(crate) fn new(
         name: &str,
         mut holders: Vec<HolderInfo>,
@@ -94,7 +94,7 @@ impl LockInfo {
         }
     }
 
-    /// Returns true if the name has a lease or a waiter.
+    /// Returns true if the lock has a holder or a waiter.
     pub(crate) fn is_in_use(&self) -> bool {
         !self.holders.is_empty() || !self.queue.is_empty()
     }
@@ -102,7 +102,8 @@ impl LockInfo {
 
 /// Removes the task id and the trace from stored metadata, and returns them.
 ///
-/// They follow the user's text after a line break. Returns `None` if there is no line break.
+/// Both are stored after the user's text, separated from it by a line break. Returns `None` if
+/// there is no line break.
 pub(crate) fn take_task_id_and_trace(
     text: &mut Option<String>,
 ) -> Option<(Option<String>, Option<String>)> {
@@ -121,11 +122,11 @@ pub struct HolderInfo {
     /// The owner id, as 32 hexadecimal digits. If another library holds the lock, this is the value
     /// that it stored.
     pub owner: String,
-    /// The fencing token. `None` for a foreign holder.
+    /// The fencing token. `None` if another library holds the lock.
     pub token: Option<Token>,
     /// The time for which the lease has been held.
     pub held: Option<Duration>,
-    /// The time until the lease ends without a renewal. `None` if it never ends.
+    /// The time until the lease expires, unless it is renewed. `None` if it never ends.
     pub ttl_left: Option<Duration>,
     /// The maximum number of concurrent holders that this holder allows, including itself. `None`
     /// for a shared lease.

@@ -20,8 +20,8 @@ pub struct Stats {
     pub group: String,
     /// The wait times by outcome: `acquired`, `timeout`, `cancelled` or `unavailable`.
     ///
-    /// `unavailable` includes all other errors. A single attempt that finds the lock taken is a
-    /// `timeout`.
+    /// `unavailable` includes all other errors. A `try_acquire` that doesn't get the lock counts as
+    /// a `timeout`.
     pub wait_time: BTreeMap<&'static str, Histogram>,
     /// The hold times of all leases that have ended.
     pub use_time: Histogram,
@@ -29,8 +29,8 @@ pub struct Stats {
     pub waiting: u64,
     /// The number of leases held now.
     pub held: u64,
-    /// The number of leases lost at their deadline: no renewal succeeded in time, or they reached
-    /// `max_hold` or a fixed ttl.
+    /// The number of leases that expired while held, because they weren't renewed in time or
+    /// reached `max_hold`.
     pub expired: u64,
     /// The number of leases that the backend ended early.
     pub revoked: u64,
@@ -52,9 +52,9 @@ pub struct Histogram {
 pub struct Bucket {
     /// The inclusive upper bound. `None` for the last bucket.
     pub up_to: Option<Duration>,
-    /// The number of samples in this bucket.
+    /// The number of recorded durations in this bucket.
     pub count: u64,
-    /// The sum of the samples in this bucket.
+    /// The sum of the recorded durations in this bucket.
     pub sum: Duration,
 }
 
@@ -65,12 +65,12 @@ impl Histogram {
         BUCKET_BOUNDS_MS.into_iter().map(Duration::from_millis)
     }
 
-    /// Returns the total number of samples.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.count).sum()
     }
 
-    /// Returns the sum of all samples.
+    /// Returns the sum of all recorded durations.
     pub fn sum(&self) -> Duration {
         self.buckets.iter().map(|bucket| bucket.sum).sum()
     }

@@ -54,7 +54,7 @@ impl LockSpec {
         Ok(LockSpec { names, options, counters: OnceLock::new() })
     }
 
-    /// Acquires the lock. Returns `None` if an [`AcquireMode::Try`] finds it taken.
+    /// Acquires the lock. Returns `None` if `mode` is [`AcquireMode::Try`] and the lock isn't free.
     pub(crate) async fn acquire(
         &self,
         client: &Arc<ClientInner>,
@@ -82,8 +82,9 @@ impl LockSpec {
     ) -> Result<Option<LeaseGuard>> {
         let deadline = timeout.map(|timeout| Instant::now().plus(timeout));
         let options = &self.options;
-        // Use interim options until all names are acquired. Earlier leases must not expire during
-        // the wait, or start a cooldown if the acquire fails.
+        // Use interim options until all names are acquired. The leases acquired so far must not
+        // expire while the other names are awaited. They also must not start a cooldown if the
+        // acquire fails.
         let interim_options = options.clone().renew(true).max_hold(None).min_hold(None);
         loop {
             let mut all: Option<LeaseGuard> = None;
@@ -104,8 +105,7 @@ impl LockSpec {
                     None => all = Some(lease),
                 }
             }
-            // An earlier lease may have been lost during the wait for a later name. If so, start
-            // over.
+            // Start over if one of the leases was lost while waiting for the remaining names.
             if let Some(mut all) = all.filter(LeaseGuard::is_held) {
                 all.apply_options(options);
                 return Ok(Some(all));
@@ -133,7 +133,7 @@ impl LockSpec {
         let mut wait = WaitMachine::new(config, args.mode, now);
         let mut diagnostics = WaitDiagnostics::new(args.timeout, now);
         let result = loop {
-            let acquire = Acquire::new(client, &args, &counters, &mut wait, &mut diagnostics);
+            let acquire = AcquireRunner::new(client, &args, &counters, &mut wait, &mut diagnostics);
             let result = match acquire {
                 Ok(acquire) => acquire.run(cancelled.as_mut()).await,
                 Err(error) => Err(error),
@@ -153,13 +153,13 @@ impl LockSpec {
         result
     }
 
-    /// Returns the `Timeout` error for a single attempt that found the lock taken. The message
-    /// names the holder.
+    /// Returns the `Timeout` error for a zero-timeout acquire that failed because the lock wasn't
+    /// free. The message names the holder.
     pub(crate) async fn busy_error(&self, handle: &ClientHandle) -> Error {
         let waited = Duration::ZERO;
         for name in &self.names {
             let Ok(client) = handle.inner() else { break };
-            let info = client.call(client.inspect_for_error(name)).await;
+            let info = client.call(client.fetch_info_for_timeout_error(name)).await;
             if let Some(info) = info.filter(|info| info.is_in_use()) {
                 return Error::timeout(name, waited).with_lock_info(info, None, waited);
             }
@@ -193,11 +193,11 @@ struct AcquireArgs<'a> {
     timeout: Option<Duration>,
 }
 
-/// The part of an acquire that uses one owner id. It carries out the actions of the
-/// [`WaitMachine`].
+/// Performs the I/O that the [`WaitMachine`] asks for, under one owner id. If the waiter restarts
+/// with a new id, a new instance takes over.
 ///
-/// If it is dropped without a lease, it withdraws in the background.
-struct Acquire<'a> {
+/// Dropping it before it gets a lease removes the waiter from the backend in the background.
+struct AcquireRunner<'a> {
     client: &'a Arc<ClientInner>,
     options: &'a LockOptions,
     counters: &'a Arc<Counters>,
@@ -207,21 +207,22 @@ struct Acquire<'a> {
     inbox: Arc<Inbox>,
     /// The acquire request whose reply is pending.
     in_flight: Option<ReplyFuture<AcquireReply>>,
-    /// True once the waiter has a lease or its withdrawal has begun, so `drop` has nothing to clean
-    /// up.
+    /// True once the waiter has a lease or has started to leave the queue, so `drop` has nothing to
+    /// clean up.
     is_settled: bool,
-    /// Makes `Client::close` wait until this acquire has finished or started its withdrawal.
-    _delay_close_guard: TaskTrackerToken,
+    /// Makes `Client::close` wait until this acquire has finished or has started to leave the
+    /// queue.
+    _close_blocker: TaskTrackerToken,
 }
 
-/// The result of an [`Acquire`] that didn't fail.
+/// The result of an [`AcquireRunner`] that didn't fail.
 enum AcquireOutcome {
     Held(LeaseGuard),
     Busy,
     Restart,
 }
 
-impl<'a> Acquire<'a> {
+impl<'a> AcquireRunner<'a> {
     fn new(
         client: &'a Arc<ClientInner>,
         args: &AcquireArgs<'a>,
@@ -239,7 +240,7 @@ impl<'a> Acquire<'a> {
             limit: options.holder_limit(),
             metadata: args.caller.metadata(text),
         });
-        Ok(Acquire {
+        Ok(AcquireRunner {
             client,
             options,
             counters,
@@ -249,7 +250,7 @@ impl<'a> Acquire<'a> {
             waiter,
             in_flight: None,
             is_settled: false,
-            _delay_close_guard: client.delay_close_guard(),
+            _close_blocker: client.block_close(),
         })
     }
 
@@ -277,8 +278,8 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    /// Withdraws the waiter and returns `error`. A timeout error is extended with the lock's holder
-    /// and any deadlock.
+    /// Removes the waiter from the backend and returns `error`. If it is a timeout, adds the lock's
+    /// holder and any detected deadlock to the message.
     async fn give_up(&mut self, error: Error) -> Error {
         let withdrawal = self.take_withdrawal();
         let withdrawing = async {
@@ -290,16 +291,17 @@ impl<'a> Acquire<'a> {
             withdrawing.await;
             return error;
         }
-        // Send the inspect request before the withdrawal, so that its reply still shows this
-        // waiter's queue position.
-        let (info, ()) = join(self.client.inspect_for_error(&self.waiter.name), withdrawing).await;
+        // Inspect the lock before leaving the queue, so that the reply still shows this waiter's
+        // position.
+        let (info, ()) =
+            join(self.client.fetch_info_for_timeout_error(&self.waiter.name), withdrawing).await;
         let (owner, waited) = (self.waiter.owner.to_string(), self.wait.waited(Instant::now()));
         let error = match info {
             Some(info) => error.with_lock_info(info, Some(&owner), waited),
             None => error,
         };
         match self.diagnostics.deadlock() {
-            Some(deadlock) => error.with_suffix(&format!("; deadlock: {deadlock}")),
+            Some(deadlock) => error.with_message_suffix(&format!("; deadlock: {deadlock}")),
             None => error,
         }
     }
@@ -313,8 +315,8 @@ impl<'a> Acquire<'a> {
         if now >= self.diagnostics.next_search {
             self.diagnostics.start_deadlock_search(self.client, &self.waiter, now);
         }
-        // Also wake up for the next deadlock search. The state machine ignores a timer that fires
-        // early.
+        // Also wake up for the next deadlock search. This extra wake-up is harmless, because the
+        // state machine ignores a timer that fires early.
         let delay = now.until(until.min(self.diagnostics.next_search));
         let next_reply = async {
             match &mut self.in_flight {
@@ -355,8 +357,8 @@ impl<'a> Acquire<'a> {
         self.client.check_usable().map(|()| lease)
     }
 
-    /// Returns the withdrawal for this owner id. Returns `None` if none is needed or it was already
-    /// taken.
+    /// Returns the request that removes this waiter from the backend. Returns `None` if no cleanup
+    /// is needed, and on every call after the first.
     fn take_withdrawal(&mut self) -> Option<Withdrawal> {
         if std::mem::replace(&mut self.is_settled, true) {
             return None;
@@ -374,7 +376,7 @@ impl<'a> Acquire<'a> {
     }
 }
 
-impl Drop for Acquire<'_> {
+impl Drop for AcquireRunner<'_> {
     fn drop(&mut self) {
         if !self.client.is_forked()
             && let Some(withdrawal) = self.take_withdrawal()

@@ -1,4 +1,4 @@
-//! The URL and settings of a client, and its state in each process that uses it.
+//! Keeps a client usable after a fork, by creating separate client state for each process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -29,7 +29,7 @@ impl ClientHandle {
             is_closed: AtomicBool::new(false),
             inner: PerProcess::new(),
         };
-        handle.inner.get_or_try_make(|| Ok::<_, Error>(ClientRef::new(inner.clone())))?;
+        handle.inner.get_or_try_init(|| Ok::<_, Error>(ClientRef::new(inner.clone())))?;
         Ok(handle)
     }
 
@@ -39,12 +39,12 @@ impl ClientHandle {
 
     /// Returns the client's state in this process.
     pub(crate) fn inner(&self) -> Result<&ClientRef> {
-        self.inner.get_or_try_make(|| {
+        self.inner.get_or_try_init(|| {
             if self.is_closed() {
                 return Err(Error::closed());
             }
             let engine = Engine::current()?;
-            let create = || ClientInner::after_fork(engine, &self.url, &self.settings);
+            let create = || ClientInner::new_in_forked_child(engine, &self.url, &self.settings);
             engine.enter(create).map(ClientRef::new)
         })
     }

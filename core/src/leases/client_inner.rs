@@ -47,7 +47,7 @@ pub(crate) struct ClientInner {
     /// The deadlock searches in progress.
     pub(super) deadlock_searches: SingleFlight<(), Vec<Deadlock>>,
     pub(super) engine: &'static Engine,
-    /// The releases, withdrawals and waits in progress.
+    /// Tracks the acquires and background cleanup that `close` must wait for.
     tasks: TaskTracker,
     closed: AtomicBool,
     /// Signals that `close` has finished.
@@ -82,7 +82,7 @@ impl ClientInner {
     }
 
     /// Creates the client's state in a forked child. The backend connects on first use.
-    pub(super) fn after_fork(
+    pub(super) fn new_in_forked_child(
         engine: &'static Engine,
         url: &BackendUrl,
         settings: &Settings,
@@ -126,7 +126,7 @@ impl ClientInner {
     /// Returns the engine. Fails in a forked child, where the engine's thread doesn't exist and a
     /// call would hang.
     pub(crate) fn engine(&self) -> Result<&'static Engine> {
-        self.check_fork()?;
+        self.check_not_forked()?;
         Ok(self.engine)
     }
 
@@ -134,7 +134,7 @@ impl ClientInner {
         self.pid != fork::id()
     }
 
-    pub(crate) fn check_fork(&self) -> Result<()> {
+    pub(crate) fn check_not_forked(&self) -> Result<()> {
         if self.is_forked() { Err(Error::forked()) } else { Ok(()) }
     }
 
@@ -143,7 +143,7 @@ impl ClientInner {
     }
 
     pub(crate) fn check_usable(&self) -> Result<()> {
-        self.check_fork()?;
+        self.check_not_forked()?;
         if self.is_closed() { Err(Error::closed()) } else { Ok(()) }
     }
 
@@ -152,11 +152,11 @@ impl ClientInner {
         self.engine.call(work).await
     }
 
-    /// Fetches a lock's state for a timeout message. Returns `None` if the request fails or exceeds
-    /// [`WITHDRAWAL_TIMEOUT`](release::WITHDRAWAL_TIMEOUT).
+    /// Fetches a lock's state, so that a timeout error can name the holder. Returns `None` if the
+    /// request fails or exceeds [`WITHDRAWAL_TIMEOUT`](release::WITHDRAWAL_TIMEOUT).
     ///
     /// Concurrent calls for the same name share one request.
-    pub(crate) async fn inspect_for_error(&self, name: &Name) -> Option<Arc<LockInfo>> {
+    pub(crate) async fn fetch_info_for_timeout_error(&self, name: &Name) -> Option<Arc<LockInfo>> {
         let reply = self.inspections.join_or_send(name.clone(), || self.backend.inspect(name));
         with_timeout(release::WITHDRAWAL_TIMEOUT, reply).await.flatten()
     }
@@ -175,7 +175,8 @@ impl ClientInner {
         self.registry.add_lease(held, policy, handed_over);
     }
 
-    /// Runs a release or withdrawal in the background. Closing the client waits for it.
+    /// Spawns a task that releases a lease or removes a waiter from the queue. `close` waits for
+    /// that task.
     pub(super) fn spawn_cleanup(
         &self,
         work: impl Future<Output = Result<ReleaseReply>> + Send + 'static,
@@ -196,16 +197,16 @@ impl ClientInner {
     }
 
     /// Returns a guard that makes `close` wait until the guard is dropped.
-    pub(crate) fn delay_close_guard(&self) -> TaskTrackerToken {
+    pub(crate) fn block_close(&self) -> TaskTrackerToken {
         self.tasks.token()
     }
 
-    /// Returns true if no release or withdrawal is in progress.
+    /// Returns true if no acquire or background cleanup is in progress.
     pub(crate) fn is_settled(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    /// Waits until no release or withdrawal is in progress.
+    /// Waits until no acquire or background cleanup is in progress.
     pub(crate) async fn settled(&self) {
         self.tasks.close();
         self.tasks.wait().await;
@@ -241,7 +242,7 @@ impl ClientInner {
 
 /// Warns about a setting that makes the server evict held locks.
 ///
-/// There is no warning if the server rejects the query.
+/// Logs nothing if the server's settings can't be read.
 async fn warn_if_eviction_enabled(eviction: ReplyFuture<Option<Guarantee>>) {
     if let Ok(Some(Guarantee { text, remedy, .. })) = eviction.await {
         tracing::warn!(detail = text, remedy, "the server can delete locks that are held");

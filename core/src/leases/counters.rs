@@ -45,7 +45,7 @@ pub(crate) enum LossReason {
     Revoked,
 }
 
-/// The counters of one group.
+/// The statistics counters for one group of locks.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     started_waits: AtomicU64,
@@ -80,7 +80,7 @@ impl Counters {
     fn snapshot(&self, group: &str) -> Stats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         // `waiting` and `held` are computed as started minus ended. Read the ended counts first, so
-        // that a concurrent update can't make them negative.
+        // that a concurrent update can't make either difference negative.
         let use_time = self.hold_times.snapshot();
         let wait_time: BTreeMap<_, _> = OUTCOME_LABELS
             .into_iter()

@@ -20,7 +20,7 @@ use crate::runtime::clock::{Instant, with_timeout};
 pub(crate) struct LeaseGuard {
     pub(crate) leases: LeaseSet,
     pub(crate) client: ClientRef,
-    /// The trace of the holder that the acquire waited for.
+    /// The `traceparent` of the previous holder, if this acquire had to wait for one.
     pub(crate) holder_trace: Option<Arc<OnceLock<String>>>,
 }
 
@@ -38,13 +38,13 @@ impl LeaseGuard {
         self.leases.first().acquired_at()
     }
 
-    /// Adds the leases of `other` to this one.
+    /// Moves the leases of `other` into this guard.
     pub(super) fn merge(&mut self, mut other: LeaseGuard) {
         self.leases.append(&mut other.leases);
     }
 
-    /// Applies the lock's real options after all names are acquired. `max_hold`, `min_hold` and a
-    /// fixed ttl start now.
+    /// Applies the user's options once a multi-name lock has acquired all its names. `max_hold`,
+    /// `min_hold` and the ttl of a non-renewing lease are counted from now.
     pub(super) fn apply_options(&mut self, options: &LockOptions) {
         let now = Instant::now();
         self.leases.replace_each(|held| {
@@ -60,7 +60,7 @@ impl LeaseGuard {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        self.client.check_fork()?;
+        self.client.check_not_forked()?;
         match self.leases.state() {
             LeaseState::Held => Ok(()),
             LeaseState::Lost => Err(self.lost_error()),
@@ -101,8 +101,12 @@ impl LeaseGuard {
     }
 
     pub(crate) async fn release(&self) -> Result<()> {
-        self.client.check_fork()?;
-        match self.client.call(self.release_within(self.client.settings.request_timeout)).await? {
+        self.client.check_not_forked()?;
+        match self
+            .client
+            .call(self.release_with_timeout(self.client.settings.request_timeout))
+            .await?
+        {
             ReleaseReply::Released => Ok(()),
             ReleaseReply::Lost => Err(self.lost_error()),
             ReleaseReply::Unknown => Err(self.error(
@@ -114,7 +118,7 @@ impl LeaseGuard {
 
     /// Releases all names and waits at most `timeout`. After that, the releases continue in the
     /// background.
-    async fn release_within(&self, timeout: Duration) -> Result<ReleaseReply> {
+    async fn release_with_timeout(&self, timeout: Duration) -> Result<ReleaseReply> {
         if self.leases.find_lost().is_some() {
             self.release_in_background();
             return Ok(ReleaseReply::Lost);
@@ -132,7 +136,7 @@ impl LeaseGuard {
 
     /// Releases the leases acquired so far, after a multi-name acquire has failed.
     pub(super) async fn roll_back(&self) {
-        let _ = self.release_within(WITHDRAWAL_TIMEOUT).await;
+        let _ = self.release_with_timeout(WITHDRAWAL_TIMEOUT).await;
     }
 
     pub(crate) fn lost_error(&self) -> Error {

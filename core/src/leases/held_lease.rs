@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::counters::{Counters, LossReason};
 use crate::options::LockOptions;
 use crate::protocol::messages::{LockRequest, ReleaseReply, Renewal};
-use crate::protocol::timing::{Validity, deadline, margin};
+use crate::protocol::timing::{Validity, deadline, drift_margin};
 use crate::protocol::waiter::Grant;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
@@ -50,8 +50,8 @@ pub(crate) struct HeldLease {
     deadline: AtomicU64,
     /// The instant at which `max_hold` expires. The deadline never exceeds it.
     max_hold_expiry: Instant,
-    /// The instant at which `min_hold` expires, in nanoseconds. An earlier release starts a
-    /// cooldown that lasts until then.
+    /// The instant at which `min_hold` expires, in nanoseconds. If the lease is released before
+    /// that instant, the lock stays unavailable until then.
     min_hold_expiry: AtomicU64,
     /// The instant at which a lease without automatic renewal expires, in nanoseconds.
     ///
@@ -113,7 +113,8 @@ impl HeldLease {
         Instant::from_nanos(self.deadline.load(Ordering::Acquire))
     }
 
-    /// Returns the cooldown that a release at `now` would start.
+    /// Returns the part of `min_hold` that remains at `now`. A release blocks the lock for that
+    /// long.
     pub(super) fn remaining_cooldown(&self, now: Instant) -> Duration {
         now.until(Instant::from_nanos(self.min_hold_expiry.load(Ordering::Acquire)))
     }
@@ -123,8 +124,8 @@ impl HeldLease {
         self.min_hold_expiry.store(0, Ordering::Release);
     }
 
-    /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and a fixed ttl start
-    /// at `now`.
+    /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and the ttl of a
+    /// non-renewing lease are counted from `now`.
     pub(crate) fn with_options(&self, options: &LockOptions, now: Instant) -> Self {
         let deadline = self.deadline();
         let grant = Grant { token: self.token, sent: now, deadline, handed_over: true };
@@ -150,12 +151,13 @@ impl HeldLease {
     /// lease.
     pub(crate) fn renewal_request(&self, ttl: Duration, now: Instant) -> Renewal {
         let mut renewal = Renewal::new(self.waiter.clone(), self.token);
-        let ttl_until = |end| now.until(end) + 2 * margin(now.until(end));
+        let ttl_until = |end| now.until(end) + 2 * drift_margin(now.until(end));
         // Don't ask for time beyond `max_hold`. The server never shortens a lease, so the excess
         // would block other waiters.
         let ttl = ttl.min(ttl_until(self.max_hold_expiry).max(self.waiter.ttl));
-        // Ask for at least the time until the current deadline. After a failover, the new primary
-        // may have missed the earlier renewal that set it.
+        // Request a ttl that covers at least the current deadline. After a failover, the new
+        // primary may have missed the renewal that set this deadline, and would expire the lease
+        // too soon.
         let is_deadline_later = deadline(now, ttl) < self.deadline();
         renewal.ttl = if is_deadline_later { ttl_until(self.deadline()) } else { ttl };
         renewal
@@ -166,13 +168,14 @@ impl HeldLease {
     pub(crate) fn extend(&self, ttl: Duration, sent: Instant, validity: Validity, now: Instant) {
         let wanted = deadline(sent, ttl);
         self.fixed_expiry.fetch_max(wanted.as_nanos(), Ordering::AcqRel);
-        // Cap the deadline at `ttl`, although the request may have asked the server for more.
-        // Otherwise each renewal would push the deadline out by another margin.
-        self.extend_to(validity.deadline(sent, ttl).min(wanted), now);
+        // Count only `ttl`, even if the request added a clock drift margin to it. Otherwise those
+        // margins would accumulate in the deadline with each renewal.
+        self.extend_deadline_to(validity.deadline(sent, ttl).min(wanted), now);
     }
 
-    /// Extends the deadline to `until`, capped by `max_hold` and by a fixed ttl.
-    pub(crate) fn extend_to(&self, until: Instant, now: Instant) {
+    /// Extends the deadline to `until`, but not beyond `max_hold` or the expiry of a non-renewing
+    /// lease.
+    pub(crate) fn extend_deadline_to(&self, until: Instant, now: Instant) {
         let fixed_expiry = Instant::from_nanos(self.fixed_expiry.load(Ordering::Acquire));
         let deadline = until.min(self.max_hold_expiry).min(fixed_expiry);
         // A lease that has passed its deadline stays lost, even if the backend still stores it.
@@ -214,8 +217,8 @@ impl HeldLease {
     pub(crate) async fn ended(&self) -> LeaseEnd {
         match Engine::current() {
             Ok(engine) => engine.call(self.wait_for_end()).await,
-            // Only a forked child can fail to get an engine here, and a child never holds its
-            // parent's lease.
+            // Getting the engine can fail only in a forked child. A child never holds its parent's
+            // lease, so report the lease as lost.
             Err(_) => LeaseEnd::Lost,
         }
     }

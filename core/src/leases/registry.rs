@@ -29,11 +29,11 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 ///
 /// The registry ignores backend events for owner ids that it no longer contains.
 ///
-/// Ignoring a late grant is safe. Every removed waiter or lease sends a withdrawal or release,
-/// which frees that grant too.
+/// Ignoring a late grant doesn't leak the lock. A removed waiter or lease always sends a release
+/// request, which frees anything granted to its owner id.
 #[derive(Default)]
 pub(crate) struct Registry {
-    entries: Mutex<Entries>,
+    entries: Mutex<RegistryState>,
     /// Wakes the watchdog early, to stop it or because a new lease is due before its next wake-up.
     pub(super) wake_watchdog: Notify,
 }
@@ -87,7 +87,7 @@ impl Registry {
         self.wake_watchdog.notify_one();
     }
 
-    pub(super) fn entries(&self) -> MutexGuard<'_, Entries> {
+    pub(super) fn entries(&self) -> MutexGuard<'_, RegistryState> {
         // No user code runs while the registry is locked, so a poisoned registry is still
         // consistent.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
@@ -102,25 +102,25 @@ impl EventSink for Registry {
         }
     }
 
-    fn on_changed(&self, owner: OwnerId) {
+    fn on_lock_changed(&self, owner: OwnerId) {
         if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
-            inbox.mark_changed();
+            inbox.mark_lock_changed();
         }
     }
 
-    fn on_all_changed(&self) {
-        self.entries().inboxes().for_each(Inbox::mark_changed);
+    fn on_notifications_missed(&self) {
+        self.entries().inboxes().for_each(Inbox::mark_lock_changed);
     }
 
-    fn on_extended(&self, owner: OwnerId, until: Instant) {
+    fn on_lease_extended(&self, owner: OwnerId, until: Instant) {
         if let Some(Entry::Lease(lease)) = self.entries().by_owner.get(&owner) {
-            lease.held.extend_to(until, Instant::now());
+            lease.held.extend_deadline_to(until, Instant::now());
         }
     }
 
     fn on_revoked(&self, owner: OwnerId) {
-        // A waiter that hasn't processed its grant yet has no lease here. It detects the loss at
-        // its first renewal.
+        // If the waiter hasn't processed its grant yet, there is no lease to mark as lost. Its
+        // first renewal then detects the revocation.
         let held = self.entries().by_owner.get(&owner).and_then(|entry| entry.lease().cloned());
         if let Some(held) = held {
             held.mark_lost(LossReason::Revoked);
@@ -136,14 +136,14 @@ impl EventSink for Registry {
 /// arrives.
 #[derive(Default)]
 pub(crate) struct Inbox {
-    /// The highest token among the pending grants, or 0 if there is none.
+    /// The highest token among the unread grant notifications, or 0 if there is none.
     token: AtomicU64,
     changed: AtomicBool,
     waker: AtomicWaker,
 }
 
 impl Inbox {
-    fn mark_changed(&self) {
+    fn mark_lock_changed(&self) {
         self.changed.store(true, Ordering::Release);
         self.waker.wake();
     }
@@ -173,7 +173,8 @@ impl Inbox {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewPolicy {
     Always,
-    /// Renews once after a handover, to extend the short claim window to a full ttl.
+    /// Renews only once, to extend a handed-over lease from its short initial lifetime to a full
+    /// ttl.
     Once,
     Never,
 }
@@ -181,9 +182,9 @@ pub(crate) enum RenewPolicy {
 /// The contents of a [`Registry`], with the renewal scheduling logic. Its methods do no I/O and
 /// take the time as an argument.
 #[derive(Default)]
-pub(super) struct Entries {
+pub(super) struct RegistryState {
     by_owner: HashMap<OwnerId, Entry>,
-    /// The leases, ordered by the instant at which they are due.
+    /// The leases, ordered by their next renewal or expiry.
     schedule: BTreeSet<(Instant, OwnerId)>,
     /// The instant at which the watchdog wakes up.
     alarm: Instant,
@@ -213,10 +214,11 @@ impl Entry {
 }
 
 /// The result of adding a lease.
-pub(super) struct AddedLease {
+pub(super) struct AddLeaseOutcome {
     /// The replaced entry. It is returned so that the caller drops it after unlocking the registry.
     _replaced_entry: Option<Entry>,
-    /// True if the lease is due before the watchdog's alarm.
+    /// True if the lease is due before the watchdog's next wake-up, so the watchdog must be woken
+    /// now.
     is_before_alarm: bool,
 }
 
@@ -248,7 +250,7 @@ pub(super) struct RenewalFailure {
     pub(super) error: Error,
 }
 
-impl Entries {
+impl RegistryState {
     fn inboxes(&self) -> impl Iterator<Item = &Inbox> {
         self.by_owner.values().filter_map(|entry| match entry {
             Entry::Waiter(inbox) => Some(&**inbox),
@@ -262,7 +264,7 @@ impl Entries {
         policy: RenewPolicy,
         handed_over: bool,
         now: Instant,
-    ) -> AddedLease {
+    ) -> AddLeaseOutcome {
         let deadline = held.deadline();
         let ttl = held.waiter.ttl;
         let delay = if handed_over {
@@ -282,7 +284,7 @@ impl Entries {
         self.schedule.insert((next, owner));
         let is_before_alarm = next < self.alarm;
         self.alarm = self.alarm.min(next);
-        AddedLease { _replaced_entry: waiter, is_before_alarm }
+        AddLeaseOutcome { _replaced_entry: waiter, is_before_alarm }
     }
 
     fn remove(&mut self, owner: OwnerId) -> Option<Entry> {
@@ -303,8 +305,8 @@ impl Entries {
 
     /// Computes and stores the watchdog's next wake-up time, and returns it.
     ///
-    /// A pending wake-up is never postponed, even if its lease was released. Otherwise each new
-    /// short-lived lease would have to wake the watchdog to set an earlier one.
+    /// A scheduled wake-up is kept even if its lease was released. New leases are then usually due
+    /// after that wake-up, so adding one doesn't have to wake the watchdog.
     pub(super) fn set_alarm(&mut self, now: Instant) -> Instant {
         let first = self.schedule.first().map_or(Instant::NEVER, |(next, _)| *next);
         self.alarm = if self.alarm > now { self.alarm.min(first) } else { first };
@@ -313,7 +315,7 @@ impl Entries {
 
     /// Returns the renewals that are due and the leases that were lost. Removes all leases that
     /// have ended.
-    pub(super) fn take_due(&mut self, now: Instant) -> DueLeases {
+    pub(super) fn take_due_leases(&mut self, now: Instant) -> DueLeases {
         let mut due = DueLeases::default();
         while let Some(&(next, owner)) = self.schedule.first()
             && next <= now
@@ -392,7 +394,7 @@ impl Entries {
                 held.mark_lost(LossReason::Revoked);
                 now
             }
-            // Ignore the error, because a newer renewal has already been sent.
+            // Ignore the error, because this renewal has already been superseded by another one.
             Err(_) if lease.renewals_sent != id.number => return None,
             Err(error) => {
                 let time_left = now.until(held.deadline());
@@ -428,8 +430,8 @@ fn renewal_interval(held: &HeldLease) -> Duration {
     ttl / 3 - held.waiter.owner.jitter(ttl / 30)
 }
 
-/// Returns the delay between a handover and the first renewal, which extends the claim window to a
-/// full ttl.
+/// Returns the delay before the first renewal of a handed-over lease. Until that renewal, the lease
+/// lasts only for the short claim window.
 ///
 /// The delay saves a request if the lease is released quickly. It is zero if less than two thirds
 /// of the window remain, because a short server stall could then lose the lease.

@@ -18,7 +18,7 @@ use crate::runtime::clock::{Instant, with_timeout};
 
 /// The delay before the first retry of a release. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// The maximum time that a failed acquire waits for its withdrawal.
+/// The maximum time that a failed acquire waits for the backend to remove it from the queue.
 ///
 /// An acquire must return within 50 ms of its timeout. The remaining 15 ms cover timer rounding and
 /// waking the caller's thread.
@@ -78,8 +78,8 @@ fn release_with_retries(
             LeaseState::Lost => return Ok(ReleaseReply::Lost),
             LeaseState::Held | LeaseState::Releasing => {}
         }
-        // Allow at least one full request, even right before the deadline. Only the reply shows
-        // whether the lease was still held.
+        // Wait for at least one request timeout, even if the lease is about to expire. Without the
+        // reply, the caller can't tell if the lease was still held.
         let after_one_request = Instant::now().plus(client.settings.request_timeout);
         let release_loop = ReleaseLoop {
             waiter: &held.waiter,
@@ -99,15 +99,15 @@ pub(crate) struct Withdrawal {
     pub(crate) waiter: Arc<LockRequest>,
     /// The acquire request whose reply is pending.
     pub(crate) in_flight: Option<ReplyFuture<AcquireReply>>,
-    /// True if the withdrawal must leave a tombstone, because an unanswered acquire request may
-    /// still reach the server.
+    /// True if an unanswered acquire request may still reach the server. The server must then store
+    /// a tombstone, so that it rejects that request.
     pub(crate) tombstone: bool,
     pub(crate) request_timeout: Duration,
 }
 
 impl Withdrawal {
-    /// Withdraws the waiter and waits up to [`WITHDRAWAL_TIMEOUT`] for the reply. After that, the
-    /// withdrawal continues in the background.
+    /// Removes the waiter from the backend, and waits up to [`WITHDRAWAL_TIMEOUT`] for the reply.
+    /// After that, the request continues in the background.
     pub(crate) async fn run(self, client: &Arc<ClientInner>) {
         let work = SpawnOnDrop::new(client, self.into_future(client));
         let _ = with_timeout(WITHDRAWAL_TIMEOUT, work).await;
@@ -157,7 +157,7 @@ impl LastError {
 /// Sends and retries the request that releases a lease or withdraws a waiter.
 struct ReleaseLoop<'a> {
     waiter: &'a Arc<LockRequest>,
-    /// The lease, or `None` for a waiter.
+    /// The lease to release, or `None` when removing a waiter from the queue.
     lease: Option<&'a HeldLease>,
     tombstone: bool,
     /// The timeout of one request.
@@ -175,7 +175,7 @@ impl ReleaseLoop<'_> {
             let cooldown = lease.map(|held| (held.token, held.remaining_cooldown(Instant::now())));
             let request = match cooldown {
                 Some((token, left)) if !left.is_zero() => {
-                    client.backend.release_after(waiter, token, tombstone, left)
+                    client.backend.release_with_cooldown(waiter, token, tombstone, left)
                 }
                 _ => client.backend.release(waiter, lease.map(|held| held.token), tombstone),
             };

@@ -1,4 +1,5 @@
-//! Finds out why a waiter is blocked: a deadlock, or the trace of the holder.
+//! Collects diagnostics for a blocked waiter: searches for deadlocks, and fetches the holder's
+//! trace.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,13 +12,13 @@ use crate::protocol::messages::LockRequest;
 use crate::runtime::clock::{Instant, with_timeout};
 
 /// The delay before a waiter's first deadlock search. It doubles after each search.
-const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
-/// Acquires with a shorter timeout skip the deadlock search. They are often retried in a loop, and
-/// each search lists all locks.
-const MIN_TIMEOUT_FOR_SEARCH: Duration = Duration::from_secs(1);
-const MAX_SEARCH_DELAY: Duration = Duration::from_secs(60);
+const FIRST_DEADLOCK_SEARCH_DELAY: Duration = Duration::from_secs(2);
+/// The minimum acquire timeout for which deadlocks are searched. Acquires with short timeouts are
+/// often retried in a loop, and listing all locks for each one would be expensive.
+const DEADLOCK_SEARCH_MIN_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_DEADLOCK_SEARCH_DELAY: Duration = Duration::from_secs(60);
 /// The timeout for fetching the holder's trace.
-const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
+const TRACE_FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects diagnostics for a blocked waiter: its deadlock, if any, and the holder's trace.
 ///
@@ -26,7 +27,7 @@ const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// The holder's trace is fetched only if the waiter has a trace itself.
 pub(crate) struct WaitDiagnostics {
-    /// The instant at which the next search is due.
+    /// The instant at which the next deadlock search is due.
     pub(crate) next_search: Instant,
     delay: Duration,
     deadlock: Option<Arc<OnceLock<Deadlock>>>,
@@ -36,16 +37,16 @@ pub(crate) struct WaitDiagnostics {
 impl WaitDiagnostics {
     pub(crate) fn new(timeout: Option<Duration>, now: Instant) -> Self {
         let delay = match timeout {
-            Some(timeout) if timeout < MIN_TIMEOUT_FOR_SEARCH => Duration::MAX,
-            // Search by half the timeout at the latest, so that the timeout error can name the
-            // deadlock.
-            Some(timeout) => FIRST_SEARCH_DELAY.min(timeout / 2),
-            None => FIRST_SEARCH_DELAY,
+            Some(timeout) if timeout < DEADLOCK_SEARCH_MIN_TIMEOUT => Duration::MAX,
+            // Start the first search within half the timeout, so that its result is ready for the
+            // timeout error.
+            Some(timeout) => FIRST_DEADLOCK_SEARCH_DELAY.min(timeout / 2),
+            None => FIRST_DEADLOCK_SEARCH_DELAY,
         };
         WaitDiagnostics { next_search: now.plus(delay), delay, deadlock: None, holder_trace: None }
     }
 
-    /// Returns the deadlock of this waiter, if one was found.
+    /// Returns the deadlock that this waiter is part of, if one was found.
     pub(crate) fn deadlock(&self) -> Option<&Deadlock> {
         self.deadlock.as_ref()?.get()
     }
@@ -66,7 +67,7 @@ impl WaitDiagnostics {
         let name = &waiter.name;
         let reply = client.inspections.join_or_send(name.clone(), || client.backend.inspect(name));
         drop(client.engine.spawn(async move {
-            let info = with_timeout(TRACE_TIMEOUT, reply).await.flatten();
+            let info = with_timeout(TRACE_FETCH_TIMEOUT, reply).await.flatten();
             let holder = info.as_ref().and_then(|info| info.holders.first());
             if let Some(trace) = holder.and_then(|holder| holder.trace.clone()) {
                 let _ = slot.set(trace);
@@ -82,7 +83,7 @@ impl WaitDiagnostics {
         waiter: &Arc<LockRequest>,
         now: Instant,
     ) {
-        self.delay = (self.delay * 2).min(MAX_SEARCH_DELAY);
+        self.delay = (self.delay * 2).min(MAX_DEADLOCK_SEARCH_DELAY);
         self.next_search = now.plus(self.delay);
         let Some(task_id) = waiter.metadata.task_id else { return };
         if self.deadlock().is_some() || !client.registry.has_lease_for_task(task_id) {
@@ -115,5 +116,5 @@ pub(crate) async fn find_deadlocks(backend: &dyn Backend) -> Result<Vec<Deadlock
     if candidates.is_empty() {
         return Ok(candidates);
     }
-    Ok(Deadlock::retain_confirmed(candidates, &backend.list().await?))
+    Ok(Deadlock::retain_confirmed_deadlocks(candidates, &backend.list().await?))
 }

@@ -50,7 +50,7 @@ pub(super) async fn run(
                 failures.iter().for_each(log_renewal_failure);
             },
         }
-        let due = registry.entries().take_due(Instant::now());
+        let due = registry.entries().take_due_leases(Instant::now());
         for batch in batches_by_shard(&*backend, due.renew) {
             in_flight.push(send_renewals(&*backend, batch, request_timeout));
         }
@@ -66,7 +66,7 @@ pub(super) async fn run(
 /// The process may exit right after `close`, before the watchdog could log them. Call this function
 /// on the engine's thread, where the watchdog runs.
 pub(super) fn log_losses_and_stop(registry: &Registry) {
-    let due = registry.entries().take_due(Instant::now());
+    let due = registry.entries().take_due_leases(Instant::now());
     due.lost.iter().for_each(|held| log_loss(held));
     registry.stop_watchdog();
 }

@@ -1,4 +1,5 @@
-//! Instants as plain numbers. `runtime::clock` adds the function that reads the clock.
+//! An `Instant` type that is a plain number. `Instant::now` is defined in `runtime::clock`, so that
+//! this module never reads a clock.
 
 use std::time::Duration;
 
@@ -22,12 +23,12 @@ impl Instant {
         Instant(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// Returns the time from `self` until `later`, or zero if `later` has passed.
+    /// Returns the time from `self` until `later`, or zero if `later` isn't after `self`.
     pub(crate) fn until(self, later: Instant) -> Duration {
         Duration::from_nanos(later.0.saturating_sub(self.0))
     }
 }
 
-/// A timer that fires at least this late indicates that the process was stalled. The timeout is
-/// then extended by the same amount, to read the replies that arrived during the stall.
+/// The timer delay from which the process counts as stalled. After a stall, an expired timeout gets
+/// this much extra time, so that replies that arrived during the stall can still be read.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(50);

@@ -11,12 +11,13 @@ use crate::token::Token;
 /// The holder limit of a shared lease, which admits any number of other shared leases.
 pub(crate) const NO_LIMIT: u32 = u32::MAX;
 
-/// Returns a limit as `inspect` shows it: `None` for a shared lease.
+/// Converts a holder limit to the form that `inspect` reports, where [`NO_LIMIT`] is `None`.
 pub(crate) fn reported_limit(limit: u32) -> Option<u32> {
     (limit != NO_LIMIT).then_some(limit)
 }
 
-/// One waiter's request for a lock. Once granted, the lease keeps the same owner id.
+/// One waiter's request for a lock. If it is granted, the resulting lease keeps the request's owner
+/// id.
 #[derive(Debug)]
 pub(crate) struct LockRequest {
     pub(crate) owner: OwnerId,
@@ -33,7 +34,8 @@ pub(crate) struct LockRequest {
 pub(crate) enum AcquireMode {
     /// Takes the lock or joins the queue. It is idempotent: an owner id gets only one queue entry.
     Enqueue,
-    /// Checks for a grant and renews the heartbeat. It never creates a queue entry.
+    /// Checks if a queued waiter was granted the lock, and keeps its queue entry alive. Never
+    /// creates a queue entry.
     Poll,
     /// Takes the lock if it is free and has no waiters. Never queues.
     Try,
@@ -57,10 +59,9 @@ pub(crate) enum AcquireReply {
 /// The details of an [`AcquireReply::Queued`] reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
-    /// The time until the lease that blocks this waiter may expire. `None` if that lease never ends
-    /// by itself.
+    /// The remaining ttl of the lease that blocks this waiter. `None` if that lease has no expiry.
     pub(crate) remaining: Option<Duration>,
-    /// The smallest token that a later grant can have.
+    /// A lower bound for the token of any grant made after this reply.
     pub(crate) min_token: u64,
     /// True if no other waiter is known to be ahead in the queue.
     pub(crate) first: bool,
@@ -71,7 +72,7 @@ pub(crate) struct Queued {
 /// The reply to a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReleaseReply {
-    /// The lease was released, by this request or an earlier one.
+    /// The lease was released, either by this request or by a previous attempt to release it.
     Released,
     /// The lease had already expired or been revoked.
     Lost,
@@ -100,6 +101,6 @@ impl Renewal {
 pub(crate) enum RenewReply {
     /// The lease was renewed.
     Renewed(Validity),
-    /// The lease has ended. This reply is final.
+    /// The lease has ended, so retrying the renewal can't succeed.
     Lost,
 }

@@ -5,7 +5,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The id of a waiter and its lease: 128 random bits, new for each queue entry.
+/// A random 128-bit id that identifies a waiter, and later its lease. A waiter gets a new id each
+/// time it joins the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct OwnerId(u128);
 
@@ -22,12 +23,13 @@ impl OwnerId {
         )
     }
 
-    /// Returns the ticket of an id that [`from_ticket`](OwnerId::from_ticket) created.
+    /// Returns the arrival timestamp that [`from_ticket`](OwnerId::from_ticket) stored in this id.
     pub(crate) fn ticket(self) -> u64 {
         (self.0 >> Self::TICKET_SHIFT) as u64
     }
 
-    /// The ticket's bit position. It fills the first 13 of the id's 32 hexadecimal digits.
+    /// The bit offset of the arrival timestamp (the ticket), which fills the first 13 of the id's
+    /// 32 hexadecimal digits.
     const TICKET_SHIFT: u32 = 19 * 4;
 
     /// Returns a pseudo-random duration between zero and `max`, which is constant for each owner
@@ -92,7 +94,7 @@ impl FromStr for ClientId {
 /// The id of a thread or task, which is unique across processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TaskId {
-    /// A random id of the task's process.
+    /// A random id for the process that runs the task.
     pub(crate) process: ClientId,
     pub(crate) number: u64,
 }

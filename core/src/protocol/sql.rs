@@ -1,6 +1,6 @@
 //! SQL statements that make your database serialize the transactions of a lock's holders.
 //!
-//! They work even if the lock expires too early.
+//! They protect your data even if a lease expires while its holder is still working.
 //!
 //! Create the table once. Then run the fence statement first in each transaction under a lock,
 //! before any read:
@@ -66,7 +66,7 @@ impl FromStr for Dialect {
 }
 
 impl Dialect {
-    /// Returns the statement that creates the table, for your migrations.
+    /// Returns the `CREATE TABLE` statement for the fence table. Add it to your migrations.
     pub const fn create_table(self) -> &'static str {
         match self {
             Dialect::Postgresql | Dialect::Sqlite => {
@@ -92,12 +92,12 @@ impl Dialect {
         }
     }
 
-    /// Returns the first statement of each transaction under a lock.
+    /// Returns the SQL statement that you must run first in each transaction that a lock protects.
     ///
     /// Its parameters are `:name` and `:token`. On MySQL and MariaDB, pass the name as bytes.
     ///
-    /// The statement waits up to `limit` for an earlier holder's transaction. Without a limit, the
-    /// connection's lock timeout applies. MySQL and SQLite ignore `limit`.
+    /// The statement waits up to `limit` for a previous holder's transaction to finish. Without a
+    /// limit, the connection's lock timeout applies. MySQL and SQLite ignore `limit`.
     pub fn fence_sql(self, limit: Option<Duration>) -> String {
         let table = "INSERT INTO fencelock_fence";
         let on_conflict = "ON CONFLICT (name) DO UPDATE SET token = \
@@ -131,8 +131,8 @@ impl Dialect {
 
 /// Checks that a lock can protect a transaction.
 ///
-/// The lock must be exclusive and have one name. The database accepts only the highest token, so it
-/// would reject all concurrent holders but the newest.
+/// The lock must be exclusive and have one name. The database accepts only the highest token, so
+/// with concurrent holders it would reject all but one.
 pub(crate) fn check_transaction(names: &[Name], limit: u32) -> Result<()> {
     match names {
         [_] if limit == 1 => Ok(()),

@@ -17,7 +17,7 @@ use crate::protocol::owner::{ClientId, OwnerId, OwnerMetadata};
 use crate::protocol::timing::{PollSchedule, Validity, claim_window};
 use crate::token::Token;
 
-/// The state of one name while it has a holder or a waiter.
+/// The holders and waiters of one lock.
 #[derive(Default)]
 pub(crate) struct LockRecord {
     /// The leases, oldest first.
@@ -36,7 +36,7 @@ pub(crate) struct Owner {
     pub(crate) metadata: OwnerMetadata,
 }
 
-/// A lease, or the cooldown that follows it.
+/// A lock's entry for one lease. After a release, it may remain as a `min_hold` cooldown.
 pub(crate) struct Holder {
     pub(crate) owner: Owner,
     pub(crate) token: Token,
@@ -48,16 +48,17 @@ pub(crate) struct Holder {
 pub(crate) struct QueueEntry {
     pub(crate) owner: Owner,
     pub(crate) since: Instant,
-    /// The instant at which the waiter's last heartbeat expires.
+    /// The instant at which this queue entry expires unless the waiter polls again.
     pub(crate) alive_until: Instant,
 }
 
-/// The clock, tokens and clients that the operations on a [`LockRecord`] need.
-pub(crate) trait TableEnv {
+/// The services that a backend provides to a [`LockRecord`]: a clock, new tokens, and access to
+/// clients.
+pub(crate) trait LockRecordContext {
     fn now(&self) -> Instant;
-    /// Returns a token above all earlier ones.
+    /// Issues a token that is greater than every token issued before.
     fn next_token(&mut self) -> Token;
-    /// Returns the smallest token that a later grant can have.
+    /// Returns a lower bound for all tokens that will be issued from now on.
     fn min_token(&self) -> u64;
     /// Returns false if the client's process has ended. Its leases and queue entries then end at
     /// once.
@@ -85,9 +86,9 @@ impl Holder {
         self.owner.ttl.is_zero()
     }
 
-    /// Returns true if the lease still occupies the name. A cooldown continues even if its client
-    /// has died.
-    fn is_active(&self, env: &mut impl TableEnv) -> bool {
+    /// Returns true if the lease hasn't expired and its client is alive. A cooldown stays active
+    /// even if its client has died.
+    fn is_active(&self, env: &mut impl LockRecordContext) -> bool {
         env.now() < self.until && (self.is_in_cooldown() || env.is_alive(self.owner.client))
     }
 }
@@ -102,7 +103,7 @@ impl LockRecord {
         &mut self,
         requester: Owner,
         mode: AcquireMode,
-        env: &mut impl TableEnv,
+        env: &mut impl LockRecordContext,
     ) -> AcquireReply {
         let now = env.now();
         let alive_until = now.plus(PollSchedule::FAST.waiter_ttl(requester.ttl));
@@ -123,14 +124,14 @@ impl LockRecord {
         if let Some(token) = self.grant_to_waiters(Some(requester.id), env) {
             return AcquireReply::Granted(token, Validity::FullTtl);
         }
-        if self.queue.is_empty() && self.has_room(requester.limit) {
+        if self.queue.is_empty() && self.has_capacity(requester.limit) {
             let token = self.grant(requester.clone(), requester.ttl, env);
             return AcquireReply::Granted(token, Validity::FullTtl);
         }
         if mode == AcquireMode::Try {
             return AcquireReply::Busy;
         }
-        let remaining = self.earliest_admission(requester.limit).map(|at| now.until(at));
+        let remaining = self.earliest_grant_time(requester.limit).map(|at| now.until(at));
         let position = match self.queue.iter().position(|entry| entry.owner.id == requester.id) {
             Some(position) => position,
             None => {
@@ -142,17 +143,17 @@ impl LockRecord {
         AcquireReply::Queued(Queued { remaining, min_token, first: position == 0, foreign: false })
     }
 
-    /// Releases a lease or withdraws a waiter. A released lease keeps the name taken for
-    /// `cooldown`.
+    /// Releases a lease or withdraws a waiter. After a release, the lock can't be acquired until
+    /// `cooldown` has passed.
     ///
-    /// Unlike on a server, a repeated release returns `Lost`. Callers never need to repeat one,
-    /// because local replies can't get lost.
+    /// Releasing the same lease twice returns `Lost`, unlike on the server backends. That is
+    /// harmless, because a local call always returns its result and so is never retried.
     pub(crate) fn release(
         &mut self,
         owner: OwnerId,
         token: Option<Token>,
         cooldown: Duration,
-        env: &mut impl TableEnv,
+        env: &mut impl LockRecordContext,
     ) -> ReleaseReply {
         self.queue.retain(|entry| entry.owner.id != owner);
         let now = env.now();
@@ -175,7 +176,7 @@ impl LockRecord {
         &mut self,
         owner: OwnerId,
         ttl: Duration,
-        env: &impl TableEnv,
+        env: &impl LockRecordContext,
     ) -> RenewReply {
         let now = env.now();
         let is_valid =
@@ -190,7 +191,7 @@ impl LockRecord {
     }
 
     /// Ends all leases. Returns false if there were none.
-    pub(crate) fn force_release(&mut self, env: &mut impl TableEnv) -> bool {
+    pub(crate) fn force_release(&mut self, env: &mut impl LockRecordContext) -> bool {
         self.remove_expired(env);
         let revoked = std::mem::take(&mut self.holders);
         for holder in &revoked {
@@ -200,7 +201,7 @@ impl LockRecord {
         !revoked.is_empty()
     }
 
-    pub(crate) fn info(&self, name: &Name, env: &mut impl TableEnv) -> LockInfo {
+    pub(crate) fn info(&self, name: &Name, env: &mut impl LockRecordContext) -> LockInfo {
         let now = env.now();
         let mut holders = Vec::new();
         for holder in &self.holders {
@@ -233,7 +234,7 @@ impl LockRecord {
         LockInfo::new(name.as_str(), holders, queue)
     }
 
-    fn remove_expired(&mut self, env: &mut impl TableEnv) {
+    fn remove_expired(&mut self, env: &mut impl LockRecordContext) {
         self.holders.retain(|holder| holder.is_active(env));
     }
 
@@ -242,13 +243,13 @@ impl LockRecord {
         self.holders.iter().map(|h| h.owner.limit).fold(limit, u32::min) as usize
     }
 
-    fn has_room(&self, limit: u32) -> bool {
+    fn has_capacity(&self, limit: u32) -> bool {
         self.holders.len() < self.lowest_limit(limit)
     }
 
     /// Returns the earliest instant at which a waiter with this limit can be admitted, if no lease
     /// is renewed or released.
-    fn earliest_admission(&self, limit: u32) -> Option<Instant> {
+    fn earliest_grant_time(&self, limit: u32) -> Option<Instant> {
         let mut ends: Vec<_> = self.holders.iter().map(|holder| holder.until).collect();
         ends.sort_unstable();
         ends.get(ends.len().saturating_sub(self.lowest_limit(limit))).copied()
@@ -264,16 +265,16 @@ impl LockRecord {
     fn grant_to_waiters(
         &mut self,
         requester: Option<OwnerId>,
-        env: &mut impl TableEnv,
+        env: &mut impl LockRecordContext,
     ) -> Option<Token> {
         let mut requester_token = None;
-        while self.has_room(NO_LIMIT)
+        while self.has_capacity(NO_LIMIT)
             && let Some(head) = self.queue.front()
         {
             let is_requester = requester == Some(head.owner.id);
             let is_alive =
                 is_requester || head.alive_until > env.now() && env.is_alive(head.owner.client);
-            if is_alive && !self.has_room(head.owner.limit) {
+            if is_alive && !self.has_capacity(head.owner.limit) {
                 break;
             }
             let Some(QueueEntry { owner, .. }) = self.queue.pop_front() else { break };
@@ -288,7 +289,7 @@ impl LockRecord {
         requester_token
     }
 
-    fn grant(&mut self, owner: Owner, period: Duration, env: &mut impl TableEnv) -> Token {
+    fn grant(&mut self, owner: Owner, period: Duration, env: &mut impl LockRecordContext) -> Token {
         let token = env.next_token();
         let since = env.now();
         self.holders.push(Holder { owner, token, since, until: since.plus(period) });
@@ -299,17 +300,17 @@ impl LockRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::testing::{granted, ms};
+    use crate::backend::testing::{expect_granted, ms};
 
     /// An environment with a frozen clock and clients that never die.
     struct FrozenEnv;
 
-    impl TableEnv for FrozenEnv {
+    impl LockRecordContext for FrozenEnv {
         fn now(&self) -> Instant {
             Instant::default()
         }
         fn next_token(&mut self) -> Token {
-            Token::at_least(1)
+            Token::new_clamped(1)
         }
         fn min_token(&self) -> u64 {
             1
@@ -326,10 +327,10 @@ mod tests {
         let (id, client) = (OwnerId::random(), ClientId::random());
         let requester = Owner { id, client, ttl: ms(100), limit: 1, metadata: "".into() };
         let mut record = LockRecord::default();
-        granted(record.acquire(requester.clone(), AcquireMode::Enqueue, &mut FrozenEnv));
+        expect_granted(record.acquire(requester.clone(), AcquireMode::Enqueue, &mut FrozenEnv));
         record.renew(id, ms(900), &FrozenEnv);
         record.renew(id, requester.ttl, &FrozenEnv);
-        granted(record.acquire(requester, AcquireMode::Poll, &mut FrozenEnv));
+        expect_granted(record.acquire(requester, AcquireMode::Poll, &mut FrozenEnv));
         assert_eq!(record.holders[0].until, FrozenEnv.now().plus(ms(900)));
     }
 }

@@ -1,13 +1,13 @@
-//! Deadlines with their margin, and the poll schedule of waiters.
+//! Computes lease deadlines, including a margin for clock drift, and how often waiters poll.
 //!
-//! Only this module turns a granted period into a local deadline (guarantee G2).
+//! No other module converts a ttl that the backend granted into a local deadline (guarantee G2).
 
 use std::time::Duration;
 
 use crate::protocol::instant::Instant;
 
 /// Returns the safety margin for clock drift between client and server: 1% of `period` plus 2 ms.
-pub(crate) fn margin(period: Duration) -> Duration {
+pub(crate) fn drift_margin(period: Duration) -> Duration {
     period / 100 + Duration::from_millis(2)
 }
 
@@ -16,10 +16,11 @@ pub(crate) fn margin(period: Duration) -> Duration {
 /// Read `sent` from the clock before sending the request, so that the deadline precedes the
 /// server's expiry.
 pub(crate) fn deadline(sent: Instant, period: Duration) -> Instant {
-    sent.plus(period.saturating_sub(margin(period)))
+    sent.plus(period.saturating_sub(drift_margin(period)))
 }
 
-/// Returns the claim window: the initial lifetime of a lease that is handed over to a waiter.
+/// Returns the claim window: the time that a waiter has to renew a lease that was handed over to
+/// it.
 ///
 /// It is at most 5 s, so that a dead waiter doesn't block the lock for a whole ttl.
 pub(crate) fn claim_window(ttl: Duration) -> Duration {
@@ -29,9 +30,9 @@ pub(crate) fn claim_window(ttl: Duration) -> Duration {
 /// The time for which a grant or a renewal is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Validity {
-    /// A full ttl, counted from an instant before the request was sent.
+    /// Valid for a full ttl, counted from just before the request was sent.
     FullTtl,
-    /// Until this instant, with the margin already subtracted.
+    /// Valid until this instant. The margin for clock drift is already subtracted.
     ///
     /// Backends with sessions use it, because the session decides how long their leases last.
     Until(Instant),
@@ -64,14 +65,15 @@ impl PollSchedule {
     /// The schedule for backends where each poll is a write that a majority of servers must
     /// confirm.
     ///
-    /// The waiter ttl exceeds the poll interval by 15 s, so that queue entries survive a leader
-    /// election.
+    /// A queue entry lasts 15 s longer than the poll interval, so that it survives while the
+    /// servers elect a new primary.
     pub(crate) const SLOW: PollSchedule = PollSchedule {
         max_poll_interval: Duration::from_secs(10),
         max_waiter_ttl: Duration::from_secs(25),
     };
 
-    /// Returns the time between two polls of a waiter. Each poll is also its heartbeat.
+    /// Returns the time between two polls of a waiter. Each poll also keeps the waiter's queue
+    /// entry alive.
     pub(crate) fn poll_interval(self, ttl: Duration) -> Duration {
         (ttl / 3).min(self.max_poll_interval)
     }
@@ -82,8 +84,8 @@ impl PollSchedule {
         ttl.min(self.max_waiter_ttl)
     }
 
-    /// Returns the timeout for one request. It is at most one poll interval, so that a retry still
-    /// fits within the waiter ttl.
+    /// Returns the timeout for one request. It is at most one poll interval, so that a waiter can
+    /// retry before its queue entry expires.
     pub(crate) fn request_timeout(self, ttl: Duration, max: Duration) -> Duration {
         self.poll_interval(ttl).min(max)
     }

@@ -25,7 +25,7 @@ const FULL_QUEUE_RETRY_DELAY: Duration = Duration::from_secs(2);
 const RETRY_BUDGET: Duration = Duration::from_secs(30);
 /// The minimum wait before a backend that never replied is reported as `Unavailable`. Shorter waits
 /// fail with `Timeout`, because the backend may just be slow.
-const MIN_WAIT_FOR_UNAVAILABLE: Duration = Duration::from_millis(250);
+const UNAVAILABLE_THRESHOLD: Duration = Duration::from_millis(250);
 /// The delay after an error. Each further error doubles it, up to the poll interval.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -37,7 +37,7 @@ pub(crate) struct WaitConfig {
     pub(crate) schedule: PollSchedule,
     /// The timeout of the whole acquire.
     pub(crate) timeout: Option<Duration>,
-    /// The timeout for the first reply.
+    /// The maximum time to wait for the backend's first reply.
     pub(crate) connect_timeout: Duration,
     /// The upper bound for the timeout of one request.
     pub(crate) request_timeout: Duration,
@@ -47,7 +47,7 @@ impl WaitConfig {
     /// Returns the timeout of the first request.
     ///
     /// [`AcquireMode::Try`] is never retried, so it gets the maximum timeout. That maximum is
-    /// capped at the ttl, because a later grant would already have expired.
+    /// capped at the ttl, because a grant that took longer to arrive would already have expired.
     fn initial_request_timeout(&self, first_mode: AcquireMode) -> Duration {
         match first_mode {
             AcquireMode::Try => self.max_request_timeout(),
@@ -63,7 +63,7 @@ impl WaitConfig {
 /// An input of the [`WaitMachine`].
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The waiter got an owner id.
+    /// The waiter has started or restarted, with a new owner id.
     ///
     /// The jitter lengthens its poll interval, so that waiters don't all poll at the same moment.
     Started { jitter: Duration },
@@ -82,7 +82,7 @@ pub(crate) enum Event {
 pub(crate) enum Notification {
     /// The lock was granted with this token.
     Granted(u64),
-    /// The lock may have changed, so the waiter should poll.
+    /// The lock's state may have changed, so the waiter should poll the backend.
     Changed,
     /// The waiter was woken without a change to its lock, for example because its client is
     /// closing.
@@ -92,16 +92,16 @@ pub(crate) enum Notification {
 /// The next step of a waiter.
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Sends a request if a mode is given, replacing any request in flight. Then waits for the next
-    /// event, up to the given instant.
+    /// Waits for the next event, at most until the given instant. If the mode is `Some`, first
+    /// sends an acquire request, which replaces any request in flight.
     Wait(Option<AcquireMode>, Instant),
-    /// Takes the granted lease.
+    /// Completes the acquire with the granted lease.
     Hold(Grant),
     /// Restarts with a new owner id.
     Restart,
-    /// Reports that the lock is taken.
+    /// Ends the acquire without a lease, because the lock isn't free.
     Busy,
-    /// Withdraws and reports the error.
+    /// Removes the waiter from the backend and fails the acquire with this error.
     Fail(Error),
 }
 
@@ -109,17 +109,18 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Grant {
     pub(crate) token: Token,
-    /// The send time of the request that the deadline is measured from.
+    /// The instant at which the acquire request was sent. `deadline` is measured from it.
     pub(crate) sent: Instant,
     pub(crate) deadline: Instant,
-    /// True if the grant came by a handover, so it lasts only for a claim window.
+    /// True if the lease must be renewed early, because it was handed over with less than a full
+    /// ttl.
     pub(crate) handed_over: bool,
 }
 
-/// The state machine of one acquire, which may use several owner ids in a row.
+/// The state machine for one acquire. It keeps running if the waiter restarts with a new owner id.
 pub(crate) struct WaitMachine {
     config: WaitConfig,
-    /// The mode of the first request of each owner id: [`AcquireMode::Enqueue`] or
+    /// The mode for requests until the waiter is queued: [`AcquireMode::Enqueue`] or
     /// [`AcquireMode::Try`].
     first_mode: AcquireMode,
     started: Instant,
@@ -134,22 +135,22 @@ pub(crate) struct WaitMachine {
     /// was suspended.
     outage_start: Option<Instant>,
     last_error: Option<Error>,
-    owner: OwnerState,
+    owner: RequestState,
 }
 
 /// The part of a waiter's state that is reset for each new owner id.
-struct OwnerState {
+struct RequestState {
     /// The request in flight, and the instant before it was sent.
     in_flight: Option<(AcquireMode, Instant)>,
     next_attempt: Instant,
-    /// True if the waiter must poll the backend as soon as no request is in flight. A pending reply
-    /// may predate the latest change.
+    /// True if the waiter must poll the backend as soon as no request is in flight. The reply to
+    /// the request in flight isn't enough, because it may not reflect the lock's latest change.
     must_poll: bool,
     jitter: Duration,
     backoff: Duration,
     /// The last `Queued` reply, and the instant before its request was sent.
     queued: Option<(Instant, Queued)>,
-    /// The highest token that the backend pushed.
+    /// The highest token received in a grant notification, or 0 if there was none.
     pushed_token: u64,
     foreign_poll_interval: Duration,
     /// The instant at which the waiter's timer should fire.
@@ -157,22 +158,22 @@ struct OwnerState {
     leftover: Leftover,
 }
 
-/// The state that the backend may still store for an owner id. It determines the kind of
-/// withdrawal.
+/// The data that a waiter may have left on the backend. It determines the cleanup that is needed if
+/// the waiter gives up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leftover {
-    /// No records, so the waiter needs no withdrawal.
+    /// The backend stores nothing for this waiter, so no cleanup is needed.
     None,
-    /// A queue entry or a grant.
+    /// The backend may store a queue entry or a lease for this waiter.
     Entry,
-    /// A queue entry or a grant, which an unanswered request may still create later. The withdrawal
-    /// must leave a tombstone.
+    /// An unanswered request may still reach the backend and create a queue entry or a lease.
+    /// Cleanup must leave a tombstone, so that the backend rejects that request.
     Unanswered,
 }
 
-impl OwnerState {
+impl RequestState {
     fn new(jitter: Duration) -> Self {
-        OwnerState {
+        RequestState {
             in_flight: None,
             next_attempt: Instant::from_nanos(0),
             must_poll: false,
@@ -197,7 +198,7 @@ impl WaitMachine {
             has_reply: false,
             outage_start: None,
             last_error: None,
-            owner: OwnerState::new(Duration::ZERO),
+            owner: RequestState::new(Duration::ZERO),
         }
     }
 
@@ -211,7 +212,7 @@ impl WaitMachine {
         self.started.until(now)
     }
 
-    /// Returns the records that the backend may have of the current owner id.
+    /// Returns the data that the backend may still store under the waiter's current owner id.
     pub(crate) fn leftover(&self) -> Leftover {
         self.owner.leftover
     }
@@ -220,7 +221,7 @@ impl WaitMachine {
     pub(crate) fn handle(&mut self, event: Event, now: Instant) -> Action {
         let action = match event {
             Event::Started { jitter } => {
-                self.owner = OwnerState::new(jitter);
+                self.owner = RequestState::new(jitter);
                 None
             }
             Event::Reply(Ok(reply)) => self.on_reply(reply, now),
@@ -282,10 +283,10 @@ impl WaitMachine {
     /// Handles an error. The waiter retries only if the error is transient.
     fn on_error(&mut self, error: Error, now: Instant) -> Option<Action> {
         let (mode, _) = self.owner.in_flight.take()?;
-        if error.was_applied() {
+        if error.was_request_applied() {
             self.owner.leftover = Leftover::Unanswered;
         } else if error.is_transient() {
-            return self.on_unanswered(mode, error, now, self.owner.backoff);
+            return self.on_unanswered_request(mode, error, now, self.owner.backoff);
         } else if self.owner.queued.is_none() && self.owner.leftover == Leftover::Entry {
             // The backend rejected the request and wrote nothing.
             self.owner.leftover = Leftover::None;
@@ -295,7 +296,7 @@ impl WaitMachine {
 
     /// Handles a request whose outcome is unknown. Fails in [`AcquireMode::Try`], and otherwise
     /// schedules a retry after `delay`.
-    fn on_unanswered(
+    fn on_unanswered_request(
         &mut self,
         mode: AcquireMode,
         error: Error,
@@ -316,15 +317,15 @@ impl WaitMachine {
         None
     }
 
-    /// Accepts a valid grant that the backend pushed. If less than a third of the claim window
-    /// remains, polls the backend instead.
+    /// Accepts the lease from a grant notification. If less than a third of its claim window
+    /// remains, schedules a poll instead.
     ///
-    /// A push is valid only after a `Queued` reply, and only if its token is at least that reply's
-    /// `min_token`. A lower token belongs to an older grant, which may have expired.
+    /// A notification is valid only after a `Queued` reply, and only if its token is at least that
+    /// reply's `min_token`. A lower token belongs to an older grant, which may have expired.
     ///
     /// The deadline is measured from the request that got the `Queued` reply, which is known to
-    /// precede the grant. The push's arrival time is unsafe, because the push may have been
-    /// delayed.
+    /// precede the grant. Measuring from the notification's arrival would be unsafe, because it may
+    /// have been delayed.
     fn claim_pushed_grant(&mut self, now: Instant) -> Option<Action> {
         let (sent, queued) = self.owner.queued?;
         let token =
@@ -338,12 +339,13 @@ impl WaitMachine {
         Some(Action::Hold(Grant { token, sent, deadline, handed_over: true }))
     }
 
-    /// Applies the timeouts, and schedules the next request.
+    /// Returns the next action: fail if a timeout has expired, send a request if one is due, or
+    /// wait.
     fn next_action(&mut self, now: Instant) -> Action {
         let is_first_attempt = self.owner.leftover == Leftover::None;
         if !is_first_attempt {
-            // If the process was stalled, read the replies that arrived meanwhile before applying
-            // any timeout.
+            // If the process was stalled, read the replies that arrived during the stall before
+            // applying any timeout.
             if self.owner.in_flight.is_some() && self.owner.wake_at.until(now) >= STALL_THRESHOLD {
                 self.owner.wake_at = now.plus(STALL_THRESHOLD);
                 return Action::Wait(None, self.owner.wake_at);
@@ -357,7 +359,7 @@ impl WaitMachine {
         {
             self.request_timeout = (timeout * 2).min(self.config.max_request_timeout());
             let error = Error::no_reply(timeout);
-            if let Some(action) = self.on_unanswered(mode, error, now, Duration::ZERO) {
+            if let Some(action) = self.on_unanswered_request(mode, error, now, Duration::ZERO) {
                 return action;
             }
         }
@@ -377,15 +379,15 @@ impl WaitMachine {
             Some((_, sent)) => sent.plus(self.request_timeout),
             None => self.owner.next_attempt,
         };
-        self.owner.wake_at = due.min(self.timeout_deadline()).min(self.unavailable_deadline());
+        self.owner.wake_at = due.min(self.acquire_deadline()).min(self.outage_deadline());
         Action::Wait(to_send, self.owner.wake_at)
     }
 
-    fn timeout_deadline(&self) -> Instant {
+    fn acquire_deadline(&self) -> Instant {
         self.config.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
     }
 
-    fn unavailable_deadline(&self) -> Instant {
+    fn outage_deadline(&self) -> Instant {
         match self.outage_start {
             _ if !self.has_reply => self.started.plus(self.config.connect_timeout),
             Some(since) => since.plus(RETRY_BUDGET),
@@ -396,12 +398,12 @@ impl WaitMachine {
     /// Returns the error to fail with if a timeout has expired.
     ///
     /// If the backend never replied, the error is `Unavailable` even when the caller's timeout
-    /// expired first. See [`MIN_WAIT_FOR_UNAVAILABLE`] for the exception.
+    /// expired first. See [`UNAVAILABLE_THRESHOLD`] for the exception.
     fn timeout_error(&mut self, now: Instant) -> Option<Error> {
         let waited = self.started.until(now);
-        let timed_out = now >= self.timeout_deadline();
+        let timed_out = now >= self.acquire_deadline();
         let is_short_wait =
-            self.config.timeout.is_some_and(|timeout| timeout < MIN_WAIT_FOR_UNAVAILABLE);
+            self.config.timeout.is_some_and(|timeout| timeout < UNAVAILABLE_THRESHOLD);
         let may_be_slow = is_short_wait && self.last_error.is_none();
         if timed_out && (self.has_reply || may_be_slow) {
             let error = Error::timeout(&self.config.name, self.config.timeout.unwrap_or(waited));
@@ -410,7 +412,7 @@ impl WaitMachine {
                 None => error,
             });
         }
-        if timed_out || now >= self.unavailable_deadline() {
+        if timed_out || now >= self.outage_deadline() {
             let error = self.last_error.take().unwrap_or_else(|| Error::no_reply(waited));
             return Some(error.for_lock(&self.config.name));
         }

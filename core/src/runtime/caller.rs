@@ -1,4 +1,4 @@
-//! The caller of a lock: a thread or task, and its trace.
+//! Identifies the thread or task that acquires a lock, and its trace.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use crate::runtime::fork::PerProcess;
 
 /// The thread or task that an acquire belongs to, and its trace. For bindings.
 ///
-/// A caller waits for one lock at a time. Two callers that wait for each other are a deadlock.
+/// A caller waits for one lock at a time. Deadlock detection looks for callers that wait for each
+/// other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     /// Identifies the caller within its process. Threads get even numbers and tasks odd ones, so
@@ -19,7 +20,7 @@ pub struct Caller {
 }
 
 /// A random prefix that distinguishes the task ids of this process from those of other processes.
-static PROCESS_PREFIX: PerProcess<ClientId> = PerProcess::new();
+static TASK_ID_PREFIX: PerProcess<ClientId> = PerProcess::new();
 
 thread_local! {
     static THREAD_NUMBER: u64 = {
@@ -62,7 +63,7 @@ impl Caller {
 
     fn task_id(&self) -> Option<TaskId> {
         let number = self.task_number?;
-        let process = *PROCESS_PREFIX.get_or_try_make(|| Ok::<_, ()>(ClientId::random())).ok()?;
+        let process = *TASK_ID_PREFIX.get_or_try_init(|| Ok::<_, ()>(ClientId::random())).ok()?;
         Some(TaskId { process, number })
     }
 }

@@ -14,21 +14,22 @@ use tokio::runtime::{Builder, EnterGuard, Handle, Id, Runtime};
 use tokio::task::{JoinHandle, unconstrained};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::runtime::fork::CachedPid;
-pub use crate::runtime::fork::{PerProcess, id as process_id, report as report_process};
+use crate::runtime::fork::PidCacheGuard;
+pub use crate::runtime::fork::{PerProcess, cache_process_id, id as process_id};
 use crate::runtime::pending_releases;
 use crate::runtime::unix::blocked;
 pub use crate::runtime::unix::event_loop::EventLoop;
 
 static ENGINE: PerProcess<Engine> = PerProcess::new();
 
-/// The engine of one process. A forked child starts its own.
+/// The background tokio runtime that runs a process's connections, timers and renewals. A forked
+/// child starts its own.
 #[derive(Debug)]
 pub struct Engine {
     /// The tokio runtime. It is `None` only during `drop`.
     runtime: Option<Runtime>,
-    /// True if a binding started the engine. Bindings close all clients at exit, so threads don't
-    /// need to wait for their own releases.
+    /// True if a binding started the engine. Bindings close all clients at exit, so an exiting
+    /// thread doesn't need to wait for its background releases.
     is_for_binding: bool,
 }
 
@@ -39,19 +40,19 @@ impl Engine {
     ///
     /// Returns `Internal` if the system can't start a thread.
     pub fn current() -> Result<&'static Engine> {
-        ENGINE.get_or_try_make(|| Engine::start(None))
+        ENGINE.get_or_try_init(|| Engine::start(None))
     }
 
     /// Returns the engine like [`current`](Engine::current), for a binding that closes all clients
     /// when the process exits. Each new thread of the engine calls `on_thread_start` first.
-    pub fn for_host(on_thread_start: fn()) -> Result<&'static Engine> {
-        ENGINE.get_or_try_make(|| Engine::start(Some(on_thread_start)))
+    pub fn current_for_binding(on_thread_start: fn()) -> Result<&'static Engine> {
+        ENGINE.get_or_try_init(|| Engine::start(Some(on_thread_start)))
     }
 
     fn start(on_thread_start: Option<fn()>) -> Result<Engine> {
-        // One worker is enough, because it only moves bytes between sockets and callers. A second
-        // one raised the context switches per uncontended acquire and release from 6.1 to 9.3 in
-        // Python.
+        // One worker is enough, because it only moves bytes between sockets and callers. In a
+        // Python benchmark, a second worker raised the context switches per acquire-release cycle
+        // from 6.1 to 9.3.
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("fencelock")
@@ -66,30 +67,30 @@ impl Engine {
 
     /// Runs `work` to completion on the calling thread.
     pub fn block_on<F: Future>(&self, work: F) -> F::Output {
-        self.block_on_with_timeout(pin!(work), None).expect("the wait has no limit")
+        self.block_on_with_optional_timeout(pin!(work), None).expect("the wait has no limit")
     }
 
     /// Runs `work` on the calling thread for up to `timeout`.
     ///
     /// Returns `None` after the timeout. You can continue the work later, even on another thread.
-    pub fn block_on_for<F: Future + ?Sized>(
+    pub fn block_on_with_timeout<F: Future + ?Sized>(
         &self,
         timeout: Duration,
         work: Pin<&mut F>,
     ) -> Option<F::Output> {
-        self.block_on_with_timeout(work, Some(timeout))
+        self.block_on_with_optional_timeout(work, Some(timeout))
     }
 
-    fn block_on_with_timeout<F: Future + ?Sized>(
+    fn block_on_with_optional_timeout<F: Future + ?Sized>(
         &self,
         work: Pin<&mut F>,
         timeout: Option<Duration>,
     ) -> Option<F::Output> {
-        let _cached_pid = CachedPid::enter();
-        let _entered = RuntimeGuard::for_blocked_thread(self.runtime());
+        let _cached_pid = PidCacheGuard::enter();
+        let _entered = RuntimeGuard::for_blocking_call(self.runtime());
         // Disable tokio's cooperative budget. A blocking call from async code inherits its task's
         // budget and never yields to refill it, so `work` would stall.
-        blocked::wait_for(pin!(unconstrained(work)), timeout)
+        blocked::block_on(pin!(unconstrained(work)), timeout)
     }
 
     /// Runs `work` on the engine's thread.
@@ -111,16 +112,16 @@ impl Engine {
     {
         let mut work = Box::pin(work);
         let first = {
-            let _entered = RuntimeGuard::for_blocked_thread(self.runtime());
+            let _entered = RuntimeGuard::for_blocking_call(self.runtime());
             // A no-op waker is enough, because spawning polls the future again with a real one.
             pin!(unconstrained(work.as_mut())).poll(&mut Context::from_waker(Waker::noop()))
         };
         first.is_pending().then(|| self.spawn(work))
     }
 
-    /// Spawns a release or a withdrawal.
+    /// Spawns a task that releases a lease or removes a waiter from the queue.
     ///
-    /// Outside bindings, the calling thread waits for this task when it exits. Otherwise returning
+    /// In a Rust program, the calling thread waits for this task when it exits. Otherwise returning
     /// from `main` would end the process before the release is done.
     pub(crate) fn spawn_release<F>(&self, work: F) -> JoinHandle<()>
     where
@@ -139,7 +140,7 @@ impl Engine {
     /// caller's runtime.
     pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
         let work = pin!(Some(work));
-        InRuntime { runtime: self.runtime(), work }.await
+        RuntimeScopedFuture { runtime: self.runtime(), work }.await
     }
 
     /// Runs a synchronous closure inside the engine's runtime. For futures, use
@@ -155,8 +156,8 @@ impl Engine {
 }
 
 impl Drop for Engine {
-    /// Stops the engine. An engine is dropped only if it lost the race against another thread that
-    /// started one.
+    /// Stops the engine. This happens only if two threads start an engine at the same time, and one
+    /// engine is discarded.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -194,7 +195,7 @@ thread_local! {
 
 /// Returns the executor of the task that makes the current call.
 ///
-/// For the engine's own work and for blocked threads, that is the engine's runtime.
+/// For the engine's own tasks and for blocking calls, returns the engine's runtime.
 pub(crate) fn caller_executor() -> Executor {
     CALLER_EXECUTOR
         .with_borrow(Option::clone)
@@ -217,9 +218,9 @@ impl<'a> RuntimeGuard<'a> {
         RuntimeGuard { _entered: runtime.enter(), previous_caller }
     }
 
-    /// Enters the engine's runtime for a blocking call, and clears the caller's executor. That
-    /// executor can't be used to read replies, because this call may be blocking its only thread.
-    fn for_blocked_thread(runtime: &'a Runtime) -> Self {
+    /// Enters the engine's runtime for a blocking call. Replies must not be left to the caller's
+    /// executor, because the call may be blocking that executor's only thread.
+    fn for_blocking_call(runtime: &'a Runtime) -> Self {
         RuntimeGuard { _entered: runtime.enter(), previous_caller: CALLER_EXECUTOR.take() }
     }
 
@@ -239,23 +240,23 @@ impl Drop for RuntimeGuard<'_> {
 }
 
 /// A future that is polled and dropped inside the engine's runtime.
-struct InRuntime<'a, F> {
+struct RuntimeScopedFuture<'a, F> {
     runtime: &'a Runtime,
     work: Pin<&'a mut Option<F>>,
 }
 
-impl<F: Future> Future for InRuntime<'_, F> {
+impl<F: Future> Future for RuntimeScopedFuture<'_, F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let _entered = RuntimeGuard::new(self.runtime);
-        let _cached_pid = CachedPid::enter();
+        let _cached_pid = PidCacheGuard::enter();
         let work = self.work.as_mut().as_pin_mut().expect("work is only dropped at the end");
         work.poll(cx)
     }
 }
 
-impl<F> Drop for InRuntime<'_, F> {
+impl<F> Drop for RuntimeScopedFuture<'_, F> {
     fn drop(&mut self) {
         let _entered = RuntimeGuard::new(self.runtime);
         self.work.set(None);

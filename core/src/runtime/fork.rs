@@ -10,18 +10,18 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The process id stored by [`report`], or 0 if no binding has called it.
-static REPORTED_PID: AtomicU32 = AtomicU32::new(0);
+/// The process id stored by [`cache_process_id`], or 0 if no binding has called it.
+static PROCESS_WIDE_PID: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
-    /// The id of this process while this thread has a [`CachedPid`], or 0.
+    /// The process id that a [`PidCacheGuard`] has cached for this thread, or 0 if there is none.
     static CACHED_PID: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Returns the id of this process.
 pub fn id() -> u32 {
     // Prefer a cached id. `getpid` takes 0.7 µs, and one acquire and release need the id 18 times.
-    match REPORTED_PID.load(Ordering::Relaxed) {
+    match PROCESS_WIDE_PID.load(Ordering::Relaxed) {
         0 => match CACHED_PID.get() {
             0 => std::process::id(),
             cached => cached,
@@ -34,22 +34,23 @@ pub fn id() -> u32 {
 ///
 /// A binding that calls this function must call it again in every forked child, before any other
 /// fencelock function.
-pub fn report() {
-    REPORTED_PID.store(std::process::id(), Ordering::Relaxed);
+pub fn cache_process_id() {
+    PROCESS_WIDE_PID.store(std::process::id(), Ordering::Relaxed);
 }
 
-/// Caches the process id for this thread, which must not fork while this value lives.
-pub(crate) struct CachedPid {
+/// A guard that caches the process id for the current thread. The thread must not fork until the
+/// guard is dropped.
+pub(crate) struct PidCacheGuard {
     previous: u32,
 }
 
-impl CachedPid {
+impl PidCacheGuard {
     pub(crate) fn enter() -> Self {
-        CachedPid { previous: CACHED_PID.replace(id()) }
+        PidCacheGuard { previous: CACHED_PID.replace(id()) }
     }
 }
 
-impl Drop for CachedPid {
+impl Drop for PidCacheGuard {
     fn drop(&mut self) {
         CACHED_PID.set(self.previous);
     }
@@ -86,9 +87,9 @@ impl<T> Deref for ForkSafeLazy<T> {
 
 /// A value with a separate instance in each process. A forked child creates its own and never
 /// touches its parent's.
-pub struct PerProcess<T>(OnceLock<Box<Slot<T>>>);
+pub struct PerProcess<T>(OnceLock<Box<ProcessSlot<T>>>);
 
-struct Slot<T> {
+struct ProcessSlot<T> {
     pid: u32,
     value: T,
     next: PerProcess<T>,
@@ -100,7 +101,7 @@ impl<T> PerProcess<T> {
         PerProcess(OnceLock::new())
     }
 
-    /// Returns the value of this process, if there is one.
+    /// Returns the current process's instance, or `None` if it hasn't been created yet.
     pub fn existing(&self) -> Option<&T> {
         let pid = id();
         let mut link = self;
@@ -113,17 +114,17 @@ impl<T> PerProcess<T> {
         None
     }
 
-    /// Returns the value of this process. Creates it with `make` if there is none.
+    /// Returns the current process's instance, and creates it with `make` if needed.
     ///
     /// Two threads may both create one. The second value is then dropped.
-    pub fn get_or_try_make<E>(&self, make: impl Fn() -> Result<T, E>) -> Result<&T, E> {
+    pub fn get_or_try_init<E>(&self, make: impl Fn() -> Result<T, E>) -> Result<&T, E> {
         let pid = id();
         let mut link = self;
         loop {
             let slot = match link.0.get() {
                 Some(slot) => slot,
                 None => {
-                    let slot = Box::new(Slot { pid, value: make()?, next: Self::new() });
+                    let slot = Box::new(ProcessSlot { pid, value: make()?, next: Self::new() });
                     link.0.get_or_init(|| slot)
                 }
             };
@@ -143,7 +144,7 @@ impl<T> Default for PerProcess<T> {
 
 impl<T: Default> PerProcess<T> {
     pub(crate) fn get(&self) -> &T {
-        match self.get_or_try_make(|| Ok::<_, Infallible>(T::default())) {
+        match self.get_or_try_init(|| Ok::<_, Infallible>(T::default())) {
             Ok(value) => value,
         }
     }

@@ -7,7 +7,8 @@ impl OwnerId {
         OwnerId::from_bits(u128::from_ne_bytes(random_bytes()))
     }
 
-    /// Returns a random id that begins with this ticket; see [`OwnerId::from_ticket`].
+    /// Returns a random id whose high bits are `ticket`, an arrival timestamp; see
+    /// [`OwnerId::from_ticket`].
     pub(crate) fn with_ticket(ticket: u64) -> Self {
         OwnerId::from_ticket(ticket, u128::from_ne_bytes(random_bytes()))
     }

@@ -156,7 +156,7 @@ fn start(
     };
     // An uncontended acquire or release ends here. It then doesn't need the engine's thread or the
     // Java thread that fetches results.
-    if let Some(outcome) = runtime.block_on_for(max_wait, work.as_mut()) {
+    if let Some(outcome) = runtime.block_on_with_timeout(max_wait, work.as_mut()) {
         return Some(outcome.into());
     }
     with_pending_calls(|calls| calls.insert(call_id, cancel));

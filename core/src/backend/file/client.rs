@@ -38,7 +38,8 @@ impl ClientPipe {
     /// Makes sure that this client's pipe exists. Call it before each operation that acquires or
     /// renews a lock.
     ///
-    /// Cleanup programs remove old files, so each call also updates the pipe's timestamps.
+    /// Each call also updates the pipe's timestamps, so that temp-file cleaners don't delete it as
+    /// unused.
     pub(super) fn ensure_exists(&self, files: &DirectoryFiles) -> io::Result<()> {
         let file = pipe_name(self.id);
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
@@ -111,8 +112,8 @@ pub(super) fn revocation_notification(owner: OwnerId) -> String {
 /// Sends a notification to a client. Errors are ignored, because that client also sees the change
 /// in its next request.
 pub(super) fn notify(files: &DirectoryFiles, id: ClientId, notification: &str) {
-    // Open the pipe for reading too. A write to a pipe whose last reader has just exited would kill
-    // this process with SIGPIPE.
+    // Open the pipe for reading too. Otherwise, if the other client has just exited, the pipe would
+    // have no reader and the write would raise SIGPIPE.
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     // The notification is shorter than `PIPE_BUF`, so the write is atomic.
     if let Ok(pipe) = openat(files.directory(), pipe_name(id), flags, Mode::empty()) {

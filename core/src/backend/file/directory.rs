@@ -189,8 +189,8 @@ fn create_directory(path: &Path) -> rustix::io::Result<()> {
         Ok(()) | Err(Errno::EXIST) => Ok(()),
         Err(Errno::NOENT) => {
             let parent = path.parent().ok_or(Errno::NOENT)?;
-            // Only the lock directory itself is private. A missing parent gets the usual
-            // permissions.
+            // Create missing parent directories with default permissions. Only the lock directory
+            // itself must be private.
             std::fs::create_dir_all(parent)
                 .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
             match mkdirat(rustix::fs::CWD, path, Mode::RWXU) {

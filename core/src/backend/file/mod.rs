@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `token` | the last token of all names |
+//! | `token` | the last token issued for any lock |
 //! | `wake-<id>` | a named pipe through which one client gets notifications |
 //! | `<hash>` | the state of one name, in the layout of [`text`] |
 //!
@@ -26,7 +26,7 @@ use percent_encoding::percent_decode_str;
 
 use self::client::ClientPipe;
 use self::directory::{Directory, DirectoryFiles};
-use self::stamp::{BootClock, Stamp};
+use self::stamp::{BootClock, Timestamp};
 use self::text::FileContent;
 use super::{Backend, ReplyFuture};
 use crate::backend::EventSink;
@@ -39,7 +39,7 @@ use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::ClientId;
-use crate::protocol::table::{LockRecord, Owner, TableEnv};
+use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
 use crate::runtime::clock::{Instant, unix_micros};
 use crate::token::Token;
 
@@ -51,32 +51,32 @@ mod text;
 const TOKEN_FILE: &str = "token";
 
 /// The `file:` backend: one client of a lock directory.
-pub(super) struct FileLocks {
-    inner: Arc<FileLocksInner>,
+pub(super) struct FileBackend {
+    inner: Arc<FileBackendInner>,
 }
 
-struct FileLocksInner {
+struct FileBackendInner {
     directory: Directory,
     pipe: ClientPipe,
     clock: BootClock,
 }
 
-impl FileLocks {
+impl FileBackend {
     pub(super) async fn open(url: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
         let directory = Directory::open(&directory_from_url(url)?)?;
-        let inner = Arc::new(FileLocksInner {
+        let inner = Arc::new(FileBackendInner {
             directory,
             pipe: ClientPipe::new(events),
             clock: BootClock::detect(),
         });
-        let locks = FileLocks { inner };
+        let locks = FileBackend { inner };
         locks.run_locked(|locked| client::remove_dead_pipes(locked.files)).await?;
         Ok(locks)
     }
 
     /// Releases a lease or withdraws a waiter. No tombstone is needed, because a cancelled file
     /// operation never runs later.
-    fn release_owner(
+    fn release_or_withdraw(
         &self,
         waiter: &Arc<LockRequest>,
         token: Option<Token>,
@@ -97,7 +97,7 @@ impl FileLocks {
     {
         let inner = self.inner.clone();
         Box::pin(async move {
-            let FileLocksInner { directory, pipe, clock } = &*inner;
+            let FileBackendInner { directory, pipe, clock } = &*inner;
             directory
                 .with_lock(|files| {
                     pipe.ensure_exists(files)?;
@@ -108,7 +108,7 @@ impl FileLocks {
     }
 }
 
-impl Drop for FileLocksInner {
+impl Drop for FileBackendInner {
     fn drop(&mut self) {
         self.pipe.remove(self.directory.path());
     }
@@ -118,7 +118,7 @@ fn directory_from_url(url: &BackendUrl) -> Result<String> {
     let invalid = |reason: &str| {
         Error::invalid(format!("the file URL {reason}; it has the form file:///absolute/directory"))
     };
-    let path = url.after_scheme().strip_prefix("//").filter(|path| path.starts_with('/'));
+    let path = url.without_scheme().strip_prefix("//").filter(|path| path.starts_with('/'));
     let path = path.ok_or_else(|| invalid("names a host, or its path isn't absolute"))?;
     if path.contains(['?', '#']) {
         return Err(invalid("has options of its own"));
@@ -138,7 +138,7 @@ fn directory_from_url(url: &BackendUrl) -> Result<String> {
     directory.into_os_string().into_string().map_err(|_| invalid("is not UTF-8"))
 }
 
-impl Backend for FileLocks {
+impl Backend for FileBackend {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
         self.run_locked(move |locked| {
@@ -153,17 +153,17 @@ impl Backend for FileLocks {
         token: Option<Token>,
         _tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        self.release_owner(waiter, token, Duration::ZERO)
+        self.release_or_withdraw(waiter, token, Duration::ZERO)
     }
 
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
         _tombstone: bool,
         cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        self.release_owner(waiter, Some(token), cooldown)
+        self.release_or_withdraw(waiter, Some(token), cooldown)
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
@@ -223,7 +223,7 @@ impl Backend for FileLocks {
     }
 }
 
-/// Access to the records of all names, while this client has the directory locked.
+/// Gives access to all lock records while this client holds the directory's `flock`.
 struct LockedDirectory<'a> {
     files: &'a DirectoryFiles,
     pipe: &'a ClientPipe,
@@ -235,7 +235,7 @@ impl LockedDirectory<'_> {
     fn update_record<T>(
         &mut self,
         name: &Name,
-        operation: impl FnOnce(&mut LockRecord, &mut FileEnv<'_>) -> T,
+        operation: impl FnOnce(&mut LockRecord, &mut FileContext<'_>) -> T,
     ) -> io::Result<T> {
         let files = self.files;
         let file = lock_file_name(name);
@@ -248,7 +248,7 @@ impl LockedDirectory<'_> {
             None => LockRecord::default(),
         };
         let last_token = files.read(TOKEN_FILE)?.and_then(|text| text.parse().ok());
-        let mut env = FileEnv {
+        let mut env = FileContext {
             files,
             now: now.uptime,
             last_token: last_token.unwrap_or(0),
@@ -256,7 +256,7 @@ impl LockedDirectory<'_> {
             notifications: Vec::new(),
         };
         let result = operation(&mut record, &mut env);
-        let FileEnv { has_new_token, last_token, notifications, .. } = env;
+        let FileContext { has_new_token, last_token, notifications, .. } = env;
         // Write the token before the record. A crash between the two writes then skips a token, but
         // never issues one twice.
         if has_new_token {
@@ -275,7 +275,7 @@ impl LockedDirectory<'_> {
         Ok(result)
     }
 
-    fn read_record(&self, file: &str, now: Stamp) -> io::Result<Option<(String, LockRecord)>> {
+    fn read_record(&self, file: &str, now: Timestamp) -> io::Result<Option<(String, LockRecord)>> {
         match self.files.read(file)?.map(|line| text::parse_line(&line, now)) {
             None => Ok(None),
             Some(FileContent::Record(name, record)) => Ok(Some((name, record))),
@@ -292,7 +292,7 @@ fn lock_file_name(name: &Name) -> String {
     hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
-struct FileEnv<'a> {
+struct FileContext<'a> {
     files: &'a DirectoryFiles,
     now: Instant,
     last_token: u64,
@@ -300,7 +300,7 @@ struct FileEnv<'a> {
     notifications: Vec<(ClientId, String)>,
 }
 
-impl TableEnv for FileEnv<'_> {
+impl LockRecordContext for FileContext<'_> {
     fn now(&self) -> Instant {
         self.now
     }
@@ -308,7 +308,7 @@ impl TableEnv for FileEnv<'_> {
     fn next_token(&mut self) -> Token {
         self.last_token = self.min_token();
         self.has_new_token = true;
-        Token::at_least(self.last_token)
+        Token::new_clamped(self.last_token)
     }
 
     fn min_token(&self) -> u64 {

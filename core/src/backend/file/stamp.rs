@@ -3,7 +3,7 @@
 //!
 //! Files store times since boot, which are meaningless after a reboot. That is harmless for leases
 //! and waiters, which end with their processes. A cooldown must outlast the reboot, so its file
-//! also stores a [`Stamp`]. The stamp's wall-clock time shows how much of the cooldown has passed.
+//! also stores a [`Timestamp`], whose wall-clock time shows how much of the cooldown has passed.
 
 use std::time::Duration;
 
@@ -42,32 +42,32 @@ impl BootClock {
         }
     }
 
-    pub(super) fn now(self) -> Stamp {
-        Stamp {
+    pub(super) fn now(self) -> Timestamp {
+        Timestamp {
             boot: self.boot,
-            uptime: self.to_uptime(Instant::now()),
+            uptime: self.remove_namespace_offset(Instant::now()),
             unix_micros: unix_micros(),
         }
     }
 
-    /// Converts an instant of this process to the machine's time since boot.
-    fn to_uptime(self, instant: Instant) -> Instant {
+    /// Converts a reading of this process's clock to the machine's time since boot.
+    fn remove_namespace_offset(self, instant: Instant) -> Instant {
         Instant::from_nanos(instant.as_nanos().saturating_sub_signed(self.offset))
     }
 }
 
 /// One moment, as a time since boot and as a wall-clock time.
 #[derive(Clone, Copy)]
-pub(super) struct Stamp {
+pub(super) struct Timestamp {
     pub(super) boot: BootId,
     pub(super) uptime: Instant,
     pub(super) unix_micros: u64,
 }
 
-impl Stamp {
-    /// Rebases the record's cooldowns onto the current boot's clock. `written` is the stamp that
-    /// was saved with the record.
-    pub(super) fn rebase_cooldowns(self, record: &mut LockRecord, written: Stamp) {
+impl Timestamp {
+    /// Converts the record's cooldown times to the current boot's clock, if the record was saved
+    /// before a reboot. `written` is the time at which it was saved.
+    pub(super) fn rebase_cooldowns(self, record: &mut LockRecord, written: Timestamp) {
         if self.boot != 0 && self.boot == written.boot && written.uptime <= self.uptime {
             return;
         }
@@ -91,11 +91,15 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn stamp(boot: BootId, uptime: u64, unix: u64) -> Stamp {
-        Stamp { boot, uptime: Instant::from_nanos(uptime * SECOND), unix_micros: unix * 1_000_000 }
+    fn stamp(boot: BootId, uptime: u64, unix: u64) -> Timestamp {
+        Timestamp {
+            boot,
+            uptime: Instant::from_nanos(uptime * SECOND),
+            unix_micros: unix * 1_000_000,
+        }
     }
 
-    fn read(line: &str, now: Stamp) -> LockRecord {
+    fn read(line: &str, now: Timestamp) -> LockRecord {
         let FileContent::Record(_, record) = text::parse_line(line, now) else {
             panic!("rejected: {line}")
         };
@@ -114,7 +118,7 @@ mod tests {
         text::format_line("a", &read(&line(0), now), now)
     }
 
-    fn seconds_left(line: &str, now: Stamp) -> u64 {
+    fn seconds_left(line: &str, now: Timestamp) -> u64 {
         now.uptime.until(read(line, now).holders[0].until).as_secs()
     }
 
@@ -135,7 +139,7 @@ mod tests {
             let clock =
                 BootClock::parse("one boot", &format!("monotonic 7 0\nboottime {offset}\n"));
             assert_eq!(clock.boot, host.boot);
-            let uptime = clock.to_uptime(Instant::from_nanos(own * 1_000_000));
+            let uptime = clock.remove_namespace_offset(Instant::from_nanos(own * 1_000_000));
             assert_eq!(uptime, Instant::from_nanos(1_000 * SECOND), "{offset}");
         }
         assert_ne!(BootClock::parse("another boot", "").boot, host.boot);

@@ -3,7 +3,7 @@
 //! The line begins with `fencelock 1 <name>`. Eight fields follow for each holder and each
 //! waiter: token (0 for a waiter), since, until, owner id, client id, ttl, limit, metadata.
 //!
-//! If the lock has a cooldown, the line ends with a [`Stamp`]:
+//! If the lock has a cooldown, the line ends with a [`Timestamp`]:
 //! `<boot id>/<uptime>/<microseconds since 1970>`.
 //!
 //! Other times are in nanoseconds. Spaces, percent signs and control characters in the name and
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-use super::stamp::Stamp;
+use super::stamp::Timestamp;
 use crate::protocol::table::{Holder, LockRecord, Owner, QueueEntry};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
@@ -31,7 +31,7 @@ pub(super) enum FileContent {
     Invalid,
 }
 
-pub(super) fn format_line(name: &str, record: &LockRecord, now: Stamp) -> String {
+pub(super) fn format_line(name: &str, record: &LockRecord, now: Timestamp) -> String {
     let holders = record.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
     let queue = record.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
     let mut line =
@@ -48,9 +48,9 @@ pub(super) fn format_line(name: &str, record: &LockRecord, now: Stamp) -> String
     line
 }
 
-/// Parses the line of a lock file. Cooldowns from an earlier boot are rebased onto the clock of
-/// `now`.
-pub(super) fn parse_line(line: &str, now: Stamp) -> FileContent {
+/// Parses the line of a lock file. If it was written before a reboot, its cooldowns are converted
+/// to the current boot's clock.
+pub(super) fn parse_line(line: &str, now: Timestamp) -> FileContent {
     let fields: Vec<&str> = line.split(' ').collect();
     match fields.as_slice() {
         ["fencelock", LAYOUT_VERSION, name, rest @ ..] => {
@@ -62,7 +62,7 @@ pub(super) fn parse_line(line: &str, now: Stamp) -> FileContent {
     }
 }
 
-fn parse_record(fields: &[&str], now: Stamp) -> Option<LockRecord> {
+fn parse_record(fields: &[&str], now: Timestamp) -> Option<LockRecord> {
     let mut record = LockRecord::default();
     let mut owners = fields.chunks_exact(FIELDS_PER_OWNER);
     for fields in &mut owners {
@@ -82,11 +82,12 @@ fn parse_record(fields: &[&str], now: Stamp) -> Option<LockRecord> {
         }
     }
     let written = match owners.remainder() {
-        [field] => parse_stamp(field)?,
-        // The line has no stamp. Treat it as written now, or at its latest grant if that is later.
+        [field] => parse_timestamp(field)?,
+        // The line doesn't record when it was written. Assume the current time or the time of its
+        // last grant, whichever is later.
         [] => {
             let grants = record.holders.iter().map(|holder| holder.since);
-            Stamp { uptime: grants.fold(now.uptime, Instant::max), ..now }
+            Timestamp { uptime: grants.fold(now.uptime, Instant::max), ..now }
         }
         _ => return None,
     };
@@ -94,10 +95,10 @@ fn parse_record(fields: &[&str], now: Stamp) -> Option<LockRecord> {
     Some(record)
 }
 
-fn parse_stamp(field: &str) -> Option<Stamp> {
+fn parse_timestamp(field: &str) -> Option<Timestamp> {
     let mut numbers = field.splitn(3, '/');
     let mut next = || numbers.next()?.parse().ok();
-    Some(Stamp { boot: next()?, uptime: Instant::from_nanos(next()?), unix_micros: next()? })
+    Some(Timestamp { boot: next()?, uptime: Instant::from_nanos(next()?), unix_micros: next()? })
 }
 
 fn unescape(field: &str) -> Option<String> {

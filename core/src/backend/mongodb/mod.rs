@@ -213,7 +213,7 @@ impl Backend for MongoDb {
         Box::pin(async move { inner.release(&waiter, token, tombstone, Duration::ZERO).await })
     }
 
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,

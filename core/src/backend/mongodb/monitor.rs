@@ -120,7 +120,7 @@ impl LockMonitor {
         };
         let to_wake = self.waiters.select_waiters_to_wake(names, &rows, Instant::now());
         for &owner in &to_wake {
-            self.events.on_changed(owner);
+            self.events.on_lock_changed(owner);
         }
         !to_wake.is_empty()
     }

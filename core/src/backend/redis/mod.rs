@@ -201,7 +201,7 @@ impl Backend for Redis {
         Box::pin(async move { inner.release(&waiter, token, tombstone, None).await })
     }
 
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,
@@ -297,7 +297,7 @@ impl RedisInner {
                 | replies::AcquireScriptReply::AlreadyGranted(_)
         );
         if granted && let Err(error) = acknowledged {
-            return Err(self.server.translate_error(&error).mark_applied());
+            return Err(self.server.translate_error(&error).mark_request_applied());
         }
         match reply {
             replies::AcquireScriptReply::Reply(reply) => {

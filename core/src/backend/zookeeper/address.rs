@@ -22,7 +22,7 @@ pub(super) struct Address {
 impl Address {
     /// Parses the URL. Errors never quote the URL, because it may contain a password.
     pub(super) fn parse(target: &BackendUrl) -> Result<Self> {
-        let rest = target.after_scheme();
+        let rest = target.without_scheme();
         let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
         if rest.contains(['?', '#']) {
             return Err(invalid_url("it has unknown options after ? or #"));

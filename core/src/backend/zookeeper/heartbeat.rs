@@ -219,7 +219,7 @@ impl Heartbeat {
         }
         let deadline = self.deadline();
         for node in held {
-            self.events.on_extended(node.owner(), deadline);
+            self.events.on_lease_extended(node.owner(), deadline);
         }
         // Repeat `on_revoked` for externally deleted nodes. The client ignores the event if it
         // arrives before the client has registered the lease.

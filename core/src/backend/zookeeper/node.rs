@@ -153,7 +153,7 @@ impl LockNode {
         let should_wake = !matches!(state, NodeState::Creating | NodeState::Queued);
         self.state.send_replace(state);
         if should_wake {
-            events.on_changed(self.owner());
+            events.on_lock_changed(self.owner());
         }
     }
 

@@ -47,25 +47,25 @@ fn auto_renewed_lease() -> Arc<HeldLease> {
     lease(1, LockOptions::new(), false)
 }
 
-fn entries(held: &Arc<HeldLease>, policy: RenewPolicy) -> Entries {
-    let mut entries = Entries::default();
+fn entries(held: &Arc<HeldLease>, policy: RenewPolicy) -> RegistryState {
+    let mut entries = RegistryState::default();
     entries.add_lease(held, policy, false, at(0));
     entries
 }
 
-fn next(entries: &Entries) -> Instant {
+fn next(entries: &RegistryState) -> Instant {
     entries.schedule.first().map_or(Instant::NEVER, |(next, _)| *next)
 }
 
 /// Collects the work at `now`, which must be exactly one renewal.
-fn one_renewal(entries: &mut Entries, now: Instant) -> RenewalId {
-    let work = entries.take_due(now);
+fn one_renewal(entries: &mut RegistryState, now: Instant) -> RenewalId {
+    let work = entries.take_due_leases(now);
     assert_eq!((work.renew.len(), work.lost.len()), (1, 0));
     work.renew[0].1
 }
 
 fn deliver_reply(
-    entries: &mut Entries,
+    entries: &mut RegistryState,
     round: RenewalId,
     sent: u64,
     result: Result<RenewReply>,
@@ -84,7 +84,7 @@ fn g2_a_lease_is_renewed_after_a_third_of_its_ttl_and_its_deadline_moves() {
     let held = auto_renewed_lease();
     let mut entries = entries(&held, RenewPolicy::Always);
     assert_eq!(next(&entries), at(10_000));
-    assert!(entries.take_due(at(9_999)).renew.is_empty());
+    assert!(entries.take_due_leases(at(9_999)).renew.is_empty());
     let round = one_renewal(&mut entries, at(10_000));
     deliver_reply(&mut entries, round, 10_000, success(), 10_900);
     assert_eq!(held.deadline(), at(10_000 + 29_698));
@@ -141,7 +141,7 @@ fn g2_without_a_reply_renewals_continue_until_the_deadline_and_then_the_lease_is
         "a stalled server gets a late renewal too"
     );
     assert_eq!(held.state_at(at(29_697)), LeaseState::Held);
-    let work = entries.take_due(now);
+    let work = entries.take_due_leases(now);
     assert_eq!((work.renew.len(), work.lost.len()), (0, 1));
     assert_eq!(held.state_at(at(0)), LeaseState::Lost);
     assert_eq!(next(&entries), Instant::NEVER);
@@ -186,12 +186,12 @@ fn g2_one_error_does_not_end_the_renewals() {
 #[test]
 fn g2_each_result_of_a_batch_applies_to_its_own_lease() {
     let leases = [1, 2, 3].map(|number| lease(number, LockOptions::new(), false));
-    let mut entries = Entries::default();
+    let mut entries = RegistryState::default();
     for held in &leases {
         entries.add_lease(held, RenewPolicy::Always, false, at(0));
     }
     let renewal_ids: Vec<_> =
-        entries.take_due(at(10_000)).renew.into_iter().map(|(_, round)| round).collect();
+        entries.take_due_leases(at(10_000)).renew.into_iter().map(|(_, round)| round).collect();
     assert_eq!(
         renewal_ids.iter().map(|round| round.owner).collect::<Vec<_>>(),
         [1, 2, 3].map(owner)
@@ -205,7 +205,11 @@ fn g2_each_result_of_a_batch_applies_to_its_own_lease() {
     assert_eq!(kept.deadline(), at(39_698));
     assert_eq!(gone.state_at(at(10_001)), LeaseState::Lost);
     assert_eq!((failed.state_at(at(10_001)), failed.deadline()), (LeaseState::Held, at(29_698)));
-    assert_eq!(entries.take_due(at(10_001)).lost.len(), 1, "the lost lease is cleaned up at once");
+    assert_eq!(
+        entries.take_due_leases(at(10_001)).lost.len(),
+        1,
+        "the lost lease is cleaned up at once"
+    );
 }
 
 #[test]
@@ -213,7 +217,7 @@ fn g2_a_fixed_lease_is_never_renewed_and_ends_at_its_ttl() {
     let held = lease(1, LockOptions::new().renew(false), false);
     let mut entries = entries(&held, RenewPolicy::Never);
     assert_eq!(next(&entries), at(29_698));
-    assert_eq!(entries.take_due(at(29_698)).lost.len(), 1);
+    assert_eq!(entries.take_due_leases(at(29_698)).lost.len(), 1);
 }
 
 #[test]
@@ -221,7 +225,7 @@ fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
     for renews in [true, false] {
         let held = lease(1, LockOptions::new().renew(renews), true);
         let policy = if renews { RenewPolicy::Always } else { RenewPolicy::Once };
-        let mut entries = Entries::default();
+        let mut entries = RegistryState::default();
         entries.add_lease(&held, policy, true, at(0));
         assert_eq!(next(&entries), at(500), "a short hold costs no renewal");
         let round = one_renewal(&mut entries, at(500));
@@ -235,7 +239,7 @@ fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
 #[test]
 fn g2_a_handover_with_little_time_left_is_renewed_at_once() {
     let held = lease(1, LockOptions::new(), true);
-    let mut entries = Entries::default();
+    let mut entries = RegistryState::default();
     entries.add_lease(&held, RenewPolicy::Always, true, at(1_900));
     one_renewal(&mut entries, at(1_900));
 }
@@ -250,7 +254,7 @@ fn g2_max_hold_caps_every_deadline() {
     }
     assert_eq!(held.deadline(), at(45_000));
     assert_eq!(next(&entries), at(45_000), "there is nothing more to renew");
-    assert_eq!(entries.take_due(at(45_000)).lost.len(), 1);
+    assert_eq!(entries.take_due_leases(at(45_000)).lost.len(), 1);
 }
 
 #[test]
@@ -265,13 +269,13 @@ fn g7_a_released_lease_is_neither_renewed_nor_cleaned_up() {
         LeaseState::Held,
         "a late reply doesn't affect a released lease"
     );
-    let work = entries.take_due(at(99_000));
+    let work = entries.take_due_leases(at(99_000));
     assert!(work.renew.is_empty() && work.lost.is_empty());
 }
 
 #[test]
 fn short_leases_do_not_move_the_alarm() {
-    let mut entries = Entries::default();
+    let mut entries = RegistryState::default();
     assert_eq!(entries.set_alarm(at(0)), Instant::NEVER);
     for round in 0..5 {
         let held = lease(round, LockOptions::new(), false);
@@ -293,12 +297,12 @@ fn g2_a_lease_in_a_session_is_never_renewed_and_a_fixed_one_ends_at_its_ttl() {
     for (renews, end) in [(true, 60_000), (false, 29_698)] {
         let held = lease(1, LockOptions::new().renew(renews), false);
         let mut entries = entries(&held, RenewPolicy::Never);
-        held.extend_to(at(60_000), at(10));
+        held.extend_deadline_to(at(60_000), at(10));
         assert_eq!(held.deadline(), at(end));
-        let work = entries.take_due(at(29_697));
+        let work = entries.take_due_leases(at(29_697));
         assert_eq!((work.renew.len(), work.lost.len()), (0, 0));
-        entries.take_due(at(29_698));
-        let work = entries.take_due(at(end));
+        entries.take_due_leases(at(29_698));
+        let work = entries.take_due_leases(at(end));
         assert_eq!(held.state_at(at(end)), LeaseState::Lost);
         assert!(work.renew.is_empty());
     }
@@ -309,7 +313,7 @@ fn g2_renewing_a_fixed_lease_gives_it_another_full_ttl_in_its_session() {
     let held = lease(1, LockOptions::new().renew(false), false);
     held.extend(ms(30_000), at(10_000), Validity::Until(at(20_000)), at(10_001));
     assert_eq!(held.deadline(), at(29_698));
-    held.extend_to(at(60_000), at(10_002));
+    held.extend_deadline_to(at(60_000), at(10_002));
     assert_eq!(held.deadline(), at(39_698));
 }
 

@@ -49,8 +49,8 @@ pub(crate) fn set_tcp_user_timeout(
     Ok(())
 }
 
-/// A placeholder, because macOS has no `eventfd`. Without one, blocked threads don't read their own
-/// replies, and the engine does it for them.
+/// A placeholder, because macOS has no `eventfd`. Without one, a thread in a blocking call can't
+/// read its own replies, so the engine reads them.
 pub(crate) enum WakeupFd {}
 
 impl WakeupFd {

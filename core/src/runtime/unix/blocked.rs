@@ -1,7 +1,7 @@
 //! Blocks a thread on a future, and lets that thread read the replies itself.
 //!
-//! If the engine's thread read a reply, it would then have to wake the blocked thread. A blocked
-//! thread that reads its own reply saves that second wake-up.
+//! If the engine's thread read a reply, it would then have to wake the calling thread. Reading the
+//! reply on the calling thread saves that thread switch.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crate::runtime::fork::PerProcess;
 use crate::runtime::unix::WakeupFd;
 
-/// A connection that a blocked thread can read.
+/// A connection from which a thread in a blocking call can read its own replies.
 pub(crate) trait ReadSource: Send + Sync {
     fn socket(&self) -> BorrowedFd<'_>;
 
@@ -25,17 +25,17 @@ pub(crate) trait ReadSource: Send + Sync {
 }
 
 thread_local! {
-    static THREAD: PerProcess<Arc<BlockedThread>> = const { PerProcess::new() };
-    /// The current thread, while it waits in [`wait_for`].
+    static THREAD_STATE: PerProcess<Arc<BlockedThread>> = const { PerProcess::new() };
+    /// The current thread, while it waits in [`block_on`].
     static BLOCKED_THREAD: RefCell<Option<Arc<BlockedThread>>> = const { RefCell::new(None) };
 }
 
 /// Polls `work` on the current thread until it is done or the timeout expires.
-pub(in crate::runtime) fn wait_for<F: Future>(
+pub(in crate::runtime) fn block_on<F: Future>(
     mut work: Pin<&mut F>,
     timeout: Option<Duration>,
 ) -> Option<F::Output> {
-    let thread = THREAD.with(|thread| thread.get().clone());
+    let thread = THREAD_STATE.with(|thread| thread.get().clone());
     let _blocking = BlockingGuard::enter(&thread);
     let waker = Waker::from(thread.clone());
     let end = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -88,11 +88,12 @@ impl BlockedThread {
         self.state.compare_exchange(AWAKE, state, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
 
-    /// Sleeps until the waker is called, the source has data, or the timeout expires.
+    /// Sleeps until the waker is called, the thread's connection is readable, or the timeout
+    /// expires.
     fn sleep(&self, timeout: Option<Duration>) {
         let source = self.source().clone();
         match source {
-            Some(source) => self.sleep_on_source(source, timeout),
+            Some(source) => self.sleep_until_readable(source, timeout),
             None if self.try_begin_sleep(PARKED) => match timeout {
                 Some(timeout) => thread::park_timeout(timeout),
                 None => thread::park(),
@@ -101,7 +102,7 @@ impl BlockedThread {
         }
     }
 
-    fn sleep_on_source(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
+    fn sleep_until_readable(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
         let Some(wakeup) = &self.wakeup else { return };
         if !self.try_begin_sleep(READING) {
@@ -113,8 +114,8 @@ impl BlockedThread {
             [PollFd::new(&socket, PollFlags::IN), PollFd::new(&wakeup_fd, PollFlags::IN)];
         // Treat a signal or an error as a spurious wake-up. The caller polls its future again.
         let _ = poll(&mut ready, timeout.as_ref());
-        // Set `AWAKE` before reading. Delivering the reply calls this thread's own waker, which
-        // then skips its system call.
+        // Set `AWAKE` before reading. Reading a reply calls this thread's own waker, which can skip
+        // the wake-up system call if the state is `AWAKE`.
         self.state.store(AWAKE, Ordering::SeqCst);
         let [is_readable, is_woken] = ready.map(|fd| !fd.revents().is_empty());
         if is_woken {
@@ -144,7 +145,7 @@ impl Wake for BlockedThread {
     }
 }
 
-/// Marks the current thread as blocked.
+/// Marks the current thread as being in a blocking call, until this guard is dropped.
 struct BlockingGuard {
     /// The enclosing blocking call, if calls are nested.
     outer: Option<Arc<BlockedThread>>,
@@ -167,13 +168,13 @@ impl Drop for BlockingGuard {
     }
 }
 
-/// Lets one blocked thread read a source until this value is dropped.
-pub(crate) struct DirectRead(Arc<BlockedThread>);
+/// A guard that lets a thread in a blocking call read replies directly from a connection.
+pub(crate) struct DirectReadGuard(Arc<BlockedThread>);
 
-impl DirectRead {
-    /// Makes the current thread read `source` while it sleeps.
+impl DirectReadGuard {
+    /// Makes the current thread read replies from `source` while its blocking call waits.
     ///
-    /// Returns `None` if the thread isn't blocked or already reads another source.
+    /// Returns `None` if the thread isn't in a blocking call or already reads another source.
     pub(crate) fn try_start(source: impl FnOnce() -> Arc<dyn ReadSource>) -> Option<Self> {
         let thread = BLOCKED_THREAD.with_borrow(Option::clone)?;
         if thread.wakeup.is_some() {
@@ -181,20 +182,20 @@ impl DirectRead {
             if reads.is_none() {
                 *reads = Some(source());
                 drop(reads);
-                return Some(DirectRead(thread));
+                return Some(DirectReadGuard(thread));
             }
         }
         None
     }
 
-    /// Returns true if the current thread is the blocked thread that reads this source.
+    /// Returns true if called from a blocking call on the thread that created this guard.
     pub(crate) fn is_current_thread(&self) -> bool {
         BLOCKED_THREAD
             .with_borrow(|thread| thread.as_ref().is_some_and(|it| Arc::ptr_eq(it, &self.0)))
     }
 }
 
-impl Drop for DirectRead {
+impl Drop for DirectReadGuard {
     fn drop(&mut self) {
         let _source = self.0.source().take();
     }

@@ -18,21 +18,22 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::runtime::engine::{Engine, Executor, RuntimeGuard, process_id};
-use crate::runtime::fork::CachedPid;
+use crate::runtime::fork::PidCacheGuard;
 use crate::runtime::unix::Poller;
 
 /// The interval at which the engine checks for unfinished calls. It takes over those older than one
 /// interval, so that a busy event loop can't delay a call until its lease expires.
 const TAKEOVER_INTERVAL: Duration = Duration::from_millis(5);
-/// The engine stops supervising an event loop after this many intervals without a call.
+/// The number of [`TAKEOVER_INTERVAL`]s without a new call, after which the engine stops checking
+/// an event loop for slow calls.
 const MAX_IDLE_INTERVALS: u32 = 20;
 
 /// A host language's event loop, such as Node's. It runs its own calls and reads their replies.
 pub struct EventLoop {
     engine: &'static Engine,
     poller: Poller,
-    sources: Mutex<Sources>,
-    calls: Mutex<Calls>,
+    sources: Mutex<RegisteredSockets>,
+    calls: Mutex<RecentCalls>,
     /// An id that is unique within the process and never reused.
     pub(in crate::runtime) id: u64,
     /// The id of the process that created the event loop. A forked child must not use its copy,
@@ -41,20 +42,20 @@ pub struct EventLoop {
 }
 
 #[derive(Default)]
-struct Sources {
-    by_id: HashMap<u64, (OwnedFd, Arc<ReadFn>)>,
+struct RegisteredSockets {
+    by_id: HashMap<u64, (OwnedFd, Arc<ReadCallback>)>,
     last_id: u64,
 }
 
 /// A callback for a readable descriptor. It returns false to unregister the descriptor.
-pub(crate) type ReadFn = dyn Fn() -> bool + Send + Sync;
+pub(crate) type ReadCallback = dyn Fn() -> bool + Send + Sync;
 
-/// The calls that started in the current and the previous [`TAKEOVER_INTERVAL`]. The engine may
-/// have to take them over.
+/// The calls that started in the current and the previous [`TAKEOVER_INTERVAL`]. If one stays
+/// pending for too long, it is moved to the engine's thread.
 #[derive(Default)]
-struct Calls {
-    current: Vec<Arc<Call>>,
-    previous: Vec<Arc<Call>>,
+struct RecentCalls {
+    current: Vec<Arc<EventLoopCall>>,
+    previous: Vec<Arc<EventLoopCall>>,
     /// True while the engine runs [`take_over_slow_calls`] for these calls.
     is_supervised: bool,
 }
@@ -81,7 +82,7 @@ impl EventLoop {
     }
 
     /// Returns true in the process that created the event loop, and false in a forked child.
-    pub fn is_here(&self) -> bool {
+    pub fn is_in_original_process(&self) -> bool {
         self.pid == process_id()
     }
 
@@ -93,10 +94,10 @@ impl EventLoop {
 
     /// Reads the replies that have arrived, and continues the calls that waited for them.
     pub fn turn(self: &Arc<Self>) {
-        if !self.is_here() {
+        if !self.is_in_original_process() {
             return;
         }
-        self.run_and_poll_woken(|| {
+        self.run_then_poll_woken_calls(|| {
             for id in self.poller.ready_ids() {
                 let source = self.sources().by_id.get(&id).map(|(_, read)| read.clone());
                 let Some(read) = source else { continue };
@@ -129,16 +130,16 @@ impl EventLoop {
     /// Starts `work` on the event loop's thread, so that its first request is sent without a thread
     /// switch.
     pub fn start_call(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
-        if !self.is_here() {
+        if !self.is_in_original_process() {
             drop(Engine::current().map(|engine| engine.poll_then_spawn(work)));
             return;
         }
-        let call = Arc::new(Call {
+        let call = Arc::new(EventLoopCall {
             work: Mutex::new(Some(Box::pin(work))),
             is_woken: AtomicBool::new(false),
             engine: self.engine,
         });
-        self.run_and_poll_woken(|| call.poll_once());
+        self.run_then_poll_woken_calls(|| call.poll_once());
         if call.is_done() {
             return;
         }
@@ -148,17 +149,17 @@ impl EventLoop {
             drop(self.engine.spawn(take_over_slow_calls(Arc::downgrade(self))));
         }
         drop(calls);
-        // Another thread may have woken the call after its first poll.
+        // If another thread has woken the call since its first poll, let the engine continue it.
         if call.is_woken.load(Ordering::SeqCst) {
             call.move_to_engine();
         }
     }
 
-    /// Runs `first`, then polls every call that was woken on this thread in the meantime.
-    fn run_and_poll_woken(self: &Arc<Self>, first: impl FnOnce()) {
+    /// Runs `first`, then polls every call that it woke on this thread, directly or indirectly.
+    fn run_then_poll_woken_calls(self: &Arc<Self>, first: impl FnOnce()) {
         let _entered =
             RuntimeGuard::for_executor(self.engine.runtime(), Executor::Loop(self.clone()));
-        let _cached_pid = CachedPid::enter();
+        let _cached_pid = PidCacheGuard::enter();
         let outer = WOKEN_CALLS.replace(Some(VecDeque::new()));
         first();
         let next =
@@ -174,13 +175,13 @@ impl EventLoop {
     pub(crate) fn watch(
         self: &Arc<Self>,
         socket: BorrowedFd<'_>,
-        read: Arc<ReadFn>,
+        read: Arc<ReadCallback>,
     ) -> io::Result<SocketRegistration> {
         let id = self.register(socket, read)?;
         Ok(SocketRegistration { event_loop: Arc::downgrade(self), id, pid: process_id() })
     }
 
-    fn register(&self, socket: BorrowedFd<'_>, read: Arc<ReadFn>) -> io::Result<u64> {
+    fn register(&self, socket: BorrowedFd<'_>, read: Arc<ReadCallback>) -> io::Result<u64> {
         // Duplicate the descriptor, so that the poller can remove the socket after its owner has
         // closed it.
         let socket = socket.try_clone_to_owned()?;
@@ -199,11 +200,11 @@ impl EventLoop {
         }
     }
 
-    fn sources(&self) -> MutexGuard<'_, Sources> {
+    fn sources(&self) -> MutexGuard<'_, RegisteredSockets> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn calls(&self) -> MutexGuard<'_, Calls> {
+    fn calls(&self) -> MutexGuard<'_, RecentCalls> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -213,8 +214,8 @@ impl Drop for EventLoop {
     /// completes.
     fn drop(&mut self) {
         let calls = self.calls.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let Calls { current, previous, .. } = std::mem::take(calls);
-        if self.is_here() {
+        let RecentCalls { current, previous, .. } = std::mem::take(calls);
+        if self.is_in_original_process() {
             for call in current.iter().chain(&previous) {
                 call.move_to_engine();
             }
@@ -274,18 +275,19 @@ impl Drop for SocketRegistration {
 thread_local! {
     /// The queue of calls to poll next. It is `Some` only while this thread runs an event loop's
     /// calls.
-    static WOKEN_CALLS: RefCell<Option<VecDeque<Arc<Call>>>> = const { RefCell::new(None) };
+    static WOKEN_CALLS: RefCell<Option<VecDeque<Arc<EventLoopCall>>>> =
+        const { RefCell::new(None) };
 }
 
 /// A future that runs on an event loop. It moves to the engine if another thread wakes it.
-struct Call {
+struct EventLoopCall {
     /// The future, or `None` once it has completed or moved to the engine.
     work: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
     is_woken: AtomicBool,
     engine: &'static Engine,
 }
 
-impl Call {
+impl EventLoopCall {
     fn poll_once(self: &Arc<Self>) {
         self.is_woken.store(false, Ordering::SeqCst);
         let waker = Waker::from(self.clone());
@@ -295,8 +297,8 @@ impl Call {
             *work = None;
         }
         drop(work);
-        // A thread that woke the call during the poll couldn't move it to the engine, because
-        // `work` was locked. Schedule it on that thread's behalf.
+        // If another thread woke the call during this poll, it couldn't schedule the call, because
+        // `work` was locked. Schedule the call now, so that the wake-up isn't lost.
         if self.is_woken.load(Ordering::SeqCst) {
             self.schedule();
         }
@@ -306,14 +308,14 @@ impl Call {
     /// the engine.
     fn schedule(self: &Arc<Self>) {
         // Use `try_with`, because an exiting thread may already have destroyed its thread-locals.
-        let is_here = WOKEN_CALLS.try_with(|woken| match &mut *woken.borrow_mut() {
+        let was_queued = WOKEN_CALLS.try_with(|woken| match &mut *woken.borrow_mut() {
             Some(woken) => {
                 woken.push_back(self.clone());
                 true
             }
             None => false,
         });
-        if !is_here.unwrap_or(false) {
+        if !was_queued.unwrap_or(false) {
             self.move_to_engine();
         }
     }
@@ -333,7 +335,7 @@ impl Call {
     }
 }
 
-impl Wake for Call {
+impl Wake for EventLoopCall {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

@@ -54,7 +54,7 @@ pub(crate) fn set_tcp_user_timeout(
     socket.set_tcp_user_timeout(Some(timeout))
 }
 
-/// Wakes one task at an [`Instant`], even if the machine was suspended meanwhile.
+/// Wakes one task at an [`Instant`], counting any time that the machine spends suspended.
 ///
 /// tokio's timers don't advance during a suspend, so they would report a lost lease too late.
 pub(crate) struct Alarm {

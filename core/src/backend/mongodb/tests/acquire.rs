@@ -32,10 +32,10 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
     let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
-    let reply = queued(fixture.enqueue(&second).await);
+    let reply = expect_queued(fixture.enqueue(&second).await);
     assert!(reply.first && !reply.foreign && reply.remaining.is_none());
     assert_eq!(reply.min_token, token.get() + 1);
-    assert!(!queued(fixture.enqueue(&third).await).first);
+    assert!(!expect_queued(fixture.enqueue(&third).await).first);
     let expected = [second.owner.to_string(), third.owner.to_string()];
     assert_eq!(fixture.queue().await, expected);
     let before = fixture.document().await;
@@ -63,7 +63,7 @@ async fn g1_a_delayed_attempt_never_shortens_a_lease() {
     let (waiter, token) = fixture.hold(TTL).await;
     // A newer attempt or renewal would leave this end.
     fixture.set_expiry(90_000).await;
-    assert_eq!(granted(fixture.enqueue(&waiter).await), token);
+    assert_eq!(expect_granted(fixture.enqueue(&waiter).await), token);
     assert!(fixture.ttl_left().await > 60_000);
 }
 
@@ -77,8 +77,8 @@ async fn g8_a_repeated_enqueue_keeps_its_queue_entry_and_is_a_heartbeat() {
     let order = fixture.queue().await;
     let before = fixture.document().await;
     tokio::time::sleep(ms(5)).await;
-    assert!(queued(fixture.enqueue(&first).await).first);
-    assert!(!queued(fixture.enqueue(&second).await).first);
+    assert!(expect_queued(fixture.enqueue(&first).await).first);
+    assert!(!expect_queued(fixture.enqueue(&second).await).first);
     assert_eq!(fixture.queue().await, order);
     let after = fixture.document().await;
     for waiter in [&first, &second] {
@@ -169,7 +169,7 @@ async fn g4_an_expired_holder_is_replaced() {
     let (late, first) = fixture.hold(TTL).await;
     fixture.expire().await;
     let next = waiter("n", TTL);
-    let second = granted(fixture.enqueue(&next).await);
+    let second = expect_granted(fixture.enqueue(&next).await);
     assert!(second > first);
     assert_eq!(number(&fixture.document().await, "l"), first.get(), "the first one is lost");
     assert_eq!(fixture.release(&late, first).await, ReleaseReply::Lost);
@@ -218,9 +218,9 @@ async fn g1_names_and_metadata_are_data_and_never_operators() {
     let mut waiters = Vec::new();
     for name in names {
         let waiter = waiter_with_metadata(name, TTL, "$h {$ne: 1} $$ROOT");
-        granted(fixture.enqueue(&waiter).await);
+        expect_granted(fixture.enqueue(&waiter).await);
         let waiting = waiter_with_metadata(name, TTL, "$_token");
-        assert!(queued(fixture.enqueue(&waiting).await).first, "{name}");
+        assert!(expect_queued(fixture.enqueue(&waiting).await).first, "{name}");
         waiters.push(waiter);
     }
     for (name, waiter) in names.iter().zip(&waiters) {

@@ -49,17 +49,17 @@ async fn g1_the_fast_path_takes_no_held_lock_and_passes_no_queue() {
     let fixture = uncontended_fixture().await;
     let other = fixture.client().await;
     let held = waiter("n", TTL);
-    let token = granted(other.acquire(&held, AcquireMode::Enqueue).await.unwrap());
+    let token = expect_granted(other.acquire(&held, AcquireMode::Enqueue).await.unwrap());
     let waiting = waiter("n", TTL);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     other.release(&held, Some(token), false).await.unwrap();
     assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
 
     let fixture = uncontended_fixture().await;
     let other = fixture.client().await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    granted(other.acquire(&first, AcquireMode::Enqueue).await.unwrap());
-    queued(other.acquire(&second, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(other.acquire(&first, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(other.acquire(&second, AcquireMode::Enqueue).await.unwrap());
     // Makes the lock free while a waiter waits.
     fixture.set(doc! { "h": { "$literal": {} }, "u": DateTime::from_millis(0) }).await;
     assert_eq!(fixture.try_acquire(&waiter("n", TTL)).await, AcquireReply::Busy);
@@ -93,7 +93,7 @@ async fn g5_a_fast_release_that_finds_a_waiter_hands_over() {
     let other = fixture.client().await;
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
-    queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     assert_eq!(fixture.release(&holder, token).await, ReleaseReply::Released);
     assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
     assert!(!fixture.mongo.inner.uncontended.contains(&holder.name));
@@ -111,8 +111,8 @@ async fn g8_a_fast_release_of_a_lost_lease_replies_lost() {
 async fn g8_a_fast_grant_whose_reply_was_lost_is_found_by_the_full_pipeline() {
     let fixture = uncontended_fixture().await;
     let waiter = waiter("n", TTL);
-    let token = granted(fixture.enqueue(&waiter).await);
-    assert_eq!(granted(fixture.enqueue(&waiter).await), token);
+    let token = expect_granted(fixture.enqueue(&waiter).await);
+    assert_eq!(expect_granted(fixture.enqueue(&waiter).await), token);
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn g6_a_fast_release_leaves_another_holders_lease_alone() {
     let (late, token) = fixture.hold(TTL).await;
     fixture.expire().await;
     let holder = waiter("n", TTL);
-    let next = granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    let next = expect_granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let before = fixture.document().await;
     for token in [token, next] {
         let released = fixture.mongo.inner.fast_release(&late, token).await;

@@ -8,7 +8,7 @@ async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() 
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let min_token = queued(fixture.enqueue(&first).await).min_token;
+    let min_token = expect_queued(fixture.enqueue(&first).await).min_token;
     fixture.enqueue(&second).await;
     assert_eq!(fixture.release(&holder, token).await, ReleaseReply::Released);
     let document = fixture.document().await;
@@ -26,7 +26,7 @@ async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() 
     // The waiter's poll claims the lock for a full ttl. A slow machine could miss the claim window,
     // so the test extends it first.
     fixture.set_expiry(20_000).await;
-    assert_eq!(granted(fixture.poll(&first).await).get(), next);
+    assert_eq!(expect_granted(fixture.poll(&first).await).get(), next);
     let document = fixture.document().await;
     assert_eq!(lease(&document, &first).get_str("k").unwrap(), "own");
     assert_just_below(fixture.ttl_left().await, TTL);
@@ -59,7 +59,7 @@ async fn g1_the_claim_window_starts_at_the_waiters_last_heartbeat() {
             fixture.release(&holder, token).await;
         } else {
             fixture.expire().await;
-            queued(fixture.enqueue(&waiter("n", TTL)).await);
+            expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
         }
         let document = fixture.document().await;
         assert_eq!(time(lease(&document, &waiting), "u"), seen + 5_000);
@@ -80,7 +80,7 @@ async fn g5_a_newcomer_never_passes_the_queue_of_a_free_lock() {
             assert_eq!(reply, AcquireReply::Busy);
             assert!(fixture.queue().await.is_empty());
         } else {
-            assert!(queued(reply).first);
+            assert!(expect_queued(reply).first);
             assert_eq!(fixture.queue().await, [newcomer.owner.to_string()]);
         }
     }
@@ -94,7 +94,7 @@ async fn g4_dead_waiters_are_skipped_and_removed_slow() {
         let (holder, token) = fixture.hold(TTL).await;
         let [long, short, live, newcomer] = [TTL, ms(900), TTL, TTL].map(|ttl| waiter("n", ttl));
         for waiter in [&long, &short, &live] {
-            queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
+            expect_queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
         }
         fixture.set_time(&queue_field(&long, "s"), -25_001).await;
         fixture.set_time(&queue_field(&short, "s"), -901).await;
@@ -104,7 +104,7 @@ async fn g4_dead_waiters_are_skipped_and_removed_slow() {
             assert!(fixture.queue().await.is_empty());
         } else {
             fixture.expire().await;
-            queued(fixture.enqueue(&newcomer).await);
+            expect_queued(fixture.enqueue(&newcomer).await);
             assert_eq!(fixture.queue().await, [newcomer.owner.to_string()]);
         }
         assert_eq!(fixture.holder().await, Some(live.owner.to_string()));
@@ -120,10 +120,10 @@ async fn g4_a_late_poll_keeps_a_queue_entry_that_was_not_skipped_yet() {
     fixture.enqueue(&late).await;
     fixture.enqueue(&behind).await;
     fixture.set_time(&queue_field(&late, "s"), -60_000).await;
-    assert!(queued(fixture.poll(&late).await).first);
+    assert!(expect_queued(fixture.poll(&late).await).first);
     fixture.set_time(&queue_field(&late, "s"), -60_000).await;
     fixture.expire().await;
-    granted(fixture.poll(&late).await);
+    expect_granted(fixture.poll(&late).await);
 }
 
 /// Otherwise, each waiter of a dead process would cost the others a claim window.
@@ -134,9 +134,9 @@ async fn g4_an_unclaimed_handover_evicts_its_clients_waiters_unless_they_polled_
     let (holder, token) = fixture.hold(TTL).await;
     let [first, dead, seen, live] = [0; 4].map(|_| waiter("n", TTL));
     for waiter in [&first, &dead, &seen] {
-        queued(died.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
+        expect_queued(died.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
     }
-    queued(lives.acquire(&live, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(lives.acquire(&live, AcquireMode::Enqueue).await.unwrap());
     fixture.release(&holder, token).await;
     assert_eq!(fixture.holder().await, Some(first.owner.to_string()));
     // One waiter polled after the handover, so its process is alive.
@@ -144,7 +144,7 @@ async fn g4_an_unclaimed_handover_evicts_its_clients_waiters_unless_they_polled_
     fixture.set(doc! { queue_field(&seen, "s"): { "$add": [granted_at, 1_i64] } }).await;
     fixture.expire().await;
     // Another client makes the attempt, because an attempt never removes waiters of its own client.
-    queued(lives.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    expect_queued(lives.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
     assert_eq!(fixture.holder().await, Some(seen.owner.to_string()));
     let queue = fixture.queue().await;
     assert!(!queue.contains(&dead.owner.to_string()));
@@ -158,11 +158,11 @@ async fn g4_a_claimed_lease_that_expires_evicts_no_waiter() {
     let other = fixture.client().await;
     let (holder, _) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     let granted_at = format!("$h.o{}.a", holder.owner);
     fixture.set(doc! { queue_field(&waiting, "s"): { "$add": [granted_at, -1_i64] } }).await;
     fixture.expire().await;
-    queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
     assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
 }
 
@@ -176,7 +176,7 @@ async fn g4_an_attempt_evicts_no_waiter_of_its_own_client() {
     }
     fixture.release(&holder, token).await;
     fixture.expire().await;
-    queued(fixture.poll(&third).await);
+    expect_queued(fixture.poll(&third).await);
     assert_eq!(fixture.holder().await, Some(second.owner.to_string()));
     assert_eq!(fixture.queue().await, [third.owner.to_string()]);
 }

@@ -12,13 +12,13 @@ fn with_limit(limit: u32) -> Arc<LockRequest> {
 impl Fixture {
     async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
         let waiter = with_limit(limit);
-        let token = granted(self.enqueue(&waiter).await);
+        let token = expect_granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
     async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
         let waiter = with_limit(limit);
-        queued(self.enqueue(&waiter).await);
+        expect_queued(self.enqueue(&waiter).await);
         waiter
     }
 
@@ -59,7 +59,7 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     assert_eq!(fixture.release(&first, first_token).await, ReleaseReply::Released);
     assert_eq!(fixture.holders().await, owners(&[&second]));
     assert_eq!(fixture.release(&second, second_token).await, ReleaseReply::Released);
-    let written = granted(fixture.poll(&writer).await);
+    let written = expect_granted(fixture.poll(&writer).await);
     assert!(written > second_token);
     assert_eq!(fixture.release(&writer, written).await, ReleaseReply::Released);
     assert_eq!(fixture.holders().await, owners(&[&readers[0], &readers[1]]));
@@ -69,7 +69,7 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     let [first, second] = [0, 1].map(|n| number(lease(&document, &readers[n]), "t"));
     assert!(first > written.get() && second > first);
     for (reader, token) in readers.iter().zip([first, second]) {
-        assert_eq!(granted(fixture.poll(reader).await).get(), token);
+        assert_eq!(expect_granted(fixture.poll(reader).await).get(), token);
     }
 }
 
@@ -102,7 +102,7 @@ async fn g4_a_lease_among_others_expires_alone_if_it_is_not_renewed() {
     fixture.set_expiry_of(&dead, -1).await;
     assert_eq!(fixture.renew_one(&dead, dead_token).await, RenewReply::Lost);
     // An attempt of any waiter admits the next one.
-    queued(fixture.poll(&writer).await);
+    expect_queued(fixture.poll(&writer).await);
     assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
     assert_eq!(fixture.release(&dead, dead_token).await, ReleaseReply::Lost);
     for _ in 0..2 {
@@ -115,7 +115,7 @@ async fn g4_a_lease_among_others_expires_alone_if_it_is_not_renewed() {
 async fn g4_the_document_says_when_a_poll_may_succeed() {
     let fixture = Fixture::new().await;
     let short = waiter_with_limit("n", ms(9_000), "", 2);
-    granted(fixture.enqueue(&short).await);
+    expect_granted(fixture.enqueue(&short).await);
     let (long, token) = fixture.hold_limited(2).await;
     let document = fixture.document().await;
     assert_eq!(time(&document, "u"), time(lease(&document, &short), "u"));
@@ -141,7 +141,7 @@ async fn g4_readers_behind_a_writer_that_withdraws_or_dies_are_admitted() {
         let behind = [fixture.queue_limited(NO_LIMIT).await, fixture.queue_limited(NO_LIMIT).await];
         if dies {
             fixture.set_time(&queue_field(&writer, "s"), -25_001).await;
-            granted(fixture.poll(&behind[0]).await);
+            expect_granted(fixture.poll(&behind[0]).await);
         } else {
             fixture.withdraw(&writer).await;
         }
@@ -180,7 +180,8 @@ async fn g1_a_released_lease_counts_until_its_cooldown_ends() {
     for limit in [1, 2] {
         let fixture = Fixture::new().await;
         let (released, token) = fixture.hold_limited(limit).await;
-        let reply = fixture.mongo.release_after(&released, token, false, ms(9_000)).await.unwrap();
+        let reply =
+            fixture.mongo.release_with_cooldown(&released, token, false, ms(9_000)).await.unwrap();
         assert_eq!(reply, ReleaseReply::Released);
         let info = fixture.inspect().await;
         assert_eq!((info.state, info.token), (LockState::Cooldown, Some(token)));
@@ -193,7 +194,7 @@ async fn g1_a_released_lease_counts_until_its_cooldown_ends() {
         assert_eq!(fixture.inspect().await.holders.len(), 1);
         // A release ended this lease, so no later attempt counts it as lost.
         fixture.expire().await;
-        granted(fixture.poll(&waiting).await);
+        expect_granted(fixture.poll(&waiting).await);
         assert_eq!(fixture.release(&released, token).await, ReleaseReply::Released);
     }
 }
@@ -213,7 +214,7 @@ async fn g1_a_name_has_at_most_1024_leases() {
     let all = doc! { "$concatArrays": [{ "$objectToArray": "$h" }, leases] };
     fixture.set(doc! { "h": { "$arrayToObject": all } }).await;
     assert_eq!(fixture.try_acquire(&with_limit(NO_LIMIT)).await, AcquireReply::Busy);
-    queued(fixture.enqueue(&with_limit(NO_LIMIT)).await);
+    expect_queued(fixture.enqueue(&with_limit(NO_LIMIT)).await);
 }
 
 #[tokio::test]
@@ -227,9 +228,10 @@ async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
         fixture.set_expiry_of(&newer, -1).await;
         // The second round repeats each release, as after a lost reply.
         for (holder, token) in healthy.iter().chain(&healthy) {
-            let reply =
-                retry_request(|| fixture.mongo.release_after(holder, *token, false, cooldown))
-                    .await;
+            let reply = retry_request(|| {
+                fixture.mongo.release_with_cooldown(holder, *token, false, cooldown)
+            })
+            .await;
             assert_eq!(reply.unwrap(), ReleaseReply::Released);
         }
         // A tombstone alone doesn't prove a release.

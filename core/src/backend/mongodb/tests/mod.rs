@@ -13,7 +13,7 @@ use mongodb::Collection;
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::MongoDb;
-use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
+use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
 use crate::backend::{Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
@@ -148,7 +148,7 @@ impl Fixture {
     /// Acquires the lock with a new waiter.
     async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
         let waiter = waiter("n", ttl);
-        let token = granted(self.enqueue(&waiter).await);
+        let token = expect_granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
@@ -323,8 +323,8 @@ fn number(document: &Document, field: &str) -> u64 {
 }
 
 #[track_caller]
-fn granted(reply: AcquireReply) -> Token {
-    testing::granted(reply).0
+fn expect_granted(reply: AcquireReply) -> Token {
+    testing::expect_granted(reply).0
 }
 
 /// Asserts that `value` is `of` or somewhat less.

@@ -74,7 +74,7 @@ async fn g2_each_lease_of_a_batch_gets_its_own_reply_slow() {
     let replies =
         futures_util::future::join_all(leases.iter().map(|waiter| fixture.enqueue(waiter)));
     let leases: Vec<_> =
-        leases.iter().zip(replies.await).map(|(p, l)| renewal(p, granted(l))).collect();
+        leases.iter().zip(replies.await).map(|(p, l)| renewal(p, expect_granted(l))).collect();
     let lost = [3, 77, 499, 500, 619];
     for n in lost {
         let filter = doc! { "_id": format!("n{n}") };

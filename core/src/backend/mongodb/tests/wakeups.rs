@@ -88,7 +88,7 @@ async fn g5_a_release_wakes_only_the_next_holder_slow() {
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_inbox, second_inbox] =
         [&first, &second].map(|waiter| fixture.registry.add_waiter(waiter.owner));
-    let min_token = queued(fixture.enqueue(&first).await).min_token;
+    let min_token = expect_queued(fixture.enqueue(&first).await).min_token;
     fixture.enqueue(&second).await;
     wait_for_stream(&fixture).await;
     fixture.release(&holder, token).await;
@@ -106,7 +106,7 @@ async fn g5_events_reach_waiters_of_other_clients() {
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
-    queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     fixture.release(&holder, token).await;
     assert!(matches!(next_notice(&inbox).await, Notification::Granted(_) | Notification::Changed));
 }
@@ -119,7 +119,7 @@ async fn g7_a_closed_or_dropped_client_leaves_no_stream_on_the_server_slow() {
     for closes in [true, false] {
         let other = fixture.client().await;
         let client = other.inner.client;
-        queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         wait_until("a change stream", || async { !streams_of(&fixture, client).await.is_empty() })
             .await;
         if closes {
@@ -183,7 +183,7 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
     fixture.mongo.inner.driver.database("admin").run_command(silence).await.unwrap();
     let waiting = waiter("n", TTL);
     let _inbox = fixture.registry.add_waiter(waiting.owner);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     let cursor = wait_for_stream(&fixture).await;
     wait_until("another stream", || async {
         streams(&fixture).await.iter().any(|stream| *stream != cursor)
@@ -203,7 +203,7 @@ async fn g4_a_listener_cancelled_before_it_ran_starts_again_slow() {
     fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let _inbox = fixture.registry.add_waiter(waiting.owner);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     wait_for_stream(&fixture).await;
 }
 
@@ -214,13 +214,13 @@ async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
     fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let _inbox = fixture.registry.add_waiter(waiting.owner);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     wait_for_stream(&fixture).await;
     // The stream keeps its connection for 2.5 s at a time.
     let start = Instant::now();
     for _ in 0..10 {
         let other = waiter("m", TTL);
-        let token = granted(fixture.enqueue(&other).await);
+        let token = expect_granted(fixture.enqueue(&other).await);
         fixture.release(&other, token).await;
     }
     assert!(start.elapsed() < ms(20_000), "{:?}", start.elapsed());
@@ -245,9 +245,9 @@ async fn g4_the_first_waiter_is_woken_when_the_lease_expires_slow() {
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     let (_, token) = fixture.hold(ms(6_000)).await;
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     assert_eq!(next_notice(&inbox).await, Notification::Changed);
-    assert!(granted(fixture.poll(&waiting).await) > token);
+    assert!(expect_granted(fixture.poll(&waiting).await) > token);
 }
 
 /// The new holder dies right after the handover, long before any waiter's next poll.
@@ -257,14 +257,14 @@ async fn g4_a_waiter_that_becomes_first_is_woken_when_the_next_lease_expires_slo
     let (holder, token) = fixture.hold(LONG_TTL).await;
     let dead = waiter("n", TTL);
     let other = fixture.client().await;
-    queued(other.acquire(&dead, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(other.acquire(&dead, AcquireMode::Enqueue).await.unwrap());
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
-    assert!(!queued(fixture.enqueue(&waiting).await).first);
+    assert!(!expect_queued(fixture.enqueue(&waiting).await).first);
     wait_for_stream(&fixture).await;
     fixture.release(&holder, token).await;
     assert_eq!(next_notice(&inbox).await, Notification::Changed);
-    granted(fixture.poll(&waiting).await);
+    expect_granted(fixture.poll(&waiting).await);
 }
 
 #[tokio::test]
@@ -272,13 +272,13 @@ async fn g4_a_waiter_behind_a_dead_one_is_woken_a_second_later_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(ms(6_000)).await;
     let other = fixture.client().await;
-    queued(other.acquire(&waiter("n", ms(300)), AcquireMode::Enqueue).await.unwrap());
+    expect_queued(other.acquire(&waiter("n", ms(300)), AcquireMode::Enqueue).await.unwrap());
     other.close().await.unwrap();
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
-    assert!(!queued(fixture.enqueue(&waiting).await).first);
+    assert!(!expect_queued(fixture.enqueue(&waiting).await).first);
     assert_eq!(next_notice(&inbox).await, Notification::Changed);
-    granted(fixture.poll(&waiting).await);
+    expect_granted(fixture.poll(&waiting).await);
 }
 
 #[tokio::test]
@@ -287,11 +287,11 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_granted() {
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     assert_no_notice(&inbox, ms(150)).await;
     fixture.release(&holder, token).await;
     assert_eq!(next_notice(&inbox).await, Notification::Changed, "a read is a hint, never a grant");
-    assert!(granted(fixture.poll(&waiting).await) > token);
+    assert!(expect_granted(fixture.poll(&waiting).await) > token);
     let info = fixture.mongo.inspect(&waiting.name).await.unwrap();
     assert_eq!(info.owner, Some(waiting.owner.to_string()));
 }

@@ -115,7 +115,7 @@ impl BallotTask {
         if is_lost {
             quorum.events.on_revoked(self.waiter.owner);
         } else if has_won && !had_won {
-            quorum.events.on_changed(self.waiter.owner);
+            quorum.events.on_lock_changed(self.waiter.owner);
         }
         output
     }

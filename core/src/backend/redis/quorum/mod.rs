@@ -156,7 +156,7 @@ impl Backend for Quorum {
         Box::pin(async move { quorum.release(&waiter, token, tombstone, None).await })
     }
 
-    fn release_after(
+    fn release_with_cooldown(
         &self,
         waiter: &Arc<LockRequest>,
         token: Token,

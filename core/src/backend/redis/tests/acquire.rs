@@ -61,11 +61,11 @@ async fn g1_a_held_lock_is_not_granted_to_others() {
     let (_, token) = fixture.hold(TTL).await;
     let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
     let before = fixture.micros();
-    let reply = queued(fixture.enqueue(&second).await);
+    let reply = expect_queued(fixture.enqueue(&second).await);
     assert!(reply.first && !reply.foreign);
     assert_just_below(reply.remaining.unwrap().as_millis() as i64, TTL);
     assert!(reply.min_token > token.get() && reply.min_token >= before);
-    let reply = queued(fixture.enqueue(&third).await);
+    let reply = expect_queued(fixture.enqueue(&third).await);
     assert!(!reply.first && !reply.foreign);
     let names = keys("n");
     let expected = [owner_value(&second, &fixture.redis), owner_value(&third, &fixture.redis)];
@@ -97,11 +97,11 @@ async fn g8_a_lease_whose_record_was_lost_gets_one_again() {
     let mut fixture = Fixture::new().await;
     let (waiter, first) = fixture.hold(TTL).await;
     let () = fixture.command(&["DEL", &keys("n").record]);
-    let token = granted(fixture.enqueue(&waiter).await);
+    let token = expect_granted(fixture.enqueue(&waiter).await);
     assert!(token > first);
     assert_eq!(fixture.record(), Some((token.get(), "H".to_owned(), token.get() - 1)));
     assert_just_below(fixture.pttl(&keys("n").record), ms(600_000) + TTL);
-    assert_eq!(granted(fixture.enqueue(&waiter).await), token);
+    assert_eq!(expect_granted(fixture.enqueue(&waiter).await), token);
 }
 
 #[tokio::test]
@@ -114,8 +114,8 @@ async fn g8_a_repeated_enqueue_keeps_its_position_and_is_a_heartbeat_slow() {
     let names = keys("n");
     let line = ["ZRANGEBYSCORE", &names.queue, "0", ID_SCORE_BASE, "WITHSCORES"];
     let order: Vec<String> = fixture.command(&line);
-    assert!(queued(fixture.enqueue(&first).await).first);
-    assert!(!queued(fixture.enqueue(&second).await).first);
+    assert!(expect_queued(fixture.enqueue(&first).await).first);
+    assert!(!expect_queued(fixture.enqueue(&second).await).first);
     let same: Vec<String> = fixture.command(&line);
     assert_eq!(order, same);
     for waiter in [&first, &second] {
@@ -132,8 +132,8 @@ async fn g4_a_poll_is_a_heartbeat_and_extends_the_queues_ttl_slow() {
     fixture.enqueue(&second).await;
     let names = keys("n");
     let () = fixture.command(&["PEXPIRE", &names.queue, "1000"]);
-    assert!(queued(fixture.poll(&first).await).first);
-    assert!(!queued(fixture.poll(&second).await).first);
+    assert!(expect_queued(fixture.poll(&first).await).first);
+    assert!(!expect_queued(fixture.poll(&second).await).first);
     assert_just_below(fixture.pttl(&names.queue), ms(120_000));
     // The heartbeat lasts for min(ttl, 6 s) from now.
     for (waiter, waiter_ttl) in [(first, ms(6_000)), (second, ms(900))] {
@@ -191,7 +191,7 @@ async fn g1_a_foreign_holder_blocks_the_lock_and_is_reported_as_foreign() {
     // redis-py, redlock and other clients write such values.
     for value in ["5f0b7a3c-95d1-4a0e-8d4e-3d1a3a0a8f11", "", "fl1:x", "flx:"] {
         let () = fixture.command(&["SET", &lock, value, "NX", "PX", "20000"]);
-        let reply = queued(fixture.enqueue(&waiter("n", TTL)).await);
+        let reply = expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
         assert!(reply.foreign, "{value:?}");
         assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(20_000));
         assert_eq!(fixture.try_acquire(&waiter("n", TTL)).await, AcquireReply::Busy);
@@ -205,13 +205,13 @@ async fn g1_a_foreign_holder_without_an_expiry_has_no_remaining_time() {
     let mut fixture = Fixture::new().await;
     fixture.set(keys("n").lock, "forever");
     let waiting = waiter("n", TTL);
-    let reply = queued(fixture.enqueue(&waiting).await);
+    let reply = expect_queued(fixture.enqueue(&waiting).await);
     assert!(reply.foreign && reply.first && reply.remaining.is_none());
-    let reply = queued(fixture.poll(&waiting).await);
+    let reply = expect_queued(fixture.poll(&waiting).await);
     assert!(reply.foreign && reply.first && reply.remaining.is_none());
     // Foreign clients send no message, so the first poll after the release takes the lock.
     fixture.expire_lock();
-    granted(fixture.poll(&waiting).await);
+    expect_granted(fixture.poll(&waiting).await);
 }
 
 #[tokio::test]
@@ -271,9 +271,9 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     let (holder, token) = fixture.hold(TTL).await;
     assert_eq!(token.get(), ahead + 1);
     let waiting = waiter("n", TTL);
-    assert_eq!(queued(fixture.enqueue(&waiting).await).min_token, ahead + 2);
+    assert_eq!(expect_queued(fixture.enqueue(&waiting).await).min_token, ahead + 2);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(granted(fixture.poll(&waiting).await).get(), ahead + 2);
+    assert_eq!(expect_granted(fixture.poll(&waiting).await).get(), ahead + 2);
 }
 
 #[tokio::test]
@@ -312,7 +312,7 @@ async fn g10_names_are_data_and_never_part_of_a_script_or_pattern() {
     let names = ["a\" b", "'", "]] --", "*", "a?[b]\\", "\r\nSET x y\r\n", "🔒", "{x}", "%s%.0f"];
     for name in names {
         let waiter = waiter(name, TTL);
-        let token = granted(fixture.enqueue(&waiter).await);
+        let token = expect_granted(fixture.enqueue(&waiter).await);
         assert_eq!(
             fixture.get(&format!("{PREFIX}{name}")),
             Some(owner_value(&waiter, &fixture.redis))

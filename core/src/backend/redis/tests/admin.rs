@@ -81,7 +81,7 @@ async fn list_shows_only_locks_with_holders_or_waiters() {
     let replies =
         expected.iter().map(|n| fixture.redis.acquire(&waiter(n, TTL), AcquireMode::Enqueue));
     for reply in futures_util::future::join_all(replies).await {
-        granted(reply.unwrap());
+        expect_granted(reply.unwrap());
     }
     fixture.set(format!("{PREFIX}foreign"), "theirs");
     expected.push("foreign".to_owned());
@@ -108,7 +108,7 @@ async fn list_shows_only_locks_with_holders_or_waiters() {
 async fn list_with_an_empty_prefix_shows_only_locks_of_this_library() {
     let mut fixture = Fixture::new().await;
     fixture.redis = connect_with_prefix(&fixture.server.url(), "").await;
-    granted(fixture.enqueue(&waiter("ours", TTL)).await);
+    expect_granted(fixture.enqueue(&waiter("ours", TTL)).await);
     fixture.set("session:1", "not a lock");
     fixture.set("foreign", "theirs");
     fixture.enqueue(&waiter("foreign", TTL)).await;
@@ -122,7 +122,7 @@ async fn list_takes_the_prefix_literally() {
     let mut fixture = Fixture::new().await;
     for (prefix, other) in [("a*b?", "axxbxn"), ("[a-c]:", "b:n"), ("\\d", "dn"), ("^]-", "^n")] {
         let redis = connect_with_prefix(&fixture.server.url(), prefix).await;
-        granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         fixture.set(other, "x");
         let names: Vec<_> = redis.list().await.unwrap().into_iter().map(|i| i.name).collect();
         assert_eq!(names, ["n"], "{prefix}");

@@ -68,9 +68,9 @@ async fn g1_every_script_runs_on_the_node_of_its_lock_key_whatever_the_name_slow
 /// Runs every script once, with keys of every kind.
 async fn run_every_script(redis: &Redis, name: &str) {
     let [holder, waiting, late] = [waiter(name, TTL), waiter(name, TTL), waiter(name, TTL)];
-    let token = granted(redis.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
-    queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
-    queued(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
+    let token = expect_granted(redis.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
     redis.release(&late, None, true).await.unwrap();
     assert_eq!(redis.acquire(&late, AcquireMode::Enqueue).await.unwrap(), AcquireReply::Gone);
     let lease = Renewal::new(holder.clone(), token);
@@ -80,6 +80,6 @@ async fn run_every_script(redis: &Redis, name: &str) {
     assert_eq!((info.state, info.queue.len()), (LockState::Held, 1), "{name:?}");
     let reply = redis.release(&holder, Some(token), true).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released, "{name:?}");
-    granted(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
+    expect_granted(redis.acquire(&waiting, AcquireMode::Poll).await.unwrap());
     assert!(redis.force_release(&holder.name).await.unwrap(), "{name:?}");
 }

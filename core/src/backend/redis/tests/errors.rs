@@ -14,7 +14,7 @@ async fn g7_a_full_server_rejects_new_leases_and_nothing_else() {
     fixture.enqueue(&waiting).await;
     fixture.enqueue(&leaving).await;
     let other = waiter("other", TTL);
-    let other_token = granted(fixture.enqueue(&other).await);
+    let other_token = expect_granted(fixture.enqueue(&other).await);
     let () = fixture.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     let () = fixture.command(&["CONFIG", "SET", "maxmemory", "1"]);
 
@@ -28,7 +28,7 @@ async fn g7_a_full_server_rejects_new_leases_and_nothing_else() {
     assert!(error.to_string().contains("out of memory"), "{error}");
 
     // Holders keep their leases and waiters their queue entries, and both can still release.
-    queued(fixture.poll(&waiting).await);
+    expect_queued(fixture.poll(&waiting).await);
     fixture.redis.release(&leaving, None, true).await.unwrap();
     for (waiter, token) in [(&first, first_token), (&other, other_token)] {
         let lease = Renewal::new(waiter.clone(), token);
@@ -37,7 +37,7 @@ async fn g7_a_full_server_rejects_new_leases_and_nothing_else() {
         let reply = fixture.redis.release(waiter, Some(token), true).await.unwrap();
         assert_eq!(reply, ReleaseReply::Released);
     }
-    let handed = granted(fixture.poll(&waiting).await);
+    let handed = expect_granted(fixture.poll(&waiting).await);
     let reply = fixture.redis.release(&waiting, Some(handed), false).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
 }
@@ -107,5 +107,5 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
     .await;
     let () = fixture.command(&["SCRIPT", "KILL"]);
     assert!(script.join().unwrap().is_err());
-    assert!(queued(fixture.enqueue(&waiter).await).min_token > token.get());
+    assert!(expect_queued(fixture.enqueue(&waiter).await).min_token > token.get());
 }

@@ -15,7 +15,7 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
 
     let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let min_token = queued(fixture.enqueue(&first).await).min_token;
+    let min_token = expect_queued(fixture.enqueue(&first).await).min_token;
     other.acquire(&second, AcquireMode::Enqueue).await.unwrap();
     let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
@@ -49,7 +49,7 @@ async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
         assert_just_below(fixture.pttl(&names.lock), window);
         assert_just_below(fixture.pttl(&names.record), ms(600_000) + window);
         // The waiter's next poll finds the lease, and renews it for a full ttl.
-        let token = granted(fixture.poll(&waiting).await);
+        let token = expect_granted(fixture.poll(&waiting).await);
         assert_eq!(fixture.record().unwrap().0, token.get());
         assert_just_below(fixture.pttl(&names.lock), ttl);
         assert_eq!(fixture.all_keys(), [names.lock, names.record]);
@@ -100,7 +100,7 @@ async fn g5_a_newcomer_that_finds_the_lock_free_does_not_jump_the_queue_slow() {
     let [waiting, newcomer] = [waiter("n", TTL), waiter("n", TTL)];
     fixture.enqueue(&waiting).await;
     fixture.expire_lock();
-    let reply = queued(fixture.enqueue(&newcomer).await);
+    let reply = expect_queued(fixture.enqueue(&newcomer).await);
     assert!(reply.first && !reply.foreign);
     assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(5_000));
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&waiting, &fixture.redis)));
@@ -132,7 +132,7 @@ async fn g4_newcomers_and_tries_do_not_wait_behind_dead_waiters() {
             fixture.insert_queue_entry(&waiter("n", TTL), &redis, ms(ago));
         }
         let waiter = waiter("n", TTL);
-        granted(fixture.redis.acquire(&waiter, mode).await.unwrap());
+        expect_granted(fixture.redis.acquire(&waiter, mode).await.unwrap());
         let names = keys("n");
         assert_just_below(fixture.pttl(&names.lock), TTL);
         assert_eq!(fixture.all_keys(), [names.lock, names.record]);
@@ -149,7 +149,7 @@ async fn g4_the_first_waiter_takes_a_free_lock_when_it_polls() {
         fixture.poll(&first).await;
         fixture.enqueue(&second).await;
         fixture.expire_lock();
-        let token = granted(fixture.redis.acquire(&first, mode).await.unwrap());
+        let token = expect_granted(fixture.redis.acquire(&first, mode).await.unwrap());
         assert_eq!(fixture.record().unwrap().0, token.get());
         assert_just_below(fixture.pttl(&keys("n").lock), TTL);
         assert_eq!(fixture.queue(), [owner_value(&second, &fixture.redis)]);
@@ -166,14 +166,14 @@ async fn g4_any_poll_hands_a_free_lock_to_the_first_waiter() {
         fixture.enqueue(waiter).await;
     }
     fixture.expire_lock();
-    let reply = queued(fixture.poll(&third).await);
+    let reply = expect_queued(fixture.poll(&third).await);
     assert!(!reply.first);
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&first, &fixture.redis)));
     assert!(reply.min_token > fixture.record().unwrap().0);
     fixture.expire_lock();
-    assert!(queued(fixture.poll(&third).await).first, "the second has the lock by now");
+    assert!(expect_queued(fixture.poll(&third).await).first, "the second has the lock by now");
     fixture.expire_lock();
-    granted(fixture.poll(&third).await);
+    expect_granted(fixture.poll(&third).await);
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn g5_a_late_waiter_keeps_its_queue_entry_until_it_is_skipped() {
         fixture.insert_queue_entry(&late, &redis, ms(50_000));
         fixture.insert_queue_entry(&next, &redis, ms(100));
         // This attempt finds the lock free. It removes the dead waiter, so `late` is first.
-        granted(redis.acquire(&late, mode).await.unwrap());
+        expect_granted(redis.acquire(&late, mode).await.unwrap());
         assert_eq!(fixture.queue(), [owner_value(&next, &redis)]);
     }
     // Behind a live holder, a late waiter counts as alive again after its poll.
@@ -195,7 +195,7 @@ async fn g5_a_late_waiter_keeps_its_queue_entry_until_it_is_skipped() {
     let late = waiter("n", TTL);
     let redis = fixture.client().await;
     fixture.insert_queue_entry(&late, &redis, ms(50_000));
-    assert!(queued(redis.acquire(&late, AcquireMode::Poll).await.unwrap()).first);
+    assert!(expect_queued(redis.acquire(&late, AcquireMode::Poll).await.unwrap()).first);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&late, &redis)));
 }
@@ -220,10 +220,10 @@ async fn g4_many_dead_waiters_are_dropped_a_hundred_at_a_time() {
         fixture.insert_queue_entry(&waiter("n", TTL), &redis, ms(60_000 - n));
     }
     let waiter = waiter("n", TTL);
-    let reply = queued(fixture.enqueue(&waiter).await);
+    let reply = expect_queued(fixture.enqueue(&waiter).await);
     assert_eq!((reply.remaining, reply.first), (Some(Duration::ZERO), true), "it polls at once");
     assert_eq!(fixture.queue().len(), 51);
-    granted(fixture.poll(&waiter).await);
+    expect_granted(fixture.poll(&waiter).await);
     assert!(fixture.queue().is_empty());
 }
 
@@ -263,6 +263,6 @@ async fn g5_waiters_behind_a_foreign_holder_keep_their_order() {
     fixture.enqueue(&first).await;
     fixture.enqueue(&second).await;
     fixture.expire_lock();
-    queued(fixture.poll(&second).await);
-    granted(fixture.poll(&first).await);
+    expect_queued(fixture.poll(&second).await);
+    expect_granted(fixture.poll(&first).await);
 }

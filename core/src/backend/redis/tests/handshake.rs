@@ -40,14 +40,14 @@ async fn the_minimum_permissions_are_enough_for_everything() {
     let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let inbox = fixture.registry.add_waiter(first.owner);
-    queued(fixture.enqueue(&first).await);
-    queued(fixture.enqueue(&first).await);
+    expect_queued(fixture.enqueue(&first).await);
+    expect_queued(fixture.enqueue(&first).await);
     wait_until("the subscription", || async {
         matches!(inbox.next().await, crate::protocol::waiter::Notification::Changed)
     })
     .await;
-    queued(fixture.poll(&first).await);
-    queued(fixture.enqueue(&second).await);
+    expect_queued(fixture.poll(&first).await);
+    expect_queued(fixture.enqueue(&second).await);
     assert_eq!(fixture.try_acquire(&waiter("n", TTL)).await, AcquireReply::Busy);
     let () = fixture.command(&["SCRIPT", "FLUSH"]);
     let lease = Renewal::new(holder.clone(), token);
@@ -60,10 +60,10 @@ async fn the_minimum_permissions_are_enough_for_everything() {
     assert_eq!(fixture.redis.list().await.unwrap().len(), 1);
     let reply = fixture.redis.release(&holder, Some(token), true).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
-    granted(fixture.poll(&first).await);
+    expect_granted(fixture.poll(&first).await);
     assert!(fixture.redis.force_release(&holder.name).await.unwrap());
     fixture.expire_lock();
-    granted(fixture.enqueue(&second).await);
+    expect_granted(fixture.enqueue(&second).await);
 }
 
 #[tokio::test]
@@ -97,9 +97,9 @@ async fn g10_locks_work_without_the_permission_to_subscribe() {
     let fixture = Fixture { raw: raw(server.port()), server, redis, registry };
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
-    queued(fixture.enqueue(&waiting).await);
+    expect_queued(fixture.enqueue(&waiting).await);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    granted(fixture.poll(&waiting).await);
+    expect_granted(fixture.poll(&waiting).await);
 }
 
 #[tokio::test]
@@ -124,7 +124,7 @@ async fn g10_another_database_needs_the_permission_to_select_it() {
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
     add_user(&server, "locker", &[&permissions()[..], &["+select"]].concat());
     let (redis, _) = connect(&format!("{url}3")).await;
-    granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn g10_the_minimum_permissions_work_with_another_prefix() {
     let theirs: Vec<_> = theirs.iter().map(String::as_str).collect();
     let url = add_user(&server, "shop", &theirs);
     let redis = connect_with_prefix(&url, "shop:").await;
-    granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
     let error = connect_error(&url).await;
     assert_eq!(error.kind(), ErrorKind::AuthFailed, "locks of another prefix: {error}");
 }
@@ -163,8 +163,8 @@ async fn g10_credentials_are_checked_at_once_and_never_shown() {
         format!("redis://:s3cret%26%25@localhost:{port}/?protocol=resp3"),
     ] {
         let (redis, _) = connect(&url).await;
-        granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
-        queued(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        expect_granted(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+        expect_queued(redis.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         assert_eq!(redis.list().await.unwrap().len(), 1);
         redis.force_release(&Name::new("n").unwrap()).await.unwrap();
         redis::cmd("FLUSHALL")

@@ -7,19 +7,19 @@ use crate::LockState;
 use crate::diagnostics::info::LockInfo;
 use crate::protocol::messages::{NO_LIMIT, ReleaseReply, RenewReply, Renewal};
 use crate::protocol::owner::ClientId;
-use crate::protocol::table::{LockRecord, Owner, TableEnv};
+use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
 use crate::runtime::clock;
 
 impl Fixture {
     async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
         let waiter = limited("n", TTL, limit);
-        let token = granted(self.enqueue(&waiter).await);
+        let token = expect_granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
     async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
         let waiter = limited("n", TTL, limit);
-        queued(self.enqueue(&waiter).await);
+        expect_queued(self.enqueue(&waiter).await);
         waiter
     }
 
@@ -65,12 +65,12 @@ async fn g1_g5_readers_share_and_a_writer_excludes_them_in_its_turn() {
     assert_eq!(fixture.release_lease(&first, first_token).await, ReleaseReply::Released);
     assert_eq!(fixture.holders().await, owners(&[&second]));
     assert_eq!(fixture.release_lease(&second, second_token).await, ReleaseReply::Released);
-    let written = granted(fixture.poll(&writer).await);
+    let written = expect_granted(fixture.poll(&writer).await);
     assert!(written > second_token);
     assert_eq!(fixture.release_lease(&writer, written).await, ReleaseReply::Released);
     assert_eq!(fixture.holders().await, owners(&[&readers[0], &readers[1]]));
     for reader in &readers {
-        assert!(granted(fixture.poll(reader).await) > written);
+        assert!(expect_granted(fixture.poll(reader).await) > written);
     }
 }
 
@@ -97,7 +97,7 @@ async fn g1_other_clients_see_a_holder_for_as_long_as_the_longest_lease() {
     let mut fixture = Fixture::new().await;
     let lock = keys("n").lock;
     let long = limited("n", 2 * TTL, NO_LIMIT);
-    let token = granted(fixture.enqueue(&long).await);
+    let token = expect_granted(fixture.enqueue(&long).await);
     let (short, short_token) = fixture.hold_limited(NO_LIMIT).await;
     assert_just_below(fixture.pttl(&lock), 2 * TTL);
     let taken: Option<String> = fixture.command(&["SET", &lock, "theirs", "NX", "PX", "1000"]);
@@ -125,7 +125,7 @@ async fn g4_a_shared_lease_that_is_not_renewed_expires_alone() {
     fixture.expire_lease(&dead);
     assert_eq!(fixture.renew_one(&dead, dead_token).await, RenewReply::Lost);
     // A poll of any waiter grants the lock to the next one.
-    queued(fixture.poll(&writer).await);
+    expect_queued(fixture.poll(&writer).await);
     assert_eq!(fixture.holders().await, owners(&[&alive, &waiting]));
     assert_eq!(fixture.release_lease(&dead, dead_token).await, ReleaseReply::Lost);
     assert_eq!(fixture.release_lease(&alive, token).await, ReleaseReply::Released);
@@ -164,13 +164,13 @@ async fn g4_readers_behind_a_writer_that_withdraws_or_dies_get_the_lock() {
             let redis = fixture.client().await;
             fixture.insert_queue_entry(&writer, &redis, ms(6_001));
         } else {
-            queued(fixture.enqueue(&writer).await);
+            expect_queued(fixture.enqueue(&writer).await);
         }
         let behind = limited("n", TTL, NO_LIMIT);
         if dies {
-            granted(fixture.enqueue(&behind).await);
+            expect_granted(fixture.enqueue(&behind).await);
         } else {
-            queued(fixture.enqueue(&behind).await);
+            expect_queued(fixture.enqueue(&behind).await);
             fixture.redis.release(&writer, None, false).await.unwrap();
         }
         assert_eq!(fixture.holders().await, owners(&[&reader, &behind]));
@@ -184,7 +184,7 @@ async fn g8_a_repeated_attempt_is_granted_the_same_shared_lease() {
     let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
     fixture.hold_limited(NO_LIMIT).await;
     for mode in [AcquireMode::Enqueue, AcquireMode::Poll, AcquireMode::Try] {
-        assert_eq!(granted(fixture.redis.acquire(&reader, mode).await.unwrap()), token);
+        assert_eq!(expect_granted(fixture.redis.acquire(&reader, mode).await.unwrap()), token);
     }
     assert_eq!(fixture.holders().await.len(), 2);
     // An owner id that has ended never comes back.
@@ -217,10 +217,11 @@ async fn g7_a_full_server_still_renews_and_releases_shared_leases() {
     let waiting = fixture.queue_limited(2).await;
     let () = fixture.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     let () = fixture.command(&["CONFIG", "SET", "maxmemory", "1"]);
-    queued(fixture.poll(&waiting).await);
+    expect_queued(fixture.poll(&waiting).await);
     assert!(matches!(fixture.renew_one(&first, first_token).await, RenewReply::Renewed(_)));
     assert_eq!(fixture.release_lease(&first, first_token).await, ReleaseReply::Released);
-    let reply = fixture.redis.release_after(&second, second_token, true, ms(9_000)).await.unwrap();
+    let reply =
+        fixture.redis.release_with_cooldown(&second, second_token, true, ms(9_000)).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
     assert_eq!(fixture.lock_info().await.holders.len(), 2);
 }
@@ -232,8 +233,9 @@ async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
         let mut fixture = Fixture::new().await;
         let (holder, token) = fixture.hold_limited(limit).await;
         let waiting = waiter("n", TTL);
-        queued(fixture.enqueue(&waiting).await);
-        let released = fixture.redis.release_after(&holder, token, false, ms(9_000)).await.unwrap();
+        expect_queued(fixture.enqueue(&waiting).await);
+        let released =
+            fixture.redis.release_with_cooldown(&holder, token, false, ms(9_000)).await.unwrap();
         assert_eq!(released, ReleaseReply::Released);
         let info = fixture.lock_info().await;
         assert_eq!((info.state, info.token), (LockState::Cooldown, Some(token)));
@@ -246,7 +248,7 @@ async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
             ReleaseReply::Released,
             "sent again"
         );
-        let reply = queued(fixture.poll(&waiting).await);
+        let reply = expect_queued(fixture.poll(&waiting).await);
         assert!(reply.first && !reply.foreign, "it polls when the cooldown ends");
         assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(9_000));
         if limit == 2 {
@@ -266,14 +268,14 @@ struct FrozenEnv {
     last_token: u64,
 }
 
-impl TableEnv for FrozenEnv {
+impl LockRecordContext for FrozenEnv {
     fn now(&self) -> clock::Instant {
         clock::Instant::from_nanos(1)
     }
 
     fn next_token(&mut self) -> Token {
         self.last_token += 1;
-        Token::at_least(self.last_token)
+        Token::new_clamped(self.last_token)
     }
 
     fn min_token(&self) -> u64 {
@@ -373,7 +375,9 @@ async fn g1_no_late_request_shortens_a_lease() {
             let long = Renewal { ttl: HOUR, ..Renewal::new(holder.clone(), token) };
             fixture.redis.renew(vec![long]).await.unwrap();
             match late {
-                Some(mode) => _ = granted(fixture.redis.acquire(&holder, mode).await.unwrap()),
+                Some(mode) => {
+                    _ = expect_granted(fixture.redis.acquire(&holder, mode).await.unwrap())
+                }
                 None => assert_ne!(fixture.renew_one(&holder, token).await, RenewReply::Lost),
             }
             let lease = fixture.lock_info().await.holders[0].ttl_left.unwrap();

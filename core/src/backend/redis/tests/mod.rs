@@ -12,7 +12,7 @@ use redis::{Connection, FromRedisValue, ToRedisArgs};
 
 use super::{Redis, owner_value, scripts};
 use crate::backend::Backend;
-use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
+use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
 use crate::leases::registry::Registry;
@@ -147,7 +147,7 @@ impl Fixture {
     /// Acquires the lock with a new waiter.
     async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
         let waiter = waiter("n", ttl);
-        let token = granted(self.enqueue(&waiter).await);
+        let token = expect_granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 }
@@ -226,8 +226,8 @@ fn owner_value(waiter: &LockRequest, redis: &Redis) -> String {
 }
 
 #[track_caller]
-fn granted(reply: AcquireReply) -> Token {
-    testing::granted(reply).0
+fn expect_granted(reply: AcquireReply) -> Token {
+    testing::expect_granted(reply).0
 }
 
 /// Asserts that `value` is at most `of`, and only slightly less.

@@ -221,7 +221,7 @@ async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
     quorum.release(&ended, None, true).await.unwrap();
     let reply = quorum.acquire(&ended, AcquireMode::Enqueue).await;
     assert!(!matches!(reply, Ok(AcquireReply::Granted(..))), "{reply:?}");
-    granted(quorum.acquire(&live, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(quorum.acquire(&live, AcquireMode::Enqueue).await.unwrap());
 }
 
 #[test]

@@ -197,7 +197,7 @@ async fn g7_a_release_also_ends_a_lease_from_a_late_enqueue_of_its_owner() {
     let mut fixture = Fixture::new().await;
     let (waiter, token) = fixture.hold(TTL).await;
     fixture.expire_lock();
-    let again = granted(fixture.enqueue(&waiter).await);
+    let again = expect_granted(fixture.enqueue(&waiter).await);
     assert!(again > token);
     // This releases the first lease, which was lost. Nothing stays behind.
     assert_eq!(fixture.redis.release(&waiter, Some(token), true).await.unwrap(), Lost);

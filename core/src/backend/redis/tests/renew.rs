@@ -22,7 +22,7 @@ impl Fixture {
         let replies = waiters.iter().map(|waiter| self.redis.acquire(waiter, AcquireMode::Enqueue));
         let replies = futures_util::future::join_all(replies).await;
         let renewal = |(waiter, reply): (Arc<LockRequest>, Result<AcquireReply>)| {
-            Renewal::new(waiter, granted(reply.unwrap()))
+            Renewal::new(waiter, expect_granted(reply.unwrap()))
         };
         waiters.into_iter().zip(replies).map(renewal).collect()
     }

@@ -37,10 +37,10 @@ async fn g4_the_first_queued_reply_subscribes_and_then_all_waiters_poll() {
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_inbox, second_inbox] =
         [&first, &second].map(|waiter| fixture.registry.add_waiter(waiter.owner));
-    queued(fixture.enqueue(&first).await);
+    expect_queued(fixture.enqueue(&first).await);
     assert_eq!(next_notification(&first_inbox).await, Notification::Changed);
     assert_eq!(next_notification(&second_inbox).await, Notification::Changed);
-    queued(fixture.enqueue(&second).await);
+    expect_queued(fixture.enqueue(&second).await);
     assert_eq!(listeners(&mut fixture), 1, "one per client");
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     let Notification::Granted(token) = next_notification(&first_inbox).await else {
@@ -76,14 +76,14 @@ async fn g4_the_first_lost_message_reveals_a_dead_subscription_slow() {
     let (holder, token) = fixture.hold(TTL).await;
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
-    queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    expect_queued(redis.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
     assert_eq!(next_notification(&inbox).await, Notification::Changed);
     proxy.pause_connections();
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     // The first poll finds that its own connection is dead. The next poll finds the grant.
     assert!(timeout(ms(300), redis.acquire(&waiting, AcquireMode::Poll)).await.is_err());
     let reply = expect_soon("a reply", redis.acquire(&waiting, AcquireMode::Poll)).await;
-    granted(reply.unwrap());
+    expect_granted(reply.unwrap());
     assert_eq!(next_notification(&inbox).await, Notification::Changed, "subscribed again");
 }
 

@@ -92,7 +92,7 @@ impl Deployment {
                 "it ends in #…, but the server's certificate is always checked",
             ));
         }
-        let rest = target.after_scheme();
+        let rest = target.without_scheme();
         let (kind, addresses, info) = match scheme {
             "redis" | "rediss" => parse_single_server_url(&format!("redis:{rest}"))?,
             "redis-cluster" | "rediss-cluster" => {

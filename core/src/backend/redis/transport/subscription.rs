@@ -226,7 +226,7 @@ impl WaiterNotifier {
 
 impl Listener for WaiterNotifier {
     fn on_subscribed(&self) {
-        self.events.on_all_changed();
+        self.events.on_notifications_missed();
     }
 
     fn on_message(&self, message: &[u8]) {
@@ -235,7 +235,7 @@ impl Listener for WaiterNotifier {
                 PushMode::Grant => self.events.on_granted(owner, token),
                 PushMode::Hint => {
                     self.has_received_grant.store(true, Ordering::Release);
-                    self.events.on_changed(owner);
+                    self.events.on_lock_changed(owner);
                 }
             },
             Some(Message::Lost(owner)) => self.events.on_revoked(owner),

@@ -24,7 +24,7 @@ async fn g5_the_list_request_follows_the_create_request() {
     .await;
     assert_eq!(requests, [Op::Create, Op::List]);
     fixture.proxy.resume();
-    granted(expect_soon("a grant", asked).await.unwrap().unwrap());
+    expect_granted(expect_soon("a grant", asked).await.unwrap().unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,7 +183,7 @@ async fn g7_a_lock_directory_that_keeps_vanishing_is_created_again() {
         vanished += 1;
         fixture.proxy.resume();
     }
-    let next = granted(expect_soon("a grant", asked).await.unwrap().unwrap());
+    let next = expect_granted(expect_soon("a grant", asked).await.unwrap().unwrap());
     assert!(next > token, "the number restarts, the token does not");
 }
 

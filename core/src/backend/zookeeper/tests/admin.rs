@@ -56,7 +56,7 @@ async fn g7_closing_ends_the_sessions_and_their_nodes_at_once() {
     let fixture = Fixture::new().await;
     let closed = fixture.other_client().await;
     let holder = waiter(TTL);
-    granted(closed.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(closed.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
     expect_soon("the end", closed.close()).await.unwrap();
     fixture.poll_until_granted(&waiting).await;
@@ -68,7 +68,7 @@ async fn g7_a_client_that_is_dropped_ends_its_sessions() {
     let fixture = Fixture::new().await;
     let dropped = fixture.other_client().await;
     let holder = waiter(TTL);
-    granted(dropped.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(dropped.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
     drop(dropped);
     fixture.poll_until_granted(&waiting).await;

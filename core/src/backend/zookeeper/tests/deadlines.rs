@@ -119,7 +119,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
         .collect();
     let mut leases = Vec::new();
     for waiter in &waiters {
-        let token = granted(fixture.enqueue(waiter).await);
+        let token = expect_granted(fixture.enqueue(waiter).await);
         leases.push(Renewal::new(waiter.clone(), token));
     }
     for number in [7, 299] {
@@ -145,7 +145,7 @@ async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
         metadata: "".into(),
     });
     let (first, _) = fixture.hold(ms(20_000)).await;
-    granted(fixture.enqueue(&other_name).await);
+    expect_granted(fixture.enqueue(&other_name).await);
     let second = fixture.add_waiter(ms(40_000)).await;
     let id = |waiter: &LockRequest| fixture.heartbeat(waiter).session.id();
     assert_eq!(id(&first), id(&other_name));

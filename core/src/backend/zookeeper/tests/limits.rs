@@ -10,13 +10,13 @@ impl Fixture {
     /// Adds a queued waiter with this limit.
     async fn queue_limited(&self, limit: u32) -> Arc<LockRequest> {
         let waiter = waiter_with_limit(limit, TTL);
-        queued(self.enqueue(&waiter).await);
+        expect_queued(self.enqueue(&waiter).await);
         waiter
     }
 
     async fn hold_limited(&self, limit: u32) -> (Arc<LockRequest>, Token) {
         let waiter = waiter_with_limit(limit, TTL);
-        let token = granted(self.enqueue(&waiter).await);
+        let token = expect_granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 }
@@ -33,11 +33,11 @@ async fn g1_g5_readers_share_a_writer_excludes_them_and_a_later_reader_does_not_
     assert_eq!(expect_soon("a reply", attempt).await.unwrap(), AcquireReply::Busy);
     // The readers can leave in any order.
     fixture.release(&second.0).await;
-    queued(fixture.poll(&writer).await);
+    expect_queued(fixture.poll(&writer).await);
     fixture.release(&first.0).await;
     let written = fixture.poll_until_granted(&writer).await;
     assert!(written > second.1);
-    queued(fixture.poll(&readers[0]).await);
+    expect_queued(fixture.poll(&readers[0]).await);
     fixture.release(&writer).await;
     for reader in &readers {
         assert!(fixture.poll_until_granted(reader).await > written);
@@ -67,7 +67,7 @@ async fn g4_a_waiter_of_a_semaphore_is_admitted_when_any_holder_leaves() {
         let waiting = [fixture.queue_limited(3).await, fixture.queue_limited(3).await];
         fixture.release(&holders[leaving]).await;
         fixture.poll_until_granted(&waiting[0]).await;
-        queued(fixture.poll(&waiting[1]).await);
+        expect_queued(fixture.poll(&waiting[1]).await);
         fixture.release(&holders[(leaving + 1) % 3]).await;
         fixture.poll_until_granted(&waiting[1]).await;
     }
@@ -116,7 +116,7 @@ async fn g6_inspect_shows_all_holders_and_a_forced_release_ends_them() {
     assert_eq!(info.queue.len(), 2);
     assert!(expect_soon("a reply", fixture.zookeeper.force_release(&name)).await.unwrap());
     fixture.poll_until_granted(&waiting[0]).await;
-    queued(fixture.poll(&waiting[1]).await);
+    expect_queued(fixture.poll(&waiting[1]).await);
     for (holder, _) in &holders {
         wait_until("the end of the lease", || async {
             fixture.poll(holder).await == AcquireReply::Gone
@@ -137,7 +137,7 @@ async fn g1_readers_of_other_libraries_share_and_their_writers_exclude() {
         let (own_reader, _) = fixture.hold_limited(NO_LIMIT).await;
         let behind = fixture.add_waiter(TTL).await;
         fixture.release(&own_reader).await;
-        queued(fixture.poll(&behind).await);
+        expect_queued(fixture.poll(&behind).await);
         fixture.raw.delete(&read, None).await.unwrap();
         fixture.poll_until_granted(&behind).await;
         fixture.release(&behind).await;

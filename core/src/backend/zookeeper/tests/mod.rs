@@ -13,7 +13,7 @@ use zookeeper_client as zk;
 
 use super::ZooKeeper;
 use super::heartbeat::Heartbeat;
-use crate::backend::testing::{self, HANG_TIMEOUT, expect_soon, ms, queued, wait_until};
+use crate::backend::testing::{self, HANG_TIMEOUT, expect_queued, expect_soon, ms, wait_until};
 use crate::backend::{Backend, ReplyFuture};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
@@ -127,14 +127,14 @@ impl Fixture {
     /// Acquires the lock with a new waiter.
     async fn hold(&self, ttl: Duration) -> (Arc<LockRequest>, Token) {
         let waiter = waiter(ttl);
-        let token = granted(self.enqueue(&waiter).await);
+        let token = expect_granted(self.enqueue(&waiter).await);
         (waiter, token)
     }
 
     /// Adds a new waiter behind the holder.
     async fn add_waiter(&self, ttl: Duration) -> Arc<LockRequest> {
         let waiter = waiter(ttl);
-        queued(self.enqueue(&waiter).await);
+        expect_queued(self.enqueue(&waiter).await);
         waiter
     }
 
@@ -208,8 +208,8 @@ fn waiter_with_limit(limit: u32, ttl: Duration) -> Arc<LockRequest> {
 }
 
 #[track_caller]
-fn granted(reply: AcquireReply) -> Token {
-    let (token, term) = testing::granted(reply);
+fn expect_granted(reply: AcquireReply) -> Token {
+    let (token, term) = testing::expect_granted(reply);
     assert!(matches!(term, Validity::Until(_)), "{term:?}");
     token
 }

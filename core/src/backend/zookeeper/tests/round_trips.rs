@@ -17,7 +17,7 @@ async fn g4_a_free_lock_costs_two_round_trips_at_most_and_its_release_one_slow()
     for _ in 0..3 {
         let waiter = waiter(TTL);
         let start = Instant::now();
-        granted(fixture.enqueue(&waiter).await);
+        expect_granted(fixture.enqueue(&waiter).await);
         let acquired = Instant::now();
         fixture.release(&waiter).await;
         let taken = [acquired - start, acquired.elapsed()];

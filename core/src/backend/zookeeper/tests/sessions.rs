@@ -102,7 +102,7 @@ async fn g1_another_session_after_a_reconnect_is_abandoned() {
     while fixture.enqueue(&next).await == AcquireReply::Gone {
         next = waiter(TTL);
     }
-    queued(fixture.poll(&next).await);
+    expect_queued(fixture.poll(&next).await);
     assert_ne!(fixture.heartbeat(&next).session.id(), heartbeat.session.id());
 }
 
@@ -117,7 +117,7 @@ async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
         limit: 1,
         metadata: "".into(),
     });
-    granted(fixture.enqueue(&unused).await);
+    expect_granted(fixture.enqueue(&unused).await);
     let (kept, idle) = (fixture.heartbeat(&used), fixture.heartbeat(&unused));
     let (session, watcher) = (idle.session.id(), idle.session.connection_watcher());
     let start = Instant::now();

@@ -9,7 +9,7 @@ async fn g4_a_waiter_whose_predecessor_is_gone_sends_one_request() {
     let fixture = Fixture::new().await;
     let other = fixture.other_client().await;
     let holder = waiter(TTL);
-    granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
+    expect_granted(other.acquire(&holder, AcquireMode::Enqueue).await.unwrap());
     let waiting = fixture.add_waiter(TTL).await;
     wait_until("the watch", || async {
         fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
@@ -65,7 +65,7 @@ async fn g1_a_waiter_whose_predecessor_withdraws_waits_for_the_holder() {
     fixture.release(&between).await;
     // Now the last waiter watches the holder.
     watches(1).await;
-    queued(fixture.poll(&last).await);
+    expect_queued(fixture.poll(&last).await);
     fixture.release(&holder).await;
     fixture.poll_until_granted(&last).await;
 }
@@ -102,7 +102,7 @@ async fn g4_after_a_reconnect_the_predecessor_is_watched_again() {
         fixture.proxy.take_frames().contains(&Frame::Reply(Op::Event))
     })
     .await;
-    queued(fixture.poll(&waiting).await);
+    expect_queued(fixture.poll(&waiting).await);
     fixture.proxy.close_connections();
     fixture.poll_until_granted(&waiting).await;
 }
@@ -119,7 +119,7 @@ async fn g4_a_waiter_keeps_waiting_for_the_holder_after_a_reconnect() {
             fixture.proxy.take_frames().contains(&Frame::Reply(Op::Exists))
         })
         .await;
-        queued(fixture.poll(&waiting).await);
+        expect_queued(fixture.poll(&waiting).await);
     }
     fixture.raw.delete(&theirs, None).await.unwrap();
     fixture.poll_until_granted(&waiting).await;

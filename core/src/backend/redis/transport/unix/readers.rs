@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::shared_socket::FALLBACK_POLL_INTERVAL;
 use crate::backend::redis::transport::connection::Connection;
 use crate::runtime::engine::{Executor, ExecutorId, caller_executor};
-use crate::runtime::unix::blocked::{DirectRead, ReadSource};
+use crate::runtime::unix::blocked::{DirectReadGuard, ReadSource};
 use crate::runtime::unix::event_loop::SocketRegistration;
 
 /// A reader stops after this many consecutive wake-ups during which none of its callers was
@@ -75,7 +75,7 @@ pub(crate) struct ReaderRegistration<'a> {
 
 enum ReaderKind {
     Executor(ExecutorId),
-    Thread(DirectRead),
+    Thread(DirectReadGuard),
 }
 
 impl Readers {
@@ -96,7 +96,7 @@ impl Readers {
         }
         if registration.is_none()
             && !self.has_reading_thread.load(Ordering::Relaxed)
-            && let Some(direct_read) = DirectRead::try_start(|| connection.clone())
+            && let Some(direct_read) = DirectReadGuard::try_start(|| connection.clone())
             && !self.has_reading_thread.swap(true, Ordering::AcqRel)
         {
             *registration = Some(ReaderRegistration {
