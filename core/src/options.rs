@@ -66,7 +66,7 @@ impl LockOptions {
     }
 
     /// Sets how long [`acquire`](crate::Lock::acquire) and [`with`](crate::Lock::with) wait for the
-    /// lock. Default: forever; 0 to 10 years.
+    /// lock. The range is 0 to 10 years. By default, they wait forever.
     ///
     /// Zero makes one attempt. The timeout of [`acquire_timeout`](crate::Lock::acquire_timeout)
     /// overrides this option, and [`try_acquire`](crate::Lock::try_acquire) ignores it.
@@ -465,7 +465,7 @@ impl ClientOptions {
         Ok(self)
     }
 
-    /// Sets the language in the default metadata. For bindings.
+    /// Sets the programming language that the default metadata reports. Only bindings call it.
     #[doc(hidden)]
     #[must_use]
     pub fn language(mut self, language: &'static str) -> Self {

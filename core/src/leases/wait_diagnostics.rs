@@ -20,12 +20,12 @@ const MAX_DEADLOCK_SEARCH_DELAY: Duration = Duration::from_secs(60);
 /// The timeout for fetching the holder's trace.
 const TRACE_FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Collects diagnostics for a blocked waiter: its deadlock, if any, and the holder's trace.
+/// Collects diagnostics for a blocked waiter: its deadlock, if any, and the holder's trace context.
 ///
 /// A waiter searches for deadlocks only if its task holds another lock. Otherwise it can't be part
 /// of a deadlock.
 ///
-/// The holder's trace is fetched only if the waiter has a trace itself.
+/// The holder's trace context is fetched only if the waiter is part of a distributed trace too.
 pub(crate) struct WaitDiagnostics {
     /// The instant at which the next deadlock search is due.
     pub(crate) next_search: Instant,

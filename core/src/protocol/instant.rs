@@ -29,6 +29,6 @@ impl Instant {
     }
 }
 
-/// The timer delay from which the process counts as stalled. After a stall, an expired timeout gets
+/// The process counts as stalled if a timer fires at least this late. An expired timeout then gets
 /// this much extra time, so that replies that arrived during the stall can still be read.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(50);

@@ -255,7 +255,7 @@ impl LockRecord {
         ends.get(ends.len().saturating_sub(self.lowest_limit(limit))).copied()
     }
 
-    /// Grants the lock to the first waiters while the limits allow it, and removes dead waiters.
+    /// Grants the lock in queue order until the holder limit is reached, and removes dead waiters.
     ///
     /// `requester` is the waiter that sent the current request, so it is known to be alive. If it
     /// gets the lock, it gets a full ttl and its token is returned.

@@ -17,7 +17,7 @@ use crate::token::Token;
 /// Such a client sends no notification when it releases the lock. So the first waiter polls the
 /// backend, starting at this interval and doubling it each time.
 const MIN_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const MAX_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL_BEHIND_OTHER_LIBRARY: Duration = Duration::from_millis(200);
 /// The delay before a waiter tries again to join a full queue.
 const FULL_QUEUE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The time that a waiter keeps retrying during an outage, if the backend has replied at least
@@ -428,7 +428,8 @@ impl WaitMachine {
         let interval = self.poll_interval();
         if queued.first && queued.foreign {
             let poll = self.owner.foreign_poll_interval;
-            self.owner.foreign_poll_interval = (poll * 2).min(MAX_FOREIGN_POLL_INTERVAL);
+            self.owner.foreign_poll_interval =
+                (poll * 2).min(MAX_POLL_INTERVAL_BEHIND_OTHER_LIBRARY);
             return poll.min(interval);
         }
         match queued.remaining {

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 const DEFAULT_MAX_POOL_SIZE: u32 = 100;
 /// The lowest `maxPoolSize` that a URL can set. The change stream, the index creation and a slow
 /// acquire can each occupy a connection, and renewals still need one.
-const MAX_POOL_SIZE_LOWER_BOUND: u32 = 4;
+const SMALLEST_ALLOWED_POOL: u32 = 4;
 /// The default limit on how many connections the driver opens at once. It is low, because
 /// authenticating a connection is expensive for the server.
 const DEFAULT_MAX_CONNECTING: u32 = 4;
@@ -136,7 +136,7 @@ pub(super) async fn driver_options(
     options.selection_criteria = None;
     options.app_name.get_or_insert_with(|| "fencelock".to_owned());
     let connections = options.max_pool_size.unwrap_or(DEFAULT_MAX_POOL_SIZE);
-    options.max_pool_size = Some(connections.max(MAX_POOL_SIZE_LOWER_BOUND));
+    options.max_pool_size = Some(connections.max(SMALLEST_ALLOWED_POOL));
     let connecting = options.max_connecting.unwrap_or(DEFAULT_MAX_CONNECTING);
     options.max_connecting = Some(connecting.max(MAX_CONNECTING_LOWER_BOUND));
     options.connect_timeout.get_or_insert(settings.connect_timeout);

@@ -48,7 +48,7 @@ pub(super) struct ReleaseOutcome {
 }
 
 /// Returns the projection for an acquire attempt. It omits other owners' leases and queue entries.
-pub(super) fn acquire_projection(owner: OwnerId) -> RawDocumentBuf {
+pub(super) fn projection_for_acquire(owner: OwnerId) -> RawDocumentBuf {
     let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1 };
     for entries in ["h", "q"] {
         let own = format!("{entries}.{}", pipeline::owner_key(owner));
@@ -59,7 +59,7 @@ pub(super) fn acquire_projection(owner: OwnerId) -> RawDocumentBuf {
     fields
 }
 
-pub(super) fn release_projection(token: Option<Token>) -> RawDocumentBuf {
+pub(super) fn projection_for_release(token: Option<Token>) -> RawDocumentBuf {
     let receipt = rawdoc! { "$elemMatch": { "t": token.map_or(0, Token::get) as i64 } };
     // No entry has the key `none`, so the holders (`h`) and the queue (`q`) come back empty. This
     // lets the client check that both fields exist without downloading their entries.

@@ -303,7 +303,7 @@ impl MongoDbInner {
         waiter: &LockRequest,
         mode: AcquireMode,
     ) -> Result<Option<Document>, RequestError> {
-        let fields = document::acquire_projection(waiter.owner);
+        let fields = document::projection_for_acquire(waiter.owner);
         let pipeline = || pipeline::acquire(waiter, self.client, mode);
         self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await
     }
@@ -329,7 +329,7 @@ impl MongoDbInner {
         }
         let pipeline = || pipeline::release(waiter, self.client, tombstone, cooldown);
         let releasing = self
-            .run_pipeline(waiter, pipeline, tombstone, document::release_projection(token))
+            .run_pipeline(waiter, pipeline, tombstone, document::projection_for_release(token))
             .await;
         let reply = releasing.map_err(|error| self.store.translate_error(&error))?;
         let outcome = document::release_outcome(reply.as_ref(), waiter.name.as_str(), token)?;

@@ -51,7 +51,7 @@ impl RedisInner {
                 .await
                 .map_err(|error| self.server.translate_error(&error))?;
             all.extend(from_redis_value::<(u64, u64)>(time).ok().map(|(seconds, micros)| {
-                clock_guarantee(seconds * 1_000_000 + micros, unix_micros())
+                check_clock_skew(seconds * 1_000_000 + micros, unix_micros())
             }));
         }
         Ok(Guarantee::worst_per_subject(all))
@@ -153,7 +153,7 @@ fn memory_guarantee(info: &ServerInfo) -> Guarantee {
     }
 }
 
-fn clock_guarantee(server: u64, local: u64) -> Guarantee {
+fn check_clock_skew(server: u64, local: u64) -> Guarantee {
     let skew = server.abs_diff(local);
     let new = |safety, text: String| Guarantee::new("clock", safety, text);
     if skew < CLOCK_TOLERANCE_MICROS {
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(restart_guarantee(&info("aof_enabled:0"), None).safety, Safety::Risk);
         assert_eq!(restart_guarantee(&info("aof_enabled:1"), None).safety, Safety::Safe);
         assert_eq!(restart_guarantee(&info("aof_enabled:1"), Some("always".into())).remedy, None);
-        assert_eq!(clock_guarantee(1_000_000, 1_400_000).remedy, None);
-        assert!(clock_guarantee(1_000_000, 3_000_000).text.contains("2 s behind"));
+        assert_eq!(check_clock_skew(1_000_000, 1_400_000).remedy, None);
+        assert!(check_clock_skew(1_000_000, 3_000_000).text.contains("2 s behind"));
     }
 }

@@ -16,8 +16,8 @@ use crate::name::Name;
 use crate::protocol::messages::reported_limit;
 use crate::token::Token;
 
-/// The length at which an inspection truncates a lock's value. Only foreign values can be this
-/// long.
+/// The length at which an inspection truncates a lock's value. Only values that other software
+/// wrote can be this long.
 const MAX_VALUE_BYTES: usize = 1024;
 /// The maximum number of waiters, and of leases, that an inspection reads.
 const MAX_INSPECTED_ENTRIES: usize = 1000;

@@ -62,7 +62,7 @@ impl NodeTask<'_> {
                     self.heartbeat.record_write(sent);
                     self.heartbeat.record_leader_time(stat, sent);
                     if stat.ephemeral_owner != session.id() {
-                        self.heartbeat.abandon("its node belongs to another session");
+                        self.heartbeat.abandon_session("its node belongs to another session");
                         return pending().await;
                     }
                     return Ok(Some((path, stat, listed.ok())));

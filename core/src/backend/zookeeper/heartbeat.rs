@@ -122,7 +122,7 @@ impl Heartbeat {
 
     /// Logs an error and stops the heartbeat. Call this if the client's nodes turn out not to
     /// belong to this session.
-    pub(super) fn abandon(&self, reason: &str) {
+    pub(super) fn abandon_session(&self, reason: &str) {
         tracing::error!(session = self.session.id(), reason, "a ZooKeeper session was abandoned");
         self.stop();
     }
@@ -283,7 +283,7 @@ impl Heartbeat {
             for node in missing {
                 self.events.on_revoked(node.owner());
             }
-            return self.abandon("it has none of this client's nodes after a reconnect");
+            return self.abandon_session("it has none of this client's nodes after a reconnect");
         }
         missing.into_iter().for_each(|node| self.revoke_lease_of_deleted_node(node));
         self.reconnects.send_modify(|count| *count += 1);

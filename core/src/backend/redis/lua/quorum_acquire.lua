@@ -82,8 +82,8 @@ if holder == caller then
   return {'granted', now(), token}
 end
 
--- If the vote's holder started waiting after the caller, tell the holder to poll. That poll gives
--- the vote back, unless the holder has already won a majority.
+-- If this server voted for a waiter that arrived after the caller, tell that waiter to poll. It
+-- then gives up the vote, unless it has already won a majority.
 local client = holder and parse_owner(holder)
 if mode == 'enqueue' and client and caller < holder then
   redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. holder)

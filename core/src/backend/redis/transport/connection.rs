@@ -138,10 +138,10 @@ impl Connection {
             if polled.is_pending() {
                 let was_sent = registration.is_some();
                 self.readers.register(self, &mut registration);
-                // Drive the connection each time this future is polled, because the request may
-                // only now fit into the write queue. Also read from the socket: after a stall, the
-                // runtime may run this caller before the reader task. The caller could then time
-                // out although its reply has arrived.
+                // Drive the connection each time this future is polled, because the write queue may
+                // have been full last time. Also read from the socket: after a stall, the runtime
+                // may run this caller before the reader task. Without the read, the caller would
+                // time out although its reply has arrived.
                 self.drive(was_sent);
                 if was_sent {
                     polled = request.as_mut().poll(cx);
