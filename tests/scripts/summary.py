@@ -83,7 +83,7 @@ def main() -> int:
 
     print(f"\n{'step':<18}", *(f"{outcome:>8}" for outcome in OUTCOMES))
     for name, count in counts.items():
-        if count:
+        if count.total():
             print(f"{name:<18}", *(f"{count[outcome]:>8}" for outcome in OUTCOMES))
     for language in options.without:
         print(f"\nSKIPPED {language}: `make tools-{language}` names the missing tools")

@@ -24,7 +24,7 @@ def test_options_in_code() -> None:
     setters = set(re.findall(r"pub fn (\w+)\(mut self", code("core/src/options.rs")))
     rows = re.findall(r"^\| (`[^|]*`)[^|`]*\|", pages.text(PAGE), re.MULTILINE)
     named = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
-    assert setters - HIDDEN == named - {"name", "timeout"}
+    assert setters - HIDDEN == named - {"name"}
 
 
 def test_schemes() -> None:
