@@ -26,6 +26,9 @@ TESTS_OF_INTERNALS = {
     "test_blocking_timeout": "counts the pauses between polls, on a clock put in its place",
     "test_context_manager_blocking_timeout": "the same",
 }
+# redis-py adds to the ttl on the server. fencelock adds in the client, so the key may live longer
+# by the request's travel time. This test allows no such time; a test below has the exact bounds.
+TIMING_DEPENDENT = f"{TESTS}::TestLock::test_extend_lock_float"
 
 
 def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> None:
@@ -39,7 +42,15 @@ def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> Non
     (tmp_path / "replaced.py").write_text(
         "import fencelock.compat, redis.lock\nredis.lock.Lock = fencelock.compat.RedisLock\n"
     )
-    pytest_options = ["-rA", "-p", "replaced", "-p", "no:cacheprovider"]
+    pytest_options = [
+        "-rA",
+        "-p",
+        "replaced",
+        "-p",
+        "no:cacheprovider",
+        "--deselect",
+        TIMING_DEPENDENT,
+    ]
     run = subprocess.run(
         [sys.executable, "-m", "pytest", *pytest_options, f"--redis-url={own_redis.url}", TESTS],
         cwd=tmp_path / f"redis-{version}",
@@ -108,6 +119,21 @@ def test_it_accepts_any_fencelock_client(url: str, name: str) -> None:
     with fencelock.connect(url) as client, RedisLock(client, name, timeout=30) as lock:
         assert lock.owned() and not RedisLock(client, name).acquire(blocking=False)
         assert lock.extend(30) and lock.reacquire()
+
+
+def test_extend_adds_fractions_of_a_second(own_redis: RedisServer) -> None:
+    client = redis.Redis.from_url(own_redis.url)
+    lock = RedisLock(client, "a", timeout=100.5)
+    assert not lock.locked()  # connects
+    start = time.monotonic()
+    assert lock.acquire(blocking=False)
+    before = client.pttl("a")
+    assert lock.extend(10.5)
+    added = client.pttl("a") - before
+    elapsed_ms = (time.monotonic() - start) * 1000
+    # Both sides round to whole milliseconds.
+    assert abs(added - 10_500) <= elapsed_ms + 3
+    lock.release()
 
 
 def test_extend_adds_to_the_whole_timeout_after_a_handover(own_redis: RedisServer) -> None:
