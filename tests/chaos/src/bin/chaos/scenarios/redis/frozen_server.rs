@@ -31,7 +31,7 @@ const KEY: &str = "fencelock:frozen";
 
 /// The result of one freeze. Times are in milliseconds before the server's expiry.
 struct Freeze {
-    /// Time at which `is_held` became false.
+    /// The latest time until which the lease claimed to be held.
     unheld: f64,
     /// Time at which the task that waited for `lost` woke up.
     woken: f64,
@@ -48,7 +48,7 @@ pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let unheld: Samples = freezes.iter().map(|freeze| freeze.unheld).collect();
     let woken: Samples = freezes.iter().map(|freeze| freeze.woken).collect();
     outcome.report("freezes", freezes.len());
-    outcome.report("held was false before the server's expiry by", unheld.summary("ms"));
+    outcome.report("the lease ended before the server's expiry by", unheld.summary("ms"));
     outcome.report("lost() returned before the server's expiry by", woken.summary("ms"));
     for Freeze { unheld, release, .. } in freezes {
         outcome.check(unheld > 0.0, || format!("held until {:.1} ms after the expiry", -unheld));
@@ -78,10 +78,17 @@ async fn run_series(times: u32) -> Result<Vec<Freeze>> {
 async fn watch(lease: Lease, monitor: &Monitor) -> Result<Freeze> {
     let (unheld, woken) = tokio::join!(
         async {
-            while lease.is_held() {
+            // The clock is read before the lease, so a stall of this task can't look like a lease
+            // that lasted too long.
+            let mut held_until = 0;
+            loop {
+                let end = wall_micros() + lease.remaining().as_micros() as u64;
+                if !lease.is_held() {
+                    break held_until;
+                }
+                held_until = held_until.max(end);
                 tokio::time::sleep(ms(1)).await;
             }
-            wall_micros()
         },
         async {
             lease.lost().await;
