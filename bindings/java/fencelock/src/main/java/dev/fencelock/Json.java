@@ -87,6 +87,10 @@ final class Json {
         try {
             return type.getDeclaredConstructor(types).newInstance(values);
         } catch (ReflectiveOperationException e) {
+            // Reflection wraps even an OutOfMemoryError, which callers must see as it is.
+            if (e.getCause() instanceof Error error) {
+                throw error;
+            }
             throw new InternalException("cannot create " + type + ": " + e);
         }
     }

@@ -3,6 +3,7 @@ package dev.fencelock;
 import static java.time.Duration.ofMillis;
 import static java.time.Duration.ofNanos;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.fencelock.LockInfo.Holder;
@@ -55,5 +56,17 @@ class JsonTest {
     void aGuaranteeHasEveryField() throws IOException {
         var expected = new Guarantee("restart", "risk", "Locks are lost.", "Turn on AOF.");
         assertEquals(expected, sample("guarantee", Guarantee.class));
+    }
+
+    record TooLarge(String name) {
+        TooLarge {
+            throw new OutOfMemoryError();
+        }
+    }
+
+    @Test
+    void anOutOfMemoryErrorIsNotWrapped() {
+        byte[] json = "{\"name\":\"a\"}".getBytes(StandardCharsets.UTF_8);
+        assertThrows(OutOfMemoryError.class, () -> Json.read(json, TooLarge.class));
     }
 }
