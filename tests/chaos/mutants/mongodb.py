@@ -18,7 +18,7 @@ MUTANTS = [
            "        self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await\n"),
     ("mongodb: the min_token is the last token", MONGODB + "document.rs",
            "min_token: token + 1,", "min_token: token,"),
-    # What a late or lost request leaves behind.
+    # Leftovers of late or lost requests.
     ("mongodb: no tombstone", MONGODB + "pipeline.rs",
            '["$_tombstone", "$_receipt"]', '[false, "$_receipt"]'),
     ("mongodb: always a tombstone", MONGODB + "pipeline.rs",

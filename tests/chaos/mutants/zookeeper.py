@@ -98,7 +98,7 @@ MUTANTS = [
     ("zookeeper: a try stays in the queue", ZOOKEEPER + "node.rs",
            "QueuePosition::BlockedBy(_) if self.mode == AcquireMode::Try =>",
            "QueuePosition::BlockedBy(_) if self.mode == AcquireMode::Try && path.is_empty() =>"),
-    # What a lost or cancelled request leaves behind.
+    # Leftovers of lost or cancelled requests.
     ("zookeeper: a cancel deletes nothing", ZOOKEEPER + "node.rs",
            "        let release_result = self.delete_node(&path).await;\n",
            "        let release_result = match &final_state {\n            None if !self.node.is_granted() => Ok(ReleaseReply::Lost),\n            _ => self.delete_node(&path).await,\n        };\n"),
