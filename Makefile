@@ -53,6 +53,13 @@ cargo-tool = command -v $(1) >/dev/null || cargo install --quiet --locked --root
 	$(PIP) -r $<
 	@touch $@
 
+# mysqlclient has no wheel for Linux or macOS. A cached build could link with the library of another clone.
+.venv/.mysqlclient: .venv/.ready | tools-mysqlclient
+	MYSQLCLIENT_CFLAGS="$$(mariadb_config --cflags) $$(python3-config --includes)" \
+		MYSQLCLIENT_LDFLAGS="$$(mariadb_config --libs) -Wl,-rpath,$$(mariadb_config --variable=pkglibdir)" \
+		$(PIP) --no-cache mysqlclient==2.3.2
+	@touch $@
+
 $(NODE_MODULES): bindings/node/package.json bindings/node/package-lock.json | tools-node
 	cd bindings/node && npm ci --no-audit --no-fund
 	@touch $@

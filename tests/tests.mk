@@ -30,7 +30,7 @@ test: ## the quick tier, with real servers; the last line is the total
 		tests/scripts/tools.sh $$language || printf '%s ' $$language; done)"
 
 test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
-	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper postgresql mariadb
+	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper postgresql mariadb mysqlclient
 	@$(MAKE) steps TIER=all
 
 SETUP := rust-tests downloads
@@ -77,7 +77,7 @@ rust-tests: testkit
 	$(call tier,,cargo test $(CRATES) --test deployments --no-run)
 
 downloads: .venv/.ready $(if $(filter node,$(WITHOUT)),,$(NODE_MODULES)) \
-	$(if $(NO_JAVA),,interop tools-zookeeper) $(call tier,,uniffi-generator)
+	$(if $(NO_JAVA),,interop tools-zookeeper) $(call tier,,.venv/.mysqlclient uniffi-generator)
 
 # The other Java locks and the JDBC drivers that tests use.
 interop: target/interop/classpath
@@ -108,7 +108,7 @@ test-core: $(call needs,rust-tests) ## the Rust tests and doc tests
 test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(CRATES) --test deployments --no-fail-fast -- $(K)
 
-test-python: $(call needs,dev-python $(call tier,,interop)) ## the Python tests
+test-python: $(call needs,dev-python $(call tier,,interop .venv/.mysqlclient)) ## the Python tests
 	cd bindings/python && $(WITH_SERVERS) $(PYTEST) --numprocesses=3 --dist=worksteal
 
 test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun) ## the Node tests

@@ -40,6 +40,8 @@ table() {
         eval 'on_path postgres || ls /usr/lib/postgresql/*/bin/postgres'
     need mariadb mariadbd "mariadb-server-core mariadb-client-core" "" \
         eval 'PATH=$PATH:/usr/sbin on_path mariadbd mariadb'
+    need mysqlclient mariadb_config libmariadb-dev mariadb-connector-c
+    need mysqlclient python3-config python3-dev "python=$(python3 -V 2>&1 | grep -oE '3\.[0-9]+')"
 }
 
 on_path() { # PROGRAM...
