@@ -15,6 +15,10 @@ REPORTS = $(LOGS)/$@
 DEV_OUT := $(CARGO_TARGET_DIR)/debug
 DEV_PREFIX := target/test-install
 SERVERS := $(DEV_OUT)/testkit run
+# A step only starts the servers that it uses, because MySQL alone needs seconds to start.
+BACKENDS := redis,mongodb,zookeeper
+WITH_BACKENDS := $(SERVERS) $(call tier,redis,$(BACKENDS))
+WITH_POSTGRESQL := $(WITH_BACKENDS),postgresql
 WITH_SERVERS := $(SERVERS) $(call tier,redis$(comma)postgresql,all)
 # The languages whose tools `make test` couldn't get. ZooKeeper needs Java.
 WITHOUT :=
@@ -30,7 +34,8 @@ test: ## the quick tier, with real servers; the last line is the total
 		tests/scripts/tools.sh $$language || printf '%s ' $$language; done)"
 
 test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
-	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper postgresql mariadb mysqlclient
+	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper \
+		postgresql pgbouncer mariadb mysql mysqlclient
 	@$(MAKE) steps TIER=all
 
 SETUP := rust-tests downloads
@@ -127,14 +132,14 @@ test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
 test-c: tools-c $(call tier,,tools-packages) $(call needs,$(call tier,,dev-c)) ## the C tests; again with AddressSanitizer
 	@mkdir -p $(REPORTS)
 	$(C_LIBRARY)
-	$(WITH_SERVERS) $(CTEST) plain -j 6 --output-junit $(REPORTS)/plain.xml $(if $(K),-R '$(K)')
+	$(WITH_BACKENDS) $(CTEST) plain -j 6 --output-junit $(REPORTS)/plain.xml $(if $(K),-R '$(K)')
 ifeq ($(K)$(TIER),all)
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/bindings/c/tests/rustc-asan.sh $(C_LIBRARY)
 	$(SERVERS) redis $(CTEST) asan -j 4 --output-junit $(REPORTS)/asan.xml
 endif
 
 test-cli: $(call needs) ## the tests of the command
-	$(WITH_SERVERS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast $(RUST_FILTER)
+	$(WITH_BACKENDS) cargo test $(LOCKED) -p fencelock-cli --no-fail-fast $(RUST_FILTER)
 
 test-sales: $(call needs,dev-python dev-node dev-java interop) ## buyers of each language sell under the fence
 	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions \
@@ -146,11 +151,11 @@ test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java $(call tier
 
 test-languages: $(call needs,dev-python dev-node dev-java dev-c dev-cli interop) ## all languages, and other libraries, contend for one lock
 	cargo build $(CRATES) --bin peer
-	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_SERVERS) $(PYTEST) tests/e2e/languages tests/e2e/interop
+	FENCELOCK_TEST_BUILT=$(DEV_OUT) $(WITH_BACKENDS) $(PYTEST) tests/e2e/languages tests/e2e/interop
 
 test-examples: tools-c tools-packages $(call needs,dev-python dev-node dev-java dev-c interop) ## each example, on each backend
 	cargo build $(CRATES) --bin flash_sale --bin order_code
-	$(WITH_SERVERS) $(PYTEST) tests/e2e/examples
+	$(WITH_POSTGRESQL) $(PYTEST) tests/e2e/examples
 
 # `test-c` leaves its own library in the target folder, so this step builds the C library again.
 test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is installed in an empty folder and used
@@ -162,7 +167,7 @@ test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is
 
 chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java interop) ## faults at random moments; the C tests under valgrind
 	tests/chaos/run.sh
-	$(WITH_SERVERS) $(VENV)/python tests/e2e/transactions/chaos.py
+	$(WITH_POSTGRESQL),mariadb $(VENV)/python tests/e2e/transactions/chaos.py
 	$(C_LIBRARY)
 	$(SERVERS) redis $(CTEST) valgrind -j 2
 

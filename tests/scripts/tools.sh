@@ -6,7 +6,7 @@
 #
 # A tool on PATH is used as it is. For root on Debian, apt installs the others. Otherwise they come
 # from conda-forge, and stay below target/tools. Debian's packages of most servers would enable a
-# system service, so those servers never come from apt.
+# system service, so apt never installs those servers.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tools=$PWD/target/tools
@@ -40,6 +40,8 @@ table() {
         eval 'on_path postgres || ls /usr/lib/postgresql/*/bin/postgres'
     need mariadb mariadbd "mariadb-server-core mariadb-client-core" "" \
         eval 'PATH=$PATH:/usr/sbin on_path mariadbd mariadb'
+    need mysql mysqld "" mysql-server=8.4 eval 'at_least 8.0.30 mysqld --version && ! mysqld --version | grep MariaDB'
+    need pgbouncer pgbouncer "" "" eval 'PATH=$PATH:/usr/sbin pgbouncer --version'
     need mysqlclient mariadb_config libmariadb-dev mariadb-connector-c
     need mysqlclient python3-config python3-dev "python=$(python3 -V 2>&1 | grep -oE '3\.[0-9]+')"
 }
@@ -120,6 +122,24 @@ from_conda_forge() { # PROGRAMS DEBIAN CONDA
     fi
 }
 
+# conda-forge has no PgBouncer. Unpacking Debian's packages needs no root, and enables no service.
+unpack_pgbouncer() { # PROGRAMS DEBIAN CONDA
+    [[ $1 == pgbouncer ]] && on_path apt-get 2>/dev/null || return 0
+    echo "unpacking from Debian: pgbouncer"
+    local folder=$tools/pgbouncer package
+    local apt=(apt-get -qq -o Dir::State::Lists="$folder/apt" -o Dir::Cache="$folder/apt" -o APT::Sandbox::User=root)
+    rm -rf "$folder" && mkdir -p "$folder/apt/partial"
+    "${apt[@]}" update && (cd "$folder/apt" && "${apt[@]}" download pgbouncer \
+        $(apt-cache "${apt[@]:2}" depends pgbouncer | grep -oE 'lib(c-?ares|event)[^ ]*')) || return 0
+    for package in "$folder"/apt/*.deb; do
+        dpkg-deb --extract "$package" "$folder"
+    done
+    rm -r "$folder/apt"
+    printf '#!/usr/bin/env bash\nLD_LIBRARY_PATH=%q exec %q "$@"\n' \
+        "$(echo "$folder"/usr/lib/*-linux-*)" "$folder/usr/sbin/pgbouncer" >"$tools/bin/pgbouncer"
+    chmod +x "$tools/bin/pgbouncer"
+}
+
 complaint() { # PROGRAMS DEBIAN CONDA
     echo "missing or too old: $1; put a current version on PATH${2:+ (on Debian: apt-get install $2)}"
 }
@@ -148,6 +168,7 @@ if [[ $(action=complaint table) ]]; then
         apt_install "$debian" || true
     fi
     action=from_conda_forge table
+    action=unpack_pgbouncer table
     missing=$(action=complaint table)
     if [[ $missing ]]; then
         echo "$missing"

@@ -96,3 +96,14 @@ fn a_served_proxy_cuts_and_heals_on_request() {
     }
     assert!(child.wait().unwrap().success());
 }
+
+#[test]
+fn a_replica_starts_the_server_that_it_follows_slow() {
+    let variables = ["FENCELOCK_TEST_POSTGRESQL_URL", "FENCELOCK_TEST_POSTGRESQL_REPLICA_URL"];
+    let mut command = testkit(&["run", "postgresql_replica", "printenv"]);
+    let output = command.env_remove(variables[0]).env_remove(variables[1]).output().unwrap();
+    let environment = String::from_utf8(output.stdout).unwrap();
+    for variable in variables {
+        assert!(environment.contains(&format!("{variable}=postgresql://")), "{variable}");
+    }
+}

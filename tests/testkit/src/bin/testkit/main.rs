@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic prints its message and ends the servers")]
 
+mod commands;
+mod mysql;
+mod postgresql;
 mod services;
-mod sql;
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -22,7 +24,8 @@ usage: testkit run SERVICE[,SERVICE...] COMMAND [ARGUMENT...]
        testkit serve proxy PORT
 
 run    Runs a command with its own servers, and ends them however the command ends.
-       The services are redis, mongodb, zookeeper, postgresql, mariadb, and all.
+       The services are redis, mongodb, zookeeper, postgresql, postgresql_replica, pgbouncer,
+       mariadb, mysql, and all. The replica and PgBouncer also start postgresql.
        The command finds each one in FENCELOCK_TEST_<SERVICE>_URL, and this program in
        FENCELOCK_TEST_KIT. If a service's variable is already set, the service isn't started.
 

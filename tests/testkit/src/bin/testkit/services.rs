@@ -9,16 +9,25 @@ use fencelock_testkit::programs::{self, variable};
 use fencelock_testkit::redis::RedisServer;
 use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
 
-use crate::sql::{mariadb, postgresql};
+use crate::{mysql, postgresql};
 
-type StartFn = fn() -> Service;
+/// The function that starts a service.
+#[derive(Clone, Copy)]
+enum Start {
+    Alone(fn() -> Service),
+    /// Takes the URL of the PostgreSQL server.
+    AfterPostgresql(fn(&str) -> Service),
+}
 
-const SERVICES: [(&str, StartFn); 5] = [
-    ("redis", redis),
-    ("mongodb", mongodb),
-    ("zookeeper", zookeeper),
-    ("postgresql", postgresql),
-    ("mariadb", mariadb),
+const SERVICES: [(&str, Start); 8] = [
+    ("redis", Start::Alone(redis)),
+    ("mongodb", Start::Alone(mongodb)),
+    ("zookeeper", Start::Alone(zookeeper)),
+    ("postgresql", Start::Alone(postgresql::primary)),
+    ("postgresql_replica", Start::AfterPostgresql(postgresql::replica)),
+    ("pgbouncer", Start::AfterPostgresql(postgresql::pgbouncer)),
+    ("mariadb", Start::Alone(mysql::mariadb)),
+    ("mysql", Start::Alone(mysql::mysql)),
 ];
 
 /// The running servers of one service. Dropping it ends them.
@@ -35,19 +44,45 @@ pub(crate) fn start(names: &str) -> Vec<Service> {
     if let Some(name) = names.iter().find(|name| **name != "all" && !known.contains(name)) {
         panic!("unknown service {name:?}; expected {} or all", known.join(", "));
     }
+    let is_wanted = |name| names.contains(&name) || names.contains(&"all");
+    let needs_postgresql = SERVICES.iter().any(|(name, start)| {
+        matches!(start, Start::AfterPostgresql(_)) && is_wanted(*name) && given_url(name).is_none()
+    });
     let missing = SERVICES.into_iter().filter(|(name, _)| {
-        let url = variable(&format!("FENCELOCK_TEST_{}_URL", name.to_uppercase()));
-        url.is_none() && (names.contains(name) || names.contains(&"all"))
+        given_url(name).is_none() && (is_wanted(*name) || *name == "postgresql" && needs_postgresql)
     });
     thread::scope(|scope| {
-        let threads: Vec<_> = missing.map(|(name, start)| (name, scope.spawn(start))).collect();
-        let join = |(name, thread): (_, thread::ScopedJoinHandle<'_, _>)| {
-            let service = thread.join().unwrap_or_else(|_| panic!("can't start {name}"));
-            eprintln!("testkit: {name} is ready");
-            service
-        };
-        threads.into_iter().map(join).collect()
+        let mut postgresql_url = given_url("postgresql");
+        let (mut services, mut threads, mut dependents) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, start) in missing {
+            match start {
+                Start::Alone(start) => threads.push((name, scope.spawn(start))),
+                Start::AfterPostgresql(start) => dependents.push((name, start)),
+            }
+        }
+        if let Some(index) = threads.iter().position(|(name, _)| *name == "postgresql") {
+            let service = join(threads.remove(index));
+            postgresql_url = Some(service.variables[0].1.clone());
+            services.push(service);
+        }
+        for (name, start) in dependents {
+            let url = postgresql_url.clone().unwrap();
+            threads.push((name, scope.spawn(move || start(&url))));
+        }
+        services.extend(threads.into_iter().map(join));
+        services
     })
+}
+
+/// Returns the URL of a service that the environment names.
+fn given_url(name: &str) -> Option<String> {
+    variable(&format!("FENCELOCK_TEST_{}_URL", name.to_uppercase()))
+}
+
+fn join((name, thread): (&str, thread::ScopedJoinHandle<'_, Service>)) -> Service {
+    let service = thread.join().unwrap_or_else(|_| panic!("can't start {name}"));
+    eprintln!("testkit: {name} is ready");
+    service
 }
 
 /// Has `tests/scripts/tools.sh` check or fetch one group of programs.
