@@ -55,7 +55,7 @@ cargo-tool = command -v $(1) >/dev/null || cargo install --quiet --locked --root
 
 # mysqlclient has no wheel for Linux or macOS. A cached build could link with the library of another clone.
 .venv/.mysqlclient: .venv/.ready | tools-mysqlclient
-	MYSQLCLIENT_CFLAGS="$$(mariadb_config --cflags) $$(python3-config --includes)" \
+	MYSQLCLIENT_CFLAGS="$$(mariadb_config --cflags) $$($$(realpath $$(type -P python3-config)) --includes)" \
 		MYSQLCLIENT_LDFLAGS="$$(mariadb_config --libs) -Wl,-rpath,$$(mariadb_config --variable=pkglibdir)" \
 		$(PIP) --no-cache mysqlclient==2.3.2
 	@touch $@
