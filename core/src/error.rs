@@ -39,6 +39,9 @@ pub enum ErrorKind {
     Conflict,
     /// A bug in fencelock.
     Internal,
+    /// The work under a fenced transaction has left the fence, or would have. Earlier writes may be
+    /// stored, so check before you retry.
+    Unfenced,
 }
 
 impl ErrorKind {
@@ -55,6 +58,7 @@ impl ErrorKind {
         ErrorKind::AuthFailed,
         ErrorKind::Conflict,
         ErrorKind::Internal,
+        ErrorKind::Unfenced,
     ];
 
     /// Returns the stable code, such as `"TIMEOUT"`.
@@ -71,6 +75,7 @@ impl ErrorKind {
             ErrorKind::AuthFailed => "AUTH_FAILED",
             ErrorKind::Conflict => "CONFLICT",
             ErrorKind::Internal => "INTERNAL",
+            ErrorKind::Unfenced => "UNFENCED",
         }
     }
 }

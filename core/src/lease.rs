@@ -8,7 +8,6 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::leases::guard::LeaseGuard;
 use crate::leases::held_lease::LeaseEnd;
 use crate::leases::lease_set::LeaseSet;
-use crate::protocol::sql::check_transaction;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
@@ -65,12 +64,8 @@ impl Lease {
         self.0.leases.first().waiter.owner.to_string()
     }
 
-    /// Checks that this lease can protect a database transaction; see [`fence`](crate::fence). For
-    /// bindings.
-    #[doc(hidden)]
-    pub fn check_transaction(&self) -> Result<()> {
-        let names: Vec<_> = self.0.leases.iter().map(|held| held.waiter.name.clone()).collect();
-        check_transaction(&names, self.0.leases.first().waiter.limit)
+    pub(crate) fn leases(&self) -> &LeaseSet {
+        &self.0.leases
     }
 
     /// Returns the trace of the holder that this acquire had to wait for.

@@ -12,7 +12,6 @@ use crate::leases::client_handle::ClientHandle;
 use crate::name::Name;
 use crate::options::{CallTimeout, LockOptions, check_timeout};
 use crate::protocol::messages::AcquireMode;
-use crate::protocol::sql::check_transaction;
 use crate::runtime::caller::Caller;
 use crate::runtime::engine::Engine;
 
@@ -72,11 +71,8 @@ impl Lock {
         Lock { caller: Some(caller), ..self.clone() }
     }
 
-    /// Checks that this lock can protect a database transaction; see [`fence`](crate::fence). For
-    /// bindings.
-    #[doc(hidden)]
-    pub fn check_transaction(&self) -> Result<()> {
-        check_transaction(&self.spec.names, self.spec.options.holder_limit())
+    pub(crate) fn spec(&self) -> &LockSpec {
+        &self.spec
     }
 
     /// Waits for the lock, up to its [`timeout`](LockOptions::timeout). The default is forever.

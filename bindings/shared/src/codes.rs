@@ -17,6 +17,7 @@ pub const fn number(kind: ErrorKind) -> i32 {
         ErrorKind::AuthFailed => 9,
         ErrorKind::Conflict => 10,
         ErrorKind::Internal => 11,
+        ErrorKind::Unfenced => 12,
         _ => 11,
     }
 }

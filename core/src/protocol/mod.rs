@@ -3,7 +3,7 @@
 pub(crate) mod instant;
 pub(crate) mod messages;
 pub(crate) mod owner;
-pub mod sql;
 pub(crate) mod table;
 pub(crate) mod timing;
+pub(crate) mod transaction;
 pub(crate) mod waiter;

@@ -1,0 +1,176 @@
+//! The fence: a row in your database that serializes the transactions of a lock's holders.
+//!
+//! Each transaction first writes its token to the lock's row. That write fails if a newer holder
+//! has been there. It also keeps the row locked until the commit, so a newer holder waits. Your
+//! data is then safe even if a lease expires while its holder is still working.
+//!
+//! Create the table once, with [`Dialect::create_table`].
+//!
+//! [`Fence`] is the protocol without any I/O, on which all bindings build their `transaction`.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::error::{Error, Result};
+use crate::lease::Lease;
+use crate::leases::lease_set::LeaseSet;
+use crate::lock::Lock;
+use crate::options::check_timeout;
+use crate::protocol::owner::OwnerId;
+pub use crate::protocol::transaction::{
+    Action, CONSTRAINT_NAME, DatabaseError, Dialect, Failure, Options, Start, Statement,
+};
+use crate::protocol::transaction::{Attempt, Machine, Moment};
+use crate::runtime::clock::Instant;
+
+/// The protocol of one fenced transaction, with its retries. It does no I/O.
+///
+/// 1. If a transaction is open and may have run a statement, call
+///    [`check_join`](Fence::check_join).
+/// 2. Acquire the lock within [`time_left`](Fence::time_left).
+/// 3. Get a connection and begin, within [`pool_timeout`](Fence::pool_timeout).
+/// 4. Call [`raise`](Fence::raise), and do the work.
+/// 5. Call [`verify`](Fence::verify), commit, and release the lock.
+///
+/// Each of the three calls returns an [`Action`]. Answer [`Action::Execute`] with
+/// [`executed`](Fence::executed) or [`failed`](Fence::failed), which return the next action.
+pub struct Fence {
+    machine: Machine,
+    /// The leases of the last attempt.
+    leases: Option<LeaseSet>,
+    /// True while `raise` runs.
+    is_raising: bool,
+}
+
+impl Fence {
+    /// Starts the timeout of a transaction for which you acquire `lock`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidArgument` if the lock isn't exclusive, or if the timeout exceeds 10 years.
+    pub fn for_lock(lock: &Lock, options: Options) -> Result<Self> {
+        check_timeout(options.timeout)?;
+        let spec = lock.spec();
+        let (name, limit) = (spec.names[0].clone(), spec.options.holder_limit());
+        Machine::new(name, limit, options, true, Instant::now()).map(Fence::new)
+    }
+
+    /// Starts the timeout of a transaction under a lease that its owner releases.
+    ///
+    /// The errors are those of [`for_lock`](Fence::for_lock).
+    pub fn for_lease(lease: &Lease, options: Options) -> Result<Self> {
+        check_timeout(options.timeout)?;
+        let waiter = &lease.leases().first().waiter;
+        Machine::new(waiter.name.clone(), waiter.limit, options, false, Instant::now())
+            .map(Fence::new)
+    }
+
+    fn new(machine: Machine) -> Self {
+        Fence { machine, leases: None, is_raising: false }
+    }
+
+    /// Returns the rest of the timeout. `None` means forever.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.machine.time_left(Instant::now())
+    }
+
+    /// Returns the limit for getting a connection: the rest of the timeout, but at least a second.
+    pub fn pool_timeout(&self) -> Option<Duration> {
+        self.machine.pool_timeout(Instant::now())
+    }
+
+    /// Returns the error for a failure that you've detected yourself.
+    pub fn error(&self, failure: Failure) -> Error {
+        self.machine.error(failure)
+    }
+
+    /// Starts to check if the fence can join an open transaction.
+    ///
+    /// # Errors
+    ///
+    /// Ends with `InvalidArgument` if the transaction reads from a snapshot.
+    pub fn check_join(&mut self, dialect: Dialect) -> Result<Action> {
+        self.is_raising = false;
+        self.machine.check_join(dialect, self.moment())
+    }
+
+    /// Starts to raise the fence for all names of `lease`.
+    ///
+    /// `depth` is the number of enclosing blocks that have fenced the same transaction.
+    ///
+    /// # Errors
+    ///
+    /// - `Lost` if the lease was overtaken, and the transaction can't begin again with a new one.
+    /// - `Timeout` if the transaction of an earlier holder stays open.
+    /// - `Unfenced` on a replica, or if another connection of this lease holds the row.
+    /// - `InvalidArgument` in autocommit, in a savepoint, or with a snapshot that is too old.
+    /// - `Unsupported` if the table is missing.
+    /// - `Conflict` if the database has seen higher tokens than the backend gives.
+    /// - `AuthFailed` if the database user may not evict a stale holder.
+    pub fn raise(
+        &mut self,
+        lease: &Lease,
+        dialect: Dialect,
+        start: Start,
+        depth: u32,
+    ) -> Result<Action> {
+        lease.check_process()?;
+        // Inside a block, a lost lease continues until another holder has been in the database.
+        if !self.machine.owns_lease() && matches!(start, Start::Own | Start::Foreign) {
+            lease.check()?;
+        }
+        let leases = self.leases.insert(lease.leases().clone());
+        let mut rows: Vec<_> =
+            leases.iter().map(|held| (held.waiter.name.clone(), held.token)).collect();
+        rows.sort();
+        self.is_raising = true;
+        let attempt = Attempt { rows, dialect, start, depth, id: OwnerId::random() };
+        let result = self.machine.raise(attempt, self.moment());
+        self.pass_on(result)
+    }
+
+    /// Starts to check that a commit would store exactly the fenced work.
+    ///
+    /// Set `is_idle` only if the driver isn't in autocommit and reports no open transaction. Then
+    /// the work may have ended with its own commit.
+    ///
+    /// # Errors
+    ///
+    /// Ends with `Unfenced` if the fenced transaction has failed, or has ended before the work.
+    pub fn verify(&mut self, is_idle: bool) -> Result<Action> {
+        self.is_raising = false;
+        self.machine.verify(is_idle, self.moment())
+    }
+
+    /// Reports that a statement has succeeded, with the first value of its first row as text.
+    pub fn executed(&mut self, value: Option<&str>) -> Result<Action> {
+        let result = self.machine.reply(Ok(value.map(str::to_owned)), self.moment());
+        self.pass_on(result)
+    }
+
+    /// Reports that a statement has failed, or that the transaction couldn't begin.
+    pub fn failed(&mut self, error: &DatabaseError) -> Result<Action> {
+        let result = self.machine.reply(Err(error.clone()), self.moment());
+        self.pass_on(result)
+    }
+
+    fn moment(&self) -> Moment {
+        Moment { now: Instant::now(), is_held: self.leases.as_ref().is_some_and(LeaseSet::is_held) }
+    }
+
+    /// Spares a lease its cooldown if the lease ends before any work has run.
+    fn pass_on(&self, result: Result<Action>) -> Result<Action> {
+        let ends_lease =
+            matches!(result, Err(_) | Ok(Action::Rethrow | Action::Retry { release: true, .. }));
+        if ends_lease && self.is_raising && self.machine.owns_lease() {
+            self.leases.iter().flat_map(LeaseSet::iter).for_each(|held| held.skip_min_hold());
+        }
+        result
+    }
+}
+
+impl fmt::Debug for Fence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fence").field("time_left", &self.time_left()).finish_non_exhaustive()
+    }
+}

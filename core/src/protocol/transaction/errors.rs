@@ -1,0 +1,188 @@
+//! The meaning of each database's error codes, and the errors that users get.
+
+use super::{Action, Dialect, Entry};
+use crate::diagnostics::describe::HumanDuration;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The name of the constraint that rejects a stale holder.
+///
+/// Match on this name in the error message, because error codes differ between database drivers.
+pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
+
+/// The description of an error from a database driver. Fill in as much as the driver tells.
+#[derive(Clone, Debug, Default)]
+pub struct DatabaseError {
+    /// The five characters of the SQLSTATE. PostgreSQL needs them.
+    pub sqlstate: Option<String>,
+    /// The database's own error number. MySQL, MariaDB and MongoDB need it.
+    pub code: Option<i64>,
+    /// The message, with those of its causes. SQLite needs it.
+    pub message: String,
+}
+
+/// The meaning of a failed statement for the fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// A newer holder has raised the fence.
+    Rejected,
+    /// Another transaction still holds the row.
+    Busy,
+    /// The row has changed since the transaction's snapshot (MySQL).
+    StaleSnapshot,
+    /// A deadlock or a serialization failure. Another transaction can succeed.
+    Transient,
+    TableMissing,
+    ReadOnly,
+    /// An earlier statement failed, and the database accepts no more in this transaction.
+    Aborted,
+    /// The statement needs a transaction or a savepoint that isn't there.
+    NoTransaction,
+    /// The statement isn't allowed inside a transaction.
+    InTransaction,
+    /// The user may not end another session.
+    NotPermitted,
+    NoSuchSession,
+    /// The MongoDB server doesn't support transactions.
+    Standalone,
+    /// The statement succeeded, but the adapter didn't report its value.
+    NoResult,
+    Other,
+}
+
+impl Cause {
+    pub(super) fn of(error: &DatabaseError, dialect: Option<Dialect>) -> Self {
+        let says = |text| error.message.contains(text);
+        // MySQL's codes come before the SQLSTATE, because Connector/J gives 1205 the state 40001.
+        match (dialect, error.code, error.sqlstate.as_deref()) {
+            _ if says(CONSTRAINT_NAME) => Cause::Rejected,
+            (Some(Dialect::Mysql), Some(code), _) => match code {
+                3819 | 4025 => Cause::Rejected,
+                1205 | 1969 | 3024 | 3572 => Cause::Busy,
+                1690 => Cause::StaleSnapshot,
+                1020 | 1213 => Cause::Transient,
+                1054 | 1146 => Cause::TableMissing,
+                1290 | 1792 | 1836 => Cause::ReadOnly,
+                1305 => Cause::NoTransaction,
+                1568 => Cause::InTransaction,
+                1095 => Cause::NotPermitted,
+                1094 => Cause::NoSuchSession,
+                _ => Cause::Other,
+            },
+            (Some(Dialect::Mongodb), Some(code), _) => match code {
+                24 | 112 => Cause::Busy,
+                11000 => Cause::Transient,
+                263 => Cause::TableMissing,
+                251 => Cause::Aborted,
+                20 => Cause::Standalone,
+                _ => Cause::Other,
+            },
+            (_, _, Some("23514")) => Cause::Rejected,
+            // 57014 is a `statement_timeout` that is shorter than the wait at the row.
+            (_, _, Some("55P03" | "57014")) => Cause::Busy,
+            (_, _, Some("40001" | "40P01")) => Cause::Transient,
+            (_, _, Some("42P01")) => Cause::TableMissing,
+            (_, _, Some("25006")) => Cause::ReadOnly,
+            (_, _, Some("25P02")) => Cause::Aborted,
+            (_, _, Some("25P01" | "3B001")) => Cause::NoTransaction,
+            (_, _, Some("42501")) => Cause::NotPermitted,
+            // SQLite has one code for most errors, and never translates its messages.
+            _ if says("database is locked") || says("table is locked") => Cause::Busy,
+            _ if says("no such table") => Cause::TableMissing,
+            _ if says("readonly database") => Cause::ReadOnly,
+            _ if says("no such savepoint") => Cause::NoTransaction,
+            _ if says("transaction within a transaction") => Cause::InTransaction,
+            _ => Cause::Other,
+        }
+    }
+}
+
+/// A failure that a binding can detect without the database; see
+/// [`Fence::error`](crate::fence::Fence::error).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The pool gave no connection in time: `Timeout`.
+    PoolTimeout,
+    /// The connection commits each statement separately: `InvalidArgument`.
+    Autocommit,
+    /// An open transaction reads from a snapshot that is older than the lock: `InvalidArgument`.
+    Snapshot,
+    /// The fenced transaction ended before the work did: `Unfenced`.
+    Ended,
+    /// The connection leads to a replica, or its transaction is read-only: `Unfenced`.
+    ReadOnly,
+}
+
+impl Entry {
+    pub(super) fn fail(&self, kind: ErrorKind, text: impl Into<String>) -> Error {
+        Error::new(kind, text).for_lock(&self.name)
+    }
+
+    pub(super) fn error(&self, failure: Failure) -> Error {
+        match failure {
+            Failure::PoolTimeout => self
+                .timeout("the pool gave no connection. Don't keep one while you wait for a lock"),
+            Failure::Autocommit => self.fail(
+                ErrorKind::InvalidArgument,
+                "the connection commits each statement by itself, so it has no transaction that \
+                 the lock could protect. Turn autocommit off",
+            ),
+            Failure::Snapshot => self.fail(
+                ErrorKind::InvalidArgument,
+                "a transaction is open, and its snapshot may be older than the lock. End the \
+                 transaction before you take the lock, or use READ COMMITTED",
+            ),
+            Failure::Ended => self.fail(
+                ErrorKind::Unfenced,
+                "a commit, a rollback or a deadlock ended the fenced transaction inside the block. \
+                 Earlier writes may be stored, so check before you retry. Leave the commit and \
+                 the rollback to the block",
+            ),
+            Failure::ReadOnly => self.fail(
+                ErrorKind::Unfenced,
+                "a replica or a read-only transaction can't be fenced, and its data may be older \
+                 than the lock. Use a writable connection to the primary, or list this database \
+                 as `unfenced`",
+            ),
+        }
+    }
+
+    pub(super) fn timeout(&self, reason: &str) -> Error {
+        let text = match self.options.timeout.filter(|timeout| !timeout.is_zero()) {
+            Some(timeout) => format!("not acquired within {}; {reason}", HumanDuration(timeout)),
+            None => format!("not acquired; {reason}"),
+        };
+        self.fail(ErrorKind::Timeout, text)
+    }
+
+    pub(super) fn overtaken(&self) -> Error {
+        self.fail(
+            ErrorKind::Lost,
+            "another holder has been in the database since this lease began, so this transaction \
+             can't run. Earlier transactions under the lease stay committed",
+        )
+    }
+
+    /// Ends a procedure after a failure that no retry can mend.
+    pub(super) fn give_up(&self, cause: Cause, dialect: Dialect) -> Result<Action> {
+        Err(match cause {
+            Cause::TableMissing => {
+                let create: Vec<_> = dialect.create_table().split_whitespace().collect();
+                let text = "its database has no table for the fence. Create it";
+                self.fail(ErrorKind::Unsupported, format!("{text}: {}", create.join(" ")))
+            }
+            Cause::Standalone => self.fail(
+                ErrorKind::Unsupported,
+                "a standalone MongoDB server has no transactions. Use a replica set",
+            ),
+            Cause::NoResult => self.fail(
+                ErrorKind::InvalidArgument,
+                "the adapter didn't return the row of a statement. Return the driver's result \
+                 from `execute`",
+            ),
+            Cause::ReadOnly => self.error(Failure::ReadOnly),
+            Cause::NoTransaction => self.error(Failure::Autocommit),
+            Cause::StaleSnapshot => self.error(Failure::Snapshot),
+            _ => return Ok(Action::Rethrow),
+        })
+    }
+}

@@ -1,0 +1,419 @@
+//! Raises the fence: the statements at the start of a transaction, and the rules for retries.
+
+use std::time::Duration;
+
+use super::errors::Cause;
+use super::sql::{self, mongodb, mysql, postgresql, sqlite};
+use super::{Action, Attempt, Dialect, Entry, Failure, Moment, Port, Receipt, Start};
+use crate::error::{Error, ErrorKind, Result};
+use crate::protocol::instant::Instant;
+use crate::protocol::owner::OwnerId;
+
+/// The longest wait at the fence row in one statement, and the wait before an eviction.
+const SLICE: Duration = Duration::from_secs(1);
+/// The shortest wait that counts as one. PostgreSQL would take 0 for no limit at all.
+const MIN_SLICE: Duration = Duration::from_millis(10);
+/// The time for which a call without a timeout retries a failure that may never go away.
+const RETRY_BUDGET: Duration = Duration::from_secs(5);
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+/// The history of an entry's failed attempts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Retries {
+    backoff: Duration,
+    /// The time of the first rejection or transient failure.
+    failing_since: Option<Instant>,
+    was_rejected: bool,
+    /// The start of the first wait at a row.
+    blocked_since: Option<Instant>,
+    /// A query that has to wait for the next transaction, because a failure has aborted this one.
+    lookup: Option<Lookup>,
+}
+
+/// A query about the row with this index.
+#[derive(Clone, Copy, Debug)]
+enum Lookup {
+    Blocker(usize),
+    HighestToken(usize),
+}
+
+/// The reason why an attempt stopped.
+enum Stop {
+    Database(Cause),
+    Error(Error),
+}
+
+impl From<Cause> for Stop {
+    fn from(cause: Cause) -> Self {
+        Stop::Database(cause)
+    }
+}
+
+pub(super) async fn raise(entry: &mut Entry, port: &Port, attempt: &Attempt) -> Result<Action> {
+    let mut raising = Raising { entry, port, attempt, row: 0, is_empty: false };
+    match raising.run().await {
+        Ok(action) => Ok(action),
+        Err(Stop::Error(error)) => Err(error),
+        Err(Stop::Database(cause)) => entry.give_up(cause, attempt.dialect),
+    }
+}
+
+/// Handles an error of `BEGIN`, which waits for other writers in SQLite.
+pub(super) fn begin_failed(entry: &mut Entry, cause: Cause, moment: Moment) -> Result<Action> {
+    match cause {
+        Cause::Busy if moment.now >= entry.deadline => Err(entry.blocked_error(None)),
+        Cause::Busy => {
+            let seed = OwnerId::from_bits(moment.now.as_nanos().into());
+            Ok(entry.retry(seed, moment.now, false))
+        }
+        _ => Ok(Action::Rethrow),
+    }
+}
+
+impl Entry {
+    /// Returns a retry after an exponential backoff with full jitter.
+    fn retry(&mut self, seed: OwnerId, now: Instant, release: bool) -> Action {
+        self.retries.backoff = (self.retries.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
+        let delay = seed.jitter(self.retries.backoff).min(now.until(self.deadline));
+        Action::Retry { delay, release }
+    }
+
+    /// Counts a failure, and returns true if another attempt is allowed. The first failure always
+    /// gets one.
+    fn may_retry(&mut self, now: Instant) -> bool {
+        let Some(since) = self.retries.failing_since else {
+            self.retries.failing_since = Some(now);
+            return true;
+        };
+        match self.options.timeout {
+            Some(_) => now < self.deadline,
+            None => since.until(now) < RETRY_BUDGET,
+        }
+    }
+
+    fn blocked_error(&self, session: Option<u64>) -> Error {
+        let reason = "the transaction of an earlier holder is still open in";
+        self.timeout(&match session {
+            Some(id) => format!("{reason} database session {id}. End it, or set `evict_stale`"),
+            None => format!("{reason} the database"),
+        })
+    }
+}
+
+struct Raising<'a> {
+    entry: &'a mut Entry,
+    port: &'a Port,
+    attempt: &'a Attempt,
+    /// The index of the row that is being raised.
+    row: usize,
+    /// True if MySQL has confirmed that a late transaction has done nothing so far.
+    is_empty: bool,
+}
+
+impl Raising<'_> {
+    async fn run(&mut self) -> Result<Action, Stop> {
+        match self.entry.retries.lookup.take() {
+            Some(Lookup::Blocker(row)) => self.handle_blocker(row).await?,
+            Some(Lookup::HighestToken(row)) => self.check_conflict(row).await?,
+            None => {}
+        }
+        let mut was_stale = false;
+        loop {
+            let began = self.port.moment().now;
+            let cause = match self.write_rows().await {
+                Ok(receipt) => {
+                    self.entry.raised = Some((self.attempt.clone(), receipt));
+                    return Ok(Action::Done);
+                }
+                Err(Stop::Database(cause)) => cause,
+                Err(error) => return Err(error),
+            };
+            let now = self.port.moment().now;
+            match (cause, self.attempt.start.can_restart()) {
+                (Cause::Rejected, _) => return self.on_rejected(),
+                (Cause::Busy, _) => {
+                    if let Some(retry) = self.on_busy(began).await? {
+                        return Ok(retry);
+                    }
+                }
+                (Cause::Transient | Cause::StaleSnapshot, true) if self.entry.may_retry(now) => {
+                    return Ok(self.entry.retry(self.attempt.id, now, false));
+                }
+                // At READ COMMITTED, the next statement has a new snapshot.
+                (Cause::StaleSnapshot, false) if !was_stale => was_stale = true,
+                _ => return Err(cause.into()),
+            }
+        }
+    }
+
+    fn on_rejected(&mut self) -> Result<Action, Stop> {
+        if !self.entry.owns_lease || !self.attempt.start.can_restart() {
+            return Err(Stop::Error(self.entry.overtaken()));
+        }
+        let Moment { now, is_held } = self.port.moment();
+        let may_retry = self.entry.may_retry(now);
+        // The first time, another holder may just have been faster.
+        if std::mem::replace(&mut self.entry.retries.was_rejected, true) && is_held && !may_retry {
+            self.entry.retries.lookup = Some(Lookup::HighestToken(self.row));
+            return Ok(Action::Retry { delay: Duration::ZERO, release: false });
+        }
+        Ok(self.entry.retry(self.attempt.id, now, true))
+    }
+
+    /// Fails if the database has seen a higher token than that of this new lease.
+    async fn check_conflict(&self, row: usize) -> Result<(), Stop> {
+        let (name, token) = &self.attempt.rows[row];
+        let highest = match self.attempt.dialect {
+            Dialect::Mongodb => mongodb::raise(name, *token),
+            dialect => sql::token(dialect, name),
+        };
+        match self.port.execute(highest).await?.and_then(|text| text.parse::<u64>().ok()) {
+            Some(highest) if highest > token.get() => {
+                let text = format!(
+                    "the database has seen the token {highest}, and a new lease has only {token}. \
+                     If the locks or the database were moved, stop all holders and delete the \
+                     rows of fencelock_fence"
+                );
+                Err(Stop::Error(Error::new(ErrorKind::Conflict, text).for_lock(name)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Handles the end of one wait at the row. Returns `None` to wait again in this transaction.
+    async fn on_busy(&mut self, began: Instant) -> Result<Option<Action>, Stop> {
+        self.entry.retries.blocked_since.get_or_insert(began);
+        let Moment { now, is_held } = self.port.moment();
+        let can_restart = self.attempt.start.can_restart();
+        if can_restart && self.attempt.dialect == Dialect::Postgresql {
+            self.entry.retries.lookup = Some(Lookup::Blocker(self.row));
+        } else {
+            self.handle_blocker(self.row).await?;
+        }
+        let has_waited = began.until(now) >= MIN_SLICE;
+        if can_restart {
+            let release = self.entry.owns_lease && !is_held && now < self.entry.deadline;
+            return Ok(Some(match has_waited {
+                true => Action::Retry { delay: Duration::ZERO, release },
+                false => self.entry.retry(self.attempt.id, now, release),
+            }));
+        }
+        match (is_held, has_waited) {
+            (true, true) => Ok(None),
+            // This database doesn't wait in an open transaction, so another try would only spin.
+            (true, false) => Err(Stop::Error(self.entry.blocked_error(None))),
+            (false, _) => Err(Stop::Error(Error::lost(&self.entry.name))),
+        }
+    }
+
+    /// Finds the session that holds a row. Then fails, evicts that session, or lets the wait go on.
+    async fn handle_blocker(&self, row: usize) -> Result<(), Stop> {
+        let blocker = self.find_blocker(row).await?;
+        let Moment { now, is_held } = self.port.moment();
+        let waited = self.entry.retries.blocked_since.unwrap_or(now).until(now);
+        let own_token = self.attempt.rows[row].1.get();
+        match blocker {
+            // Parallel transactions of one lease take turns. A nested one would wait forever.
+            Some((session, token))
+                if token == own_token
+                    && (!self.attempt.start.can_restart()
+                        || waited >= RETRY_BUDGET
+                        || now >= self.entry.deadline) =>
+            {
+                let text = format!(
+                    "another transaction of this lease holds the fence, in database session \
+                     {session}. Use one connection to each database under a lock"
+                );
+                Err(Stop::Error(self.entry.fail(ErrorKind::Unfenced, text)))
+            }
+            _ if now >= self.entry.deadline => {
+                Err(Stop::Error(self.entry.blocked_error(blocker.map(|(session, _)| session))))
+            }
+            Some((session, token))
+                if self.entry.options.evict_stale
+                    && is_held
+                    && token < own_token
+                    && waited >= SLICE =>
+            {
+                self.evict(row, session).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the session and the token of the transaction that holds a row.
+    async fn find_blocker(&self, row: usize) -> Result<Option<(u64, u64)>, Cause> {
+        let (port, name) = (self.port, &self.attempt.rows[row].0);
+        let found = match self.attempt.dialect {
+            Dialect::Postgresql => port.execute(postgresql::blocker(name)).await?,
+            // A dirty read needs a transaction of its own, so a joined transaction can't do it.
+            Dialect::Mysql if self.attempt.start.can_restart() || self.is_empty => {
+                port.execute(mysql::ROLLBACK).await?;
+                port.execute(mysql::READ_UNCOMMITTED).await?;
+                let dirty = port.execute(mysql::writer(name)).await?;
+                port.execute(mysql::ROLLBACK).await?;
+                port.execute(mysql::READ_COMMITTED).await?;
+                let clean = port.execute(mysql::writer(name)).await?;
+                port.execute(mysql::ROLLBACK).await?;
+                // The two reads only differ while the writer's transaction is open.
+                dirty.filter(|dirty| Some(dirty) != clean.as_ref())
+            }
+            _ => None,
+        };
+        Ok(found.and_then(|text| {
+            let mut numbers = text.split(' ').map(|word| word.parse().ok());
+            let token = numbers.next()??;
+            Some((numbers.next()??, token))
+        }))
+    }
+
+    async fn evict(&self, row: usize, session: u64) -> Result<(), Stop> {
+        let (name, token) = &self.attempt.rows[row];
+        tracing::warn!(lock = %name, session, "ending the database session of a stale holder");
+        let statement = match self.attempt.dialect {
+            Dialect::Postgresql => postgresql::evict(name, *token),
+            _ => mysql::kill(session),
+        };
+        match self.port.execute(statement).await {
+            Ok(_) | Err(Cause::NoSuchSession) => Ok(()),
+            Err(Cause::NotPermitted) => {
+                let text = format!(
+                    "`evict_stale` may not end database session {session}. Connect all holders as \
+                     one database user, or allow this user to end sessions"
+                );
+                Err(Stop::Error(self.entry.fail(ErrorKind::AuthFailed, text)))
+            }
+            Err(cause) => Err(cause.into()),
+        }
+    }
+
+    /// Writes the tokens to all rows, and waits one slice at most for each.
+    async fn write_rows(&mut self) -> Result<Receipt, Stop> {
+        match self.attempt.dialect {
+            Dialect::Postgresql => self.write_postgresql().await,
+            Dialect::Mysql => self.write_mysql().await.map(|()| Receipt::default()),
+            Dialect::Sqlite => self.write_sqlite().await,
+            Dialect::Mongodb => self.write_mongodb().await.map(|()| Receipt::default()),
+        }
+    }
+
+    async fn write_postgresql(&mut self) -> Result<Receipt, Stop> {
+        let Attempt { dialect, start, depth, id, .. } = *self.attempt;
+        let port = self.port;
+        // A failure aborts the whole transaction, unless a savepoint contains it.
+        if !start.can_restart() {
+            port.execute(sql::savepoint(dialect, depth)).await?;
+        }
+        let mut result = Err(Cause::NoResult);
+        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
+            self.row = index;
+            let slice = port.moment().now.until(self.entry.deadline).clamp(MIN_SLICE, SLICE);
+            result = port.query(postgresql::raise(name, *token, id, slice)).await;
+            if result.is_err() {
+                break;
+            }
+        }
+        if !start.can_restart() {
+            if result.is_err() {
+                port.execute(sql::rollback_to(dialect, depth)).await?;
+            }
+            port.execute(sql::release(dialect, depth)).await?;
+        }
+        let result = result?;
+        let (transaction_id, level) = result.split_once(' ').ok_or(Cause::NoResult)?;
+        if start == Start::Foreign {
+            if level != postgresql::TOP_LEVEL {
+                let text = "the adapter began a savepoint inside an open transaction. Give it the \
+                            pool or client, not a transaction";
+                return Err(Stop::Error(self.entry.fail(ErrorKind::InvalidArgument, text)));
+            }
+            if port.query(postgresql::status(id, transaction_id)).await? != postgresql::OPEN {
+                return Err(Cause::NoTransaction.into());
+            }
+        }
+        Ok(Receipt { transaction_id: transaction_id.to_owned(), ..Receipt::default() })
+    }
+
+    async fn write_mysql(&mut self) -> Result<(), Stop> {
+        let Attempt { dialect, start, depth, .. } = *self.attempt;
+        let port = self.port;
+        self.is_empty = start == Start::Late && !mysql::is_in_transaction(port).await?;
+        port.execute(sql::savepoint(dialect, depth)).await?;
+        if start != Start::Own {
+            // In autocommit, the savepoint is already gone.
+            port.execute(sql::rollback_to(dialect, depth)).await?;
+        }
+        // Short slices cost two round trips. Without them, the server's own limit ends each wait.
+        let options = self.entry.options;
+        let is_sliced = options.timeout.is_some() || options.evict_stale || !start.can_restart();
+        if is_sliced {
+            port.execute(mysql::SHORTEN_WAIT).await?;
+        }
+        let result = self.upsert_mysql().await;
+        if is_sliced {
+            port.execute(mysql::RESTORE_WAIT).await?;
+        }
+        // With `innodb_rollback_on_timeout`, a timeout has rolled back the user's earlier writes.
+        if result == Err(Cause::Busy) && !start.can_restart() && !self.is_empty {
+            let probe = port.execute(sql::rollback_to(dialect, depth)).await;
+            probe.map_err(|_| Stop::Error(self.entry.error(Failure::Ended)))?;
+        }
+        Ok(result?)
+    }
+
+    async fn upsert_mysql(&mut self) -> Result<(), Cause> {
+        let may_have_snapshot = self.attempt.start != Start::Own && !self.is_empty;
+        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
+            self.row = index;
+            let seen = match may_have_snapshot {
+                true => Some(self.port.execute(mysql::writer(name)).await?.unwrap_or_default()),
+                false => None,
+            };
+            self.port.execute(mysql::raise(name, *token, self.attempt.id, seen)).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_sqlite(&mut self) -> Result<Receipt, Stop> {
+        let Attempt { dialect, start, depth, .. } = *self.attempt;
+        let port = self.port;
+        let previous = port.query(sqlite::BUSY_TIMEOUT).await?;
+        let previous = previous.parse().map_err(|_| Cause::NoResult)?;
+        port.execute(sqlite::set_busy_timeout(sqlite::SLICE_MILLIS)).await?;
+        let mut result = Ok(None);
+        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
+            self.row = index;
+            result = port.execute(sqlite::raise(name, *token)).await;
+            if result.is_err() {
+                break;
+            }
+        }
+        port.execute(sqlite::set_busy_timeout(previous)).await?;
+        result?;
+        let changed_token = port.query(sqlite::CHANGES).await? != "0";
+        if start != Start::Own {
+            // A savepoint would begin a transaction by itself, so it can't detect autocommit.
+            match port.execute(sqlite::BEGIN).await {
+                Err(Cause::InTransaction) => {}
+                Err(cause) => return Err(cause.into()),
+                Ok(_) => {
+                    port.execute(sqlite::ROLLBACK).await?;
+                    return Err(Cause::NoTransaction.into());
+                }
+            }
+        }
+        port.execute(sql::savepoint(dialect, depth)).await?;
+        Ok(Receipt { changed_token, ..Receipt::default() })
+    }
+
+    async fn write_mongodb(&mut self) -> Result<(), Stop> {
+        for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
+            self.row = index;
+            if self.port.query(mongodb::raise(name, *token)).await? != token.to_string() {
+                return Err(Cause::Rejected.into());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,432 @@
+//! The dialects, and every statement that the protocol runs.
+//!
+//! All values are bound as text, because drivers disagree about numbers and bytes. No text contains
+//! a value, so a driver prepares each statement once.
+
+use std::borrow::Cow;
+use std::str::FromStr;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
+
+/// The kind of database that holds your data and the fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// PostgreSQL 12 or later.
+    Postgresql,
+    /// MySQL 8.0.16 or later and MariaDB 10.3 or later.
+    Mysql,
+    /// SQLite 3.24 or later.
+    Sqlite,
+    /// A replica set of MongoDB 4.4 or later. Its statements are commands in JSON.
+    ///
+    /// The server doesn't tell if a command ran in a transaction. So check that your session is in
+    /// the same transaction before the fence and before the commit.
+    Mongodb,
+}
+
+impl FromStr for Dialect {
+    type Err = Error;
+
+    /// Parses `postgresql`, `mysql`, `mariadb`, `sqlite` or `mongodb`. Any other name is
+    /// `Unsupported`.
+    fn from_str(name: &str) -> Result<Self> {
+        match name {
+            "postgresql" => Ok(Dialect::Postgresql),
+            "mysql" | "mariadb" => Ok(Dialect::Mysql),
+            "sqlite" => Ok(Dialect::Sqlite),
+            "mongodb" => Ok(Dialect::Mongodb),
+            _ => {
+                let expected = "postgresql, mysql (also for MariaDB), sqlite or mongodb";
+                let text = format!("the database is {name:?}; expected {expected}");
+                Err(Error::new(ErrorKind::Unsupported, text))
+            }
+        }
+    }
+}
+
+impl Dialect {
+    /// Returns the statement that creates the fence table. Add it to your migrations.
+    pub const fn create_table(self) -> &'static str {
+        match self {
+            Dialect::Postgresql | Dialect::Sqlite => {
+                "CREATE TABLE fencelock_fence (
+  name text PRIMARY KEY,
+  token bigint NOT NULL,
+  CONSTRAINT fencelock_lock_lost CHECK (token > 0)
+)"
+            }
+            // The name is `varbinary`, because a text column would ignore differences in case and
+            // accents. MySQL can't look up a transaction, so the row records its last writer.
+            //
+            // MySQL 5.7 silently ignores CHECK constraints, so ENFORCED is added to make it reject
+            // the table. The versioned comment hides that keyword from MariaDB, which doesn't
+            // support it.
+            Dialect::Mysql => {
+                "CREATE TABLE fencelock_fence (
+  name varbinary(1024) PRIMARY KEY,
+  token bigint NOT NULL,
+  transaction_id varchar(64),
+  CONSTRAINT fencelock_lock_lost CHECK (token > 0) /*!50700 ENFORCED */
+) ENGINE=InnoDB"
+            }
+            Dialect::Mongodb => "db.createCollection(\"fencelock_fence\")",
+        }
+    }
+
+    /// Returns the SQL statement for fencing by hand. Run it first in each transaction under a
+    /// lock. MongoDB has none.
+    ///
+    /// Its parameters are `:name` and `:token`. On MySQL and MariaDB, pass the name as bytes.
+    ///
+    /// The statement keeps the lock's row locked until the commit, so a newer holder waits. It
+    /// fails with [`CONSTRAINT_NAME`](super::CONSTRAINT_NAME) if a newer holder has already run it.
+    pub const fn fence_sql(self) -> Option<&'static str> {
+        match self {
+            Dialect::Postgresql | Dialect::Sqlite => Some(
+                "INSERT INTO fencelock_fence AS f (name, token) VALUES (:name, :token) \
+                 ON CONFLICT (name) DO UPDATE SET token = \
+                 CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END",
+            ),
+            Dialect::Mysql => Some(
+                "INSERT INTO fencelock_fence (name, token) VALUES (:name, :token) \
+                 ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token)",
+            ),
+            Dialect::Mongodb => None,
+        }
+    }
+}
+
+/// A statement with its values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Statement {
+    pub(super) dialect: Dialect,
+    sql: Cow<'static, str>,
+    values: Vec<String>,
+    column: Option<&'static str>,
+}
+
+impl Statement {
+    /// Returns the text, with `?` for each value. It contains no other `?`, and no `%` or `:`.
+    ///
+    /// For MongoDB, returns a command in plain JSON, which has no values.
+    pub fn sql(&self) -> &str {
+        &self.sql
+    }
+
+    /// Returns the text with PostgreSQL's placeholders: `$1`, `$2` and so on.
+    pub fn numbered_sql(&self) -> String {
+        let parts = self.sql.split('?').enumerate();
+        parts.map(|(n, part)| if n == 0 { part.into() } else { format!("${n}{part}") }).collect()
+    }
+
+    /// Returns one value for each placeholder. Bind them all as text.
+    pub fn values(&self) -> &[String] {
+        &self.values
+    }
+
+    /// Returns the name of the first column, or `None` if the statement returns no rows.
+    ///
+    /// For MongoDB, it names a field of the reply's `value`.
+    pub fn column(&self) -> Option<&'static str> {
+        self.column
+    }
+
+    const fn command(dialect: Dialect, sql: &'static str) -> Self {
+        Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column: None }
+    }
+
+    const fn query(dialect: Dialect, sql: &'static str) -> Self {
+        let column = Some("fencelock");
+        Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column }
+    }
+
+    fn formatted(dialect: Dialect, sql: String, column: Option<&'static str>) -> Self {
+        Statement { dialect, sql: sql.into(), values: Vec::new(), column }
+    }
+
+    fn with<const N: usize>(self, values: [String; N]) -> Self {
+        Statement { values: values.into(), ..self }
+    }
+}
+
+/// Returns the value for a name. MySQL gets hexadecimal digits, which no character set can change.
+fn key(dialect: Dialect, name: &Name) -> String {
+    match dialect {
+        Dialect::Mysql => name.as_str().bytes().map(|byte| format!("{byte:02x}")).collect(),
+        _ => name.as_str().to_owned(),
+    }
+}
+
+pub(super) fn savepoint(dialect: Dialect, depth: u32) -> Statement {
+    Statement::formatted(dialect, format!("SAVEPOINT fencelock_{depth}"), None)
+}
+
+pub(super) fn rollback_to(dialect: Dialect, depth: u32) -> Statement {
+    Statement::formatted(dialect, format!("ROLLBACK TO SAVEPOINT fencelock_{depth}"), None)
+}
+
+pub(super) fn release(dialect: Dialect, depth: u32) -> Statement {
+    Statement::formatted(dialect, format!("RELEASE SAVEPOINT fencelock_{depth}"), None)
+}
+
+/// Reads the token of a row.
+pub(super) fn token(dialect: Dialect, name: &Name) -> Statement {
+    let sql = match dialect {
+        Dialect::Mysql => {
+            "SELECT CAST(token AS char) AS fencelock FROM fencelock_fence WHERE name = UNHEX(?)"
+        }
+        _ => "SELECT CAST(token AS text) AS fencelock FROM fencelock_fence WHERE name = ?",
+    };
+    Statement::query(dialect, sql).with([key(dialect, name)])
+}
+
+/// Reads the token of a row, and on MySQL also the attempt's id. Fails if the row is locked.
+pub(super) fn last_writer(dialect: Dialect, name: &Name) -> Statement {
+    let sql = match dialect {
+        Dialect::Postgresql => {
+            "SELECT CAST(token AS text) AS fencelock FROM fencelock_fence WHERE name = ? \
+             FOR UPDATE NOWAIT"
+        }
+        Dialect::Mysql => {
+            "SELECT CONCAT_WS(' ', token, SUBSTRING_INDEX(transaction_id, ' ', -1)) AS fencelock \
+             FROM fencelock_fence WHERE name = UNHEX(?) FOR UPDATE NOWAIT"
+        }
+        // SQLite has one writer at a time, so an open transaction began after the last write.
+        _ => return token(dialect, name),
+    };
+    Statement::query(dialect, sql).with([key(dialect, name)])
+}
+
+pub(super) mod postgresql {
+    use std::time::Duration;
+
+    use super::Dialect::Postgresql;
+    use super::{Name, Statement};
+    use crate::protocol::owner::OwnerId;
+    use crate::token::Token;
+
+    pub(crate) const TOP_LEVEL: &str = "top";
+    pub(crate) const OPEN: &str = "open";
+    pub(crate) const COMMITTED: &str = "committed";
+
+    pub(crate) const ISOLATION: Statement = Statement::query(
+        Postgresql,
+        "SELECT current_setting('transaction_isolation') AS fencelock",
+    );
+
+    /// Raises a row. Returns the transaction's id, and `top` unless a savepoint is open.
+    ///
+    /// A lower token is negated, which violates the constraint. The statement also does three
+    /// things that last until the transaction ends, so they work behind PgBouncer:
+    ///
+    /// - It waits `limit` at most, and then restores `lock_timeout`.
+    /// - It adds `id` to a setting, by which [`status`] recognises the transaction.
+    /// - It publishes both halves of the token as shared advisory locks, for [`blocker`].
+    pub(crate) fn raise(name: &Name, token: Token, id: OwnerId, limit: Duration) -> Statement {
+        let sql = "INSERT INTO fencelock_fence AS f (name, token) \
+            SELECT CAST(? AS text), CAST(CAST(? AS text) AS bigint) FROM (SELECT \
+              set_config('fencelock.was', current_setting('lock_timeout'), true), \
+              set_config('lock_timeout', CAST(? AS text), true)) AS wait \
+            ON CONFLICT (name) DO UPDATE SET token = \
+              CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
+            RETURNING concat(txid_current(), CASE CAST(xmin AS text) \
+                WHEN CAST(mod(txid_current(), 4294967296) AS text) THEN ' top' ELSE ' savepoint' \
+              END) AS fencelock, \
+              set_config('lock_timeout', current_setting('fencelock.was'), true) AS lock_timeout, \
+              set_config('fencelock.ids', \
+                concat(current_setting('fencelock.ids', true), CAST(? AS text)), true) AS ids, \
+              pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' high ', name)), \
+                CAST(CAST(token >> 32 AS bit(32)) AS int)) AS high, \
+              pg_try_advisory_xact_lock_shared(hashtext(concat(tableoid, ' low ', name)), \
+                CAST(CAST(token AS bit(32)) AS int)) AS low";
+        let limit = limit.as_millis().to_string();
+        let values = [name.as_str().into(), token.to_string(), limit, id.to_string()];
+        Statement::query(Postgresql, sql).with(values)
+    }
+
+    /// Returns `open` inside the transaction that raised the fence, and else that one's outcome.
+    pub(crate) fn status(id: OwnerId, transaction_id: &str) -> Statement {
+        let sql = "SELECT CASE \
+            WHEN strpos(current_setting('fencelock.ids', true), CAST(? AS text)) > 0 THEN 'open' \
+            ELSE txid_status(CAST(CAST(? AS text) AS bigint)) END AS fencelock";
+        Statement::query(Postgresql, sql).with([id.to_string(), transaction_id.into()])
+    }
+
+    /// Prefixes a query with `holder`: the `pid` and `token` of other transactions at a row.
+    macro_rules! with_holder {
+        ($query:literal) => {
+            concat!(
+                "WITH fence AS (SELECT CAST(CAST('fencelock_fence' AS regclass) AS oid) AS id, \
+                   CAST(? AS text) AS name), \
+                 label AS MATERIALIZED (SELECT pid, classid, CAST(objid AS bigint) AS half \
+                   FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 \
+                   AND mode = 'ShareLock' AND pid <> pg_backend_pid() AND database = \
+                     (SELECT oid FROM pg_database WHERE datname = current_database())), \
+                 holder AS (SELECT pid, max((high.half << 32) | low.half) AS token \
+                   FROM fence, label AS high JOIN label AS low USING (pid) \
+                   WHERE high.classid = CAST(hashtext(concat(id, ' high ', name)) AS oid) \
+                   AND low.classid = CAST(hashtext(concat(id, ' low ', name)) AS oid) \
+                   GROUP BY pid) ",
+                $query
+            )
+        };
+    }
+
+    /// Returns the token and the session of the transaction that holds a row.
+    pub(crate) fn blocker(name: &Name) -> Statement {
+        let sql = with_holder!("SELECT concat(token, ' ', pid) AS fencelock FROM holder");
+        Statement::query(Postgresql, sql).with([name.as_str().into()])
+    }
+
+    /// Ends the session that holds a row with a lower token. It repeats the lookup, so that the
+    /// session has the least time to move on.
+    pub(crate) fn evict(name: &Name, token: Token) -> Statement {
+        let sql = with_holder!(
+            "SELECT CAST(pg_terminate_backend(pid) AS text) AS fencelock FROM holder \
+             WHERE token < CAST(CAST(? AS text) AS bigint)"
+        );
+        Statement::query(Postgresql, sql).with([name.as_str().into(), token.to_string()])
+    }
+}
+
+pub(super) mod mysql {
+    use super::super::{Cause, Port};
+    use super::Dialect::Mysql;
+    use super::{Name, Statement, key};
+    use crate::protocol::owner::OwnerId;
+    use crate::token::Token;
+
+    pub(crate) const ROLLBACK: Statement = Statement::command(Mysql, "ROLLBACK");
+    pub(crate) const READ_UNCOMMITTED: Statement =
+        Statement::command(Mysql, "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED");
+    pub(crate) const READ_COMMITTED: Statement =
+        Statement::command(Mysql, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+    pub(crate) const SHORTEN_WAIT: Statement = Statement::command(
+        Mysql,
+        "SET @fencelock_wait = @@innodb_lock_wait_timeout, SESSION innodb_lock_wait_timeout = 1",
+    );
+    pub(crate) const RESTORE_WAIT: Statement =
+        Statement::command(Mysql, "SET SESSION innodb_lock_wait_timeout = @fencelock_wait");
+    /// MariaDB only reads the first comment, and MySQL only the second.
+    pub(crate) const ISOLATION: Statement = Statement::query(
+        Mysql,
+        "SELECT /*M! @@tx_isolation */ /*!80000 @@transaction_isolation */ AS fencelock",
+    );
+
+    /// Raises a row, and records the session and `id` in it.
+    ///
+    /// A lower token is negated, which violates the constraint.
+    ///
+    /// `seen` is the result of [`writer`] in this transaction. If the row has changed since, the
+    /// snapshot is too old. The sum then overflows, which is an error in every `sql_mode`.
+    pub(crate) fn raise(name: &Name, token: Token, id: OwnerId, seen: Option<String>) -> Statement {
+        let sql = "INSERT INTO fencelock_fence (name, token, transaction_id) \
+            VALUES (UNHEX(?), CAST(? AS signed), CONCAT(CONNECTION_ID(), ' ', ?)) \
+            ON DUPLICATE KEY UPDATE token = CASE \
+              WHEN token > CAST(? AS signed) THEN -token \
+              WHEN CAST(? AS binary) IN ('any', CONCAT_WS(' ', token, transaction_id)) \
+                THEN CAST(? AS signed) \
+              ELSE token + 9223372036854775807 END, \
+            transaction_id = CONCAT(CONNECTION_ID(), ' ', ?)";
+        let (token, id) = (|| token.to_string(), || id.to_string());
+        let seen = seen.unwrap_or_else(|| "any".into());
+        Statement::command(Mysql, sql).with([
+            key(Mysql, name),
+            token(),
+            id(),
+            token(),
+            seen,
+            token(),
+            id(),
+        ])
+    }
+
+    /// Returns the token of a row, and the session and id of the attempt that wrote it.
+    pub(crate) fn writer(name: &Name) -> Statement {
+        let sql = "SELECT CONCAT_WS(' ', token, transaction_id) AS fencelock \
+            FROM fencelock_fence WHERE name = UNHEX(?)";
+        Statement::query(Mysql, sql).with([key(Mysql, name)])
+    }
+
+    pub(crate) fn kill(session: u64) -> Statement {
+        Statement::command(Mysql, "KILL CONNECTION CAST(? AS unsigned)").with([session.to_string()])
+    }
+
+    /// Returns true after a `BEGIN`, or after a statement that used a table with autocommit off.
+    ///
+    /// MySQL has no variable for this, but it rejects `SET TRANSACTION` inside a transaction.
+    pub(in super::super) async fn is_in_transaction(port: &Port) -> Result<bool, Cause> {
+        match port.execute(Statement::command(Mysql, "SET TRANSACTION READ WRITE")).await {
+            Ok(_) => Ok(false),
+            Err(Cause::InTransaction) => Ok(true),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    /// Returns true if no statement has used a table since the last commit or rollback.
+    pub(in super::super) async fn is_idle(port: &Port) -> Result<bool, Cause> {
+        let sql = "SELECT IF(@@autocommit, 'on', 'off') AS fencelock";
+        Ok(!is_in_transaction(port).await?
+            && port.query(Statement::query(Mysql, sql)).await? == "off")
+    }
+}
+
+pub(super) mod sqlite {
+    use std::borrow::Cow;
+
+    use super::Dialect::Sqlite;
+    use super::{Name, Statement};
+    use crate::token::Token;
+
+    /// The longest wait for another writer. It is short, because it blocks the caller's thread.
+    pub(crate) const SLICE_MILLIS: u32 = 100;
+
+    pub(crate) const BEGIN: Statement = Statement::command(Sqlite, "BEGIN");
+    pub(crate) const ROLLBACK: Statement = Statement::command(Sqlite, "ROLLBACK");
+    pub(crate) const CHANGES: Statement =
+        Statement::query(Sqlite, "SELECT CAST(changes() AS text) AS fencelock");
+    pub(crate) const BUSY_TIMEOUT: Statement = Statement {
+        dialect: Sqlite,
+        sql: Cow::Borrowed("PRAGMA busy_timeout"),
+        values: Vec::new(),
+        column: Some("timeout"),
+    };
+
+    /// A pragma takes no parameters, but each connection only needs two values.
+    pub(crate) fn set_busy_timeout(millis: u32) -> Statement {
+        Statement::formatted(Sqlite, format!("PRAGMA busy_timeout = {millis}"), Some("timeout"))
+    }
+
+    /// Raises a row, and locks the whole database. A lower token violates the constraint.
+    pub(crate) fn raise(name: &Name, token: Token) -> Statement {
+        let sql = "INSERT INTO fencelock_fence AS f (name, token) VALUES (?, CAST(? AS integer)) \
+            ON CONFLICT (name) DO UPDATE SET token = \
+              CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
+            WHERE f.token <> excluded.token";
+        Statement::command(Sqlite, sql).with([name.as_str().into(), token.to_string()])
+    }
+}
+
+pub(super) mod mongodb {
+    use super::Dialect::Mongodb;
+    use super::{Name, Statement};
+    use crate::token::Token;
+
+    /// Raises a document, and returns the highest token.
+    ///
+    /// The counter makes each call a write, so that concurrent transactions always conflict.
+    pub(crate) fn raise(name: &Name, token: Token) -> Statement {
+        // JSON allows an escape for every character.
+        let name: String =
+            name.as_str().encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
+        let command = format!(
+            r#"{{"findAndModify": "fencelock_fence", "query": {{"_id": "{name}"}},
+            "update": [{{"$set": {{"token": {{"$max": ["$token", {{"$toLong": "{token}"}}]}},
+              "writes": {{"$add": [{{"$ifNull": ["$writes", 0]}}, 1]}}}}}}],
+            "upsert": true, "new": true, "fields": {{"fencelock": {{"$toString": "$token"}}}}}}"#
+        );
+        Statement::formatted(Mongodb, command, Some("fencelock"))
+    }
+}
