@@ -35,10 +35,6 @@ impl Lease {
         self.0.tokens().map(|(name, token)| (name, token.get())).collect()
     }
 
-    fn check_transaction(&self) -> Result<(), CallError> {
-        Ok(self.0.check_transaction()?)
-    }
-
     #[getter]
     fn waited_for(&self) -> Option<&str> {
         self.0.waited_for()

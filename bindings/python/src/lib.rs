@@ -14,13 +14,14 @@ mod client;
 mod completions;
 mod convert;
 mod errors;
+mod fence;
 mod interpreter;
 mod lease;
 mod lock;
 
 use std::time::Duration;
 
-use fencelock::fence::{self, Dialect};
+use fencelock::fence::{CONSTRAINT_NAME, Dialect};
 use fencelock::{ErrorKind, Histogram};
 use fencelock_shared::log::Severity;
 use fencelock_shared::{log, panic, runtime};
@@ -43,6 +44,8 @@ mod _native {
     #[pymodule_export]
     use super::completions::Completions;
     #[pymodule_export]
+    use super::fence::Fence;
+    #[pymodule_export]
     use super::lease::{Lease, LeaseWatcher};
     #[pymodule_export]
     use super::lock::Lock;
@@ -54,7 +57,7 @@ mod _native {
         runtime::reopen();
         let bounds: Vec<_> = Histogram::bounds().map(|bound| bound.as_secs_f64()).collect();
         module.add("BUCKETS", bounds)?;
-        module.add("FENCE_CONSTRAINT", fence::CONSTRAINT_NAME)?;
+        module.add("FENCE_CONSTRAINT", CONSTRAINT_NAME)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 
@@ -79,11 +82,10 @@ mod _native {
         Ok(database.parse::<Dialect>()?.create_table())
     }
 
-    /// Returns the first statement of a transaction under a lock.
+    /// Returns the statement for fencing by hand. MongoDB has none.
     #[pyfunction]
-    fn fence_sql(database: &str, limit: Option<f64>) -> Result<String, CallError> {
-        let limit = limit.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
-        Ok(database.parse::<Dialect>()?.fence_sql(limit))
+    fn fence_sql(database: &str) -> Result<Option<&'static str>, CallError> {
+        Ok(database.parse::<Dialect>()?.fence_sql())
     }
 
     /// Panics in a call, so that a test can check the resulting error.

@@ -28,10 +28,6 @@ impl Lock {
         self.0.timeout().map(|timeout| timeout.as_secs_f64())
     }
 
-    fn check_transaction(&self) -> Result<(), CallError> {
-        Ok(self.0.check_transaction()?)
-    }
-
     /// Waits for the lock. `task_id` and `trace` describe the caller; see `_caller.py`.
     fn acquire(
         &self,

@@ -9,6 +9,7 @@ The same lock serves asyncio: ``async with client.lock("orders/42") as lease``.
 
 # The native module needs `_callbacks`, even when a first import is no longer possible.
 from . import _callbacks  # noqa: F401
+from ._adapter import Adapter, AsyncAdapter
 from ._client import Client, ClientOptions, LockOptions, connect, connect_async
 from ._errors import (
     AuthFailed,
@@ -23,6 +24,7 @@ from ._errors import (
     LockTimeout,
     NotOwner,
     Unavailable,
+    Unfenced,
     Unsupported,
 )
 from ._info import (
@@ -38,8 +40,11 @@ from ._lease import Lease, Lost
 from ._lock import Lock
 from ._native import __version__
 from ._rlock import RLock
+from ._transaction import Transaction, current_lease
 
 __all__ = [
+    "Adapter",
+    "AsyncAdapter",
     "AuthFailed",
     "Bucket",
     "Cancelled",
@@ -64,10 +69,13 @@ __all__ = [
     "NotOwner",
     "RLock",
     "Stats",
+    "Transaction",
     "Unavailable",
+    "Unfenced",
     "Unsupported",
     "WaiterInfo",
     "__version__",
     "connect",
     "connect_async",
+    "current_lease",
 ]

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeAlias
 
 from . import _native
+from ._errors import Unsupported
 
 Callback: TypeAlias = Callable[[Any, BaseException | None], None]
 
@@ -75,6 +76,17 @@ def bridge(loop: asyncio.AbstractEventLoop) -> Bridge:
     return found
 
 
+def running_loop() -> asyncio.AbstractEventLoop:
+    """Returns the running event loop. Raises Unsupported under trio."""
+    loop = asyncio._get_running_loop()
+    if loop is None:
+        raise Unsupported(
+            "fencelock's asynchronous calls need a running asyncio loop. With trio, make the "
+            "blocking calls in `trio.to_thread.run_sync`"
+        )
+    return loop
+
+
 def register_user(user: LockUser) -> None:
     """Registers a user of a lock with the running event loop, if one runs in this thread."""
     loop = asyncio._get_running_loop()
@@ -124,7 +136,7 @@ def run_uncancellable(call: _native.Call) -> Coroutine[Any, Any, Any]:
 
 
 def _start(call: _native.Call) -> tuple[Bridge, asyncio.Future[Any], int]:
-    loop = asyncio.get_running_loop()
+    loop = running_loop()
     future: asyncio.Future[Any] = loop.create_future()
 
     def done(value: Any, error: BaseException | None) -> None:

@@ -1,16 +1,20 @@
 """The context manager and decorator that ``Lock`` and ``RLock`` share."""
 
+from __future__ import annotations
+
 import asyncio
 import functools
 import inspect
 import threading
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, Final, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, cast
 
 from ._errors import InvalidArgument
 from ._exit_guard import guarded_exit, pending_exit
-from ._lease import Lease
+
+if TYPE_CHECKING:
+    from ._lease import Lease
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -184,6 +188,12 @@ class Block:
             if block[1] is lease:
                 self._open.remove(block)
         lease._release_if_held()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            f'lock "{self._name}": a lock belongs to its client, so it can\'t be pickled or copied. '
+            "Pass its name, and call `client.lock(name)` where you need it"
+        )
 
     def __repr__(self) -> str:
         return f"<fencelock.{type(self).__name__} {self._name!r}>"

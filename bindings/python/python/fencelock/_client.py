@@ -119,8 +119,6 @@ class Client:
     ``async``.
     """
 
-    __slots__ = ("__weakref__", "_native", "_owned_leases")
-
     def __init__(self, native: _native.Client) -> None:
         self._native = native
         self._owned_leases = OwnedLeases()

@@ -89,6 +89,15 @@ class Conflict(FencelockError):
     code = "CONFLICT"
 
 
+class Unfenced(FencelockError):
+    """Code in a ``transaction`` block ran, or would have run, outside the fenced transaction.
+
+    Earlier writes of the block may be stored, so don't retry blindly.
+    """
+
+    code = "UNFENCED"
+
+
 class Internal(FencelockError):
     """A bug in fencelock."""
 
@@ -106,6 +115,7 @@ _CLASSES: tuple[type[FencelockError], ...] = (
     Unavailable,
     AuthFailed,
     Conflict,
+    Unfenced,
     Internal,
 )
 BY_CODE: dict[str, type[FencelockError]] = {cls.code: cls for cls in _CLASSES}

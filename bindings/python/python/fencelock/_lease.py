@@ -6,11 +6,11 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from . import _databases, _native
-from ._aio import bridge, no_op, register_user, run, run_uncancellable
+from . import _native
+from ._aio import bridge, no_op, register_user, run, run_uncancellable, running_loop
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
 from ._exit_guard import guarded_exit, pending_exit
-from ._transaction import ExistingLease, transaction
+from ._transactional import Transactional
 from ._wait import wait
 
 _log = logging.getLogger("fencelock")
@@ -56,7 +56,7 @@ class Lost:
         return f"<fencelock.Lost of {self._name!r}>"
 
 
-class Lease:
+class Lease(Transactional):
     """A held lock. Any code that has the lease may release it, from any thread.
 
     You can use it as a block: ``with lock.acquire(timeout=5) as lease``, and the same with
@@ -152,15 +152,8 @@ class Lease:
         """``renew`` for asyncio. A cancelled call may still extend the lease."""
         await run(self._native.renew(ttl))
 
-    def transaction(self, target: Any) -> Any:
-        """Runs a database transaction under this lease, which may have several; see
-        ``Lock.transaction``.
-
-        Raises LockLost if another holder has been in the database since the lease began. In that
-        case, this transaction has written nothing.
-        """
-        self._native.check_transaction()
-        return transaction(ExistingLease, self, _databases.target_for(target))
+    def _native_for_fence(self) -> _native.Lease:
+        return self._native
 
     def release(self) -> None:
         """Releases the lock and hands it to the next waiter.
@@ -282,10 +275,10 @@ class _CancelOnLoss:
     """
 
     def __init__(self, native: _native.Lease) -> None:
+        self._bridge = bridge(running_loop())
         self._task = asyncio.current_task()
         self._cancelling = 0 if self._task is None else self._task.cancelling()
         self._cancelled = False
-        self._bridge = bridge(asyncio.get_running_loop())
         self._call = native.watch.wait_lost(None)
         self._call_id = self._bridge.start(self._call, self._ended)
 

@@ -1,16 +1,16 @@
 """A name plus options."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from . import _databases, _exit, _native
+from . import _exit, _native
 from ._aio import run, run_acquire, used_by_running_loop
 from ._block import LOCK_TIMEOUT, Block, UseLockTimeout
 from ._caller import caller, link
 from ._errors import InvalidArgument
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
-from ._transaction import LeaseFromLock, transaction
+from ._transactional import Transactional
 from ._wait import wait
 
 Wrapped = TypeVar("Wrapped", bound=Lease)
@@ -29,14 +29,14 @@ def _wrap_and_link(native: _native.Lease, make: Callable[[_native.Lease], Wrappe
     return lease
 
 
-class Lock(Block):
+class Lock(Block, Transactional):
     """A lock: a name plus options. Creating a lock doesn't acquire anything.
 
     ``Client.lock`` returns it. You can use it repeatedly, and share it between threads and tasks,
     which then exclude each other. It isn't reentrant; ``Client.rlock`` is.
     """
 
-    __slots__ = ("__weakref__", "_client", "_native")
+    __slots__ = ("__dict__", "__weakref__", "_client", "_native")
 
     def __init__(self, client: _native.Client, native: _native.Lock) -> None:
         super().__init__(native.name)
@@ -106,28 +106,11 @@ class Lock(Block):
         """``try_acquire`` for asyncio. Cancel-safe."""
         return wrap_optional(Lease)(await run(self._try_acquire_call()))
 
-    def transaction(self, target: Any) -> Any:
-        """Runs a database transaction under the lock, and releases the lock after the commit.
+    def _native_for_fence(self) -> _native.Lock:
+        return self._native
 
-        ::
-
-            with lock.transaction(engine) as connection: ...
-
-        Other holders wait for your commit in the database, even if the lock expires before. Your
-        database needs a small table for that, which ``fencelock fence postgresql`` prints.
-
-        ``target`` is an engine, session, sessionmaker or connection of SQLAlchemy, or a connection
-        of psycopg, asyncpg, PyMySQL, mysql-connector or sqlite3, or a pool of psycopg or asyncpg.
-        The block gets the value of ``target.begin()``, or else the connection. With an asynchronous
-        target, write ``async with``.
-
-        The lock must be exclusive and have one name, else this raises InvalidArgument. Entering
-        raises the errors of ``acquire``. It also raises InvalidArgument if a transaction is already
-        open, because that may have read data from before the lock. The commit raises your driver's
-        errors. After the commit, nothing is raised.
-        """
-        self._native.check_transaction()
-        return transaction(LeaseFromLock, self, _databases.target_for(target))
+    def _lock_for_fence(self) -> "Lock":
+        return self
 
     def locked(self) -> bool:
         """Returns True unless the lock is free. The result may be out of date when you read it."""

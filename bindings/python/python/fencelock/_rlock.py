@@ -11,6 +11,7 @@ from ._block import LOCK_TIMEOUT, Block, UseLockTimeout, current_owner
 from ._errors import InvalidArgument, LockLost, NotOwner
 from ._lease import Lease, wait_for_lease
 from ._lock import Lock, wrap_optional
+from ._transactional import Transactional
 
 
 class OwnedLease:
@@ -135,7 +136,7 @@ class Hold(Lease):
             self._native.abandon()
 
 
-class RLock(Block):
+class RLock(Block, Transactional):
     """A reentrant lock. Its holder may acquire it again, and must release it as often.
 
     ``Client.rlock`` returns it. Its owner is the running task, or the thread if no task runs. The
@@ -145,7 +146,7 @@ class RLock(Block):
     releases nothing. You can still call ``release`` on the lock, or close the client.
     """
 
-    __slots__ = ("__weakref__", "_limit", "_lock", "_owned_leases", "_renewed")
+    __slots__ = ("__dict__", "__weakref__", "_limit", "_lock", "_owned_leases", "_renewed")
 
     def __init__(self, lock: Lock, owned_leases: OwnedLeases, renewed: bool, limit: float) -> None:
         super().__init__(lock.name)
@@ -230,6 +231,13 @@ class RLock(Block):
         if owned is None:
             raise NotOwner(f"lock {self.name}: this task or thread does not hold it")
         return owned.holds[-1]
+
+    def _native_for_fence(self) -> _native.Lock | _native.Lease:
+        owned = self._owned_leases.find(self.name, current_owner())
+        return owned.native if owned is not None and owned.native.held else self._lock._native
+
+    def _lock_for_fence(self) -> Lock:
+        return self._lock
 
     def locked(self) -> bool:
         """``Lock.locked``."""

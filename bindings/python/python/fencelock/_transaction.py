@@ -1,166 +1,123 @@
-"""Transactions that exclude other holders until the commit.
+"""The block that ``transaction`` returns.
 
 Each transaction begins by writing its token to the lock's fence, a row in the user's own database.
 The fence rejects a holder that was overtaken. It also makes the next holder wait for the commit,
 even if the lock has expired before.
-
-The steps are coroutines. With a blocking target, they never wait for an event loop, so ``with`` can
-run them to their end.
 """
 
-import asyncio
+from __future__ import annotations
+
+import functools
 import inspect
-import random
-import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import ContextDecorator, asynccontextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
-from typing import Any, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, cast
 
 from . import _native
-from ._databases import Target, Transaction, check_begun, maybe_await, set_savepoint
-from ._errors import Conflict, FencelockError, InvalidArgument, LockLost, LockTimeout, Unsupported
+from ._aio import running_loop
+from ._block import LOCK_TIMEOUT, UseLockTimeout
+from ._entry import Entry, Target, open_entries
+from ._errors import InvalidArgument
 from ._exit_guard import guarded_exit, pending_exit
+from ._fence import run_blocking
 
-RETRY_BUDGET = 5.0
-"""Seconds for which a lock without a timeout tries again to begin its transaction."""
+if TYPE_CHECKING:
+    from ._lease import Lease
 
-RETRYABLE_CODES = {"40001", "40P01", 1213, 1020}
-"""Error codes of a deadlock or a failed serialisation. The transaction can begin again."""
-BUSY_CODES = {"55P03", 1205, "SQLITE_BUSY", "SQLITE_BUSY_SNAPSHOT", "SQLITE_LOCKED"}
-MISSING_TABLE_CODES = {"42P01", 1146, "SQLITE_ERROR"}
+__all__ = ["LOCK_TIMEOUT", "Transaction", "current_lease"]
 
-
-Function = TypeVar("Function", bound=Callable[..., Any])
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+Value_co = TypeVar("Value_co", covariant=True)
 
 
-class LeaseLike(Protocol):
-    """The attributes of a lease that a transaction needs."""
+def current_lease() -> Lease:
+    """Returns the lease of the innermost ``transaction`` block around the caller.
+
+    Raises InvalidArgument outside such a block.
+    """
+    entries = open_entries()
+    if not entries:
+        raise InvalidArgument("current_lease() needs a `lock.transaction` block around the call")
+    return entries[-1].lease
+
+
+class _Run(NamedTuple):
+    entry: Entry
+    steps: AbstractAsyncContextManager[Any]
+
+
+class Transaction(Generic[Value_co]):
+    """A database transaction under a lock, as a block or a decorator.
+
+    ``Lock.transaction`` returns it. Each entry looks up the target and runs its own transaction, so
+    threads and tasks can share this object.
+    """
+
+    def __init__(
+        self,
+        source: Any,
+        find_target: Callable[[], Target],
+        *,
+        timeout: float | UseLockTimeout | None = LOCK_TIMEOUT,
+        evict_stale: bool = False,
+        unfenced: Iterable[object] = (),
+    ) -> None:
+        """@private"""
+        if isinstance(unfenced, str):
+            raise TypeError("unfenced must be a list, not one string")
+        self._source = source
+        self._find_target = find_target
+        lock = source._lock_for_fence()
+        default = None if lock is None else lock._native.timeout
+        self._timeout = default if isinstance(timeout, UseLockTimeout) else timeout
+        self._evict_stale = evict_stale
+        self._unfenced = tuple(unfenced)
+        self._runs: list[_Run] = []
+        _native.Fence(
+            source._native_for_fence(), self._timeout, evict_stale
+        )  # checks the arguments
 
     @property
-    def token(self) -> int: ...
-    @property
-    def held(self) -> bool: ...
+    def lease(self) -> Lease:
+        """The lease of the open block. Raises InvalidArgument outside the block."""
+        mine = [run.entry for run in self._runs.copy()]
+        for entry in reversed(open_entries()):
+            if entry in mine:
+                return entry.lease
+        return self._innermost().entry.lease
 
-
-class LeaseSource(Protocol):
-    """The source of a transaction's lease: a lock for one transaction, or a lease for several."""
-
-    name: str
-    timeout: float | None
-
-    async def acquire(self, timeout: float | None) -> LeaseLike: ...
-    def release(self) -> None: ...
-    async def wait_for_release(self) -> None: ...
-    def on_rejected(self, lease: LeaseLike) -> None:
-        """Handles a lease that the fence rejected. Raises if no newer lease is possible."""
-
-
-class LeaseFromLock:
-    """Takes the lock for one transaction, and releases it after the commit."""
-
-    def __init__(self, lock: Any, is_async: bool) -> None:
-        self._lock = lock
-        self._is_async = is_async
-        self._lease: Any = None
-        self.name: str = lock.name
-        self.timeout: float | None = lock._native.timeout
-
-    async def acquire(self, timeout: float | None) -> LeaseLike:
-        if self._is_async:
-            self._lease = await self._lock.acquire_async(timeout=timeout)
-        else:
-            self._lease = self._lock.acquire(timeout=timeout)
-        lease: LeaseLike = self._lease
-        return lease
-
-    def release(self) -> None:
-        """Releases the lock in the background.
-
-        The commit is valid. An error now, or a timeout in the caller, would make the caller repeat
-        the transaction.
-        """
-        if self._lease is not None:
-            self._lease._release_if_held()
-
-    async def wait_for_release(self) -> None:
-        """Waits for the release, so that the next attempt doesn't time out behind this one."""
-        with suppress(FencelockError):
-            await maybe_await(
-                self._lease.release_async() if self._is_async else self._lease.release()
-            )
-
-    def on_rejected(self, lease: LeaseLike) -> None:
-        """Does nothing. A newer holder wrote the fence, so the next attempt acquires the lock
-        again."""
-
-
-class ExistingLease:
-    """Uses a lease that the caller holds, for any number of transactions."""
-
-    timeout: float | None = None
-
-    def __init__(self, lease: Any, is_async: bool) -> None:
-        self._lease = lease
-        self.name: str = lease.name
-
-    async def acquire(self, timeout: float | None) -> LeaseLike:
-        self._lease.check()
-        lease: LeaseLike = self._lease
-        return lease
-
-    def release(self) -> None:
-        """Does nothing, because the owner of the lease releases it."""
-
-    async def wait_for_release(self) -> None:
-        """Does nothing, because the next attempt uses the same lease."""
-
-    def on_rejected(self, lease: LeaseLike) -> None:
-        raise LockLost(
-            f'lock "{self.name}": another holder has been in the database since this lease began; '
-            "the transaction was rolled back"
-        )
-
-
-def transaction(
-    source: type[LeaseFromLock] | type[ExistingLease], owner: Any, target: Target
-) -> Any:
-    """Returns a block for ``with`` or ``async with``, as the target requires."""
-
-    def make() -> LeaseSource:
-        return source(owner, target.is_async)
-
-    return (
-        fenced_transaction(make(), target) if target.is_async else BlockingTransaction(make, target)
-    )
-
-
-class BlockingTransaction(ContextDecorator):
-    """A ``with`` over steps that never wait in an event loop."""
-
-    def __init__(self, make: Callable[[], LeaseSource], target: Target) -> None:
-        self._make = make
-        self._target = target
-        self._source = make()
-        self._steps = fenced_transaction(self._source, target)
-
-    def _recreate_cm(self) -> Self:
-        return type(self)(self._make, self._target)
-
-    def __call__(self, function: Function) -> Function:
-        if (
-            inspect.iscoroutinefunction(function)
-            or inspect.isgeneratorfunction(function)
-            or inspect.isasyncgenfunction(function)
-        ):
+    def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+        """Decorates a function, ``def`` or ``async def``. Each call runs in its own block."""
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{function} would run after the transaction; write a block in it")
-        return super().__call__(function)
 
-    def __enter__(self) -> Any:
+        @functools.wraps(function)
+        def fenced(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
+            with self:
+                return _check_result(function, function(*args, **kwargs))
+
+        @functools.wraps(function)
+        async def fenced_async(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Any:
+            async with self:
+                return _check_result(function, await cast(Any, function(*args, **kwargs)))
+
+        chosen: Any = fenced_async if inspect.iscoroutinefunction(function) else fenced
+        return cast(Callable[Arguments, Result], chosen)
+
+    def __enter__(self) -> Value_co:
         statement = pending_exit(self)
-        if statement is not None:
-            statement.when_dropped = self._source.release
-        return run_without_loop(self._steps.__aenter__())
+        run = self._new_run(is_async=False)
+        try:
+            if statement is not None:
+                statement.when_dropped = functools.partial(self._interrupt, run)
+            self._runs.append(run)
+            value: Value_co = run_blocking(run.steps.__aenter__())
+            return value
+        except BaseException:
+            self._interrupt(run)
+            raise
 
     @guarded_exit
     def __exit__(
@@ -168,119 +125,67 @@ class BlockingTransaction(ContextDecorator):
         exc_type: type[BaseException] | None,
         exc: BaseException | None,
         traceback: TracebackType | None,
-    ) -> Any:
-        return run_without_loop(self._steps.__aexit__(exc_type, exc, traceback))
-
-
-def run_without_loop(steps: Coroutine[Any, Any, Any]) -> Any:
-    try:
-        steps.send(None)
-    except StopIteration as end:
-        return end.value
-    raise RuntimeError("a blocking transaction has waited for an event loop")
-
-
-@asynccontextmanager
-async def fenced_transaction(source: LeaseSource, target: Target) -> AsyncIterator[Any]:
-    """Takes the lock, begins, writes the fence, runs the body, commits and releases.
-
-    If an attempt fails before the body begins, and another one can help, it tries again.
-    """
-    if target.is_open():
-        raise InvalidArgument(
-            f'lock "{source.name}": a transaction is open, so what it has read may be older than '
-            "the lock. Take the lock where the transaction begins"
-        )
-    deadline = None if source.timeout is None else time.monotonic() + source.timeout
-    retry_deadline = time.monotonic() + (RETRY_BUDGET if source.timeout is None else source.timeout)
-    backoff = 0.01
-    rejections = 0
-    while True:
-        lease = await source.acquire(time_left(deadline))
-        begun = None
-        in_body = False
+    ) -> None:
+        run = self._innermost()
         try:
-            async with target.begin() as begun:
-                await write_fence(begun, source.name, lease.token, time_left(deadline))
-                check_begun(begun)
-                in_body = True
-                yield begun.value
-            return
-        except Exception as error:
-            if in_body:
-                raise
-            codes = set(error_codes(error))
-            if _native.FENCE_CONSTRAINT in codes:
-                rejections += 1
-                if rejections > 1 and lease.held and time.monotonic() > retry_deadline:
-                    raise await conflict_error(target, source.name, lease.token) from error
-                source.on_rejected(lease)
-            elif codes & BUSY_CODES:
-                if time_left(deadline) == 0:
-                    raise LockTimeout(
-                        f'lock "{source.name}": not acquired in time; the transaction of an '
-                        "earlier holder is still open in the database"
-                    ) from error
-            elif (
-                codes & MISSING_TABLE_CODES
-                and begun is not None
-                and "fencelock_fence" in str(error)
-            ):
-                raise Unsupported(
-                    f'lock "{source.name}": its database has no table for the fence. Create it: '
-                    f"{_native.fence_table(begun.database)}"
-                ) from error
-            elif not codes & RETRYABLE_CODES or time.monotonic() > retry_deadline:
-                raise
-        finally:
-            source.release()
-        await source.wait_for_release()
-        await maybe_await(sleep(random.uniform(0, backoff), target.is_async))
-        backoff = min(2 * backoff, 0.5)
+            run_blocking(run.steps.__aexit__(exc_type, exc, traceback))
+        except BaseException:
+            self._interrupt(run)
+            raise
+        self._runs.remove(run)
+
+    async def __aenter__(self) -> Value_co:
+        running_loop()
+        run = self._new_run(is_async=True)
+        value: Value_co = await run.steps.__aenter__()
+        self._runs.append(run)
+        return value
+
+    async def __aexit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        run = self._innermost()
+        self._runs.remove(run)
+        await run.steps.__aexit__(exc_type, exc, traceback)
+
+    def _new_run(self, is_async: bool) -> _Run:
+        target = self._find_target()
+        target.check_block(self._source.name, is_async)
+        entry = Entry(self._source, target, self._timeout, self._evict_stale, self._unfenced)
+        return _Run(entry, entry.run())
+
+    def _innermost(self) -> _Run:
+        runs = self._runs.copy()
+        # A framework may start a generator in one thread or task and end it in another.
+        mine = [run for run in runs if run.entry.is_mine] or (runs if len(runs) == 1 else [])
+        if not mine:
+            raise InvalidArgument(
+                f'lock "{self._source.name}": this task or thread has not entered the block. Call '
+                "`transaction` once for each block that moves between threads"
+            )
+        return mine[-1]
+
+    def _interrupt(self, run: _Run) -> None:
+        """Rolls back and releases, if a signal handler kept the block from ending."""
+        if run in self._runs:
+            self._runs.remove(run)
+            with suppress(Exception):
+                run_blocking(run.steps.__aexit__(GeneratorExit, GeneratorExit(), None))
+
+    def __repr__(self) -> str:
+        return f"<fencelock.Transaction {self._source.name!r}>"
 
 
-async def write_fence(begun: Transaction, name: str, token: int, limit: float | None) -> None:
-    sql = _native.fence_sql(begun.database, limit)
-    await maybe_await(begun.execute(sql, {"name": fence_key(begun, name), "token": token}))
-    await set_savepoint(begun)
-
-
-def fence_key(begun: Transaction, name: str) -> str | bytes:
-    """Returns the key of a name. As text in MySQL, names that differ only in case or accents are
-    equal."""
-    return name.encode() if begun.is_mysql else name
-
-
-def sleep(seconds: float, is_async: bool) -> Any:
-    if is_async:
-        return asyncio.sleep(seconds)
-    time.sleep(seconds)
-    return None
-
-
-def time_left(deadline: float | None) -> float | None:
-    return None if deadline is None else max(0.0, deadline - time.monotonic())
-
-
-async def conflict_error(target: Target, name: str, token: int) -> Conflict:
-    async with target.begin() as begun:
-        await set_savepoint(begun)
-        sql = "SELECT token FROM fencelock_fence WHERE name = :name"
-        result = await maybe_await(begun.execute(sql, {"name": fence_key(begun, name)}))
-        row = await maybe_await(result.fetchone()) if hasattr(result, "fetchone") else result
-    seen = row["token"] if isinstance(row, dict) else row[0]
-    return Conflict(
-        f'lock "{name}": the database has seen the token {seen}, and a new lease has only '
-        f"{token}. If the locks or the database were moved, stop all holders and delete the rows "
-        "of fencelock_fence"
-    )
-
-
-def error_codes(error: BaseException | None) -> Iterator[str | int]:
-    """Yields the codes of a driver's error, even if a library has wrapped the error."""
-    while error is not None:
-        if _native.FENCE_CONSTRAINT in str(error):
-            yield _native.FENCE_CONSTRAINT
-        named = (getattr(error, name, None) for name in ("sqlstate", "pgcode", "sqlite_errorname"))
-        yield from (code for code in (*named, *error.args[:1]) if isinstance(code, str | int))
-        error = getattr(error, "orig", None) or error.__cause__
+def _check_result(function: object, result: Result) -> Result:
+    """Rejects a result whose code would only run after the commit."""
+    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError(
+            f"{function} returned a coroutine or generator, which would run after the "
+            "transaction; write a block in it"
+        )
+    return result

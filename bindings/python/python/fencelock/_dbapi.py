@@ -1,0 +1,360 @@
+"""Connections and pools of the drivers for PostgreSQL, MySQL and SQLite, blocking or asynchronous.
+
+DB-API doesn't say which database a connection uses, or if a transaction is open. The attributes of
+the connection show both, even through a proxy. An object without them is refused.
+"""
+
+import inspect
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from typing import Any
+
+from ._entry import Entry, Target, open_entries
+from ._errors import InvalidArgument
+from ._fence import Executor, Statement, maybe_await, run_blocking, run_on_cursor, savepoint
+
+MYSQL_IN_TRANSACTION = 1
+"""The flag in MySQL's server status."""
+MYSQL_ERROR_IN_TRANSACTION = 1568
+"""The error code of ``SET TRANSACTION`` in an open transaction."""
+
+
+class ConnectionTarget(Target):
+    """A DB-API connection. Subclasses know where each database's drivers keep their state."""
+
+    dialect: str
+
+    def __init__(self, connection: Any) -> None:
+        self.identity = self._connection = connection
+        self.is_async = _is_async(connection)
+        self._executor = Executor(self.dialect, self._execute, self.is_idle)
+        self._joins = False
+
+    async def is_open(self) -> bool:
+        """Returns True if a transaction is open."""
+        raise NotImplementedError
+
+    async def is_idle(self) -> bool:
+        """Returns True if nothing has run since the last commit or rollback."""
+        return not await self.is_open() and not await self._is_autocommit()
+
+    async def _is_autocommit(self) -> bool:
+        return bool(self._connection.autocommit)
+
+    async def _set_autocommit(self, is_on: bool) -> None:
+        raise NotImplementedError
+
+    async def _is_explicit(self) -> bool:
+        """Returns True if the user has begun the open transaction, and so will end it."""
+        return await self._is_autocommit()
+
+    async def _execute(self, statement: Statement) -> Any:
+        cursor = await maybe_await(self._connection.cursor())
+        return await run_on_cursor(cursor, statement, "%s")
+
+    async def prepare(self, entry: Entry) -> None:
+        self._joins = await self.is_open()
+        if self._joins:
+            await entry.check_join(self._executor)
+
+    @asynccontextmanager
+    async def begin(self, entry: Entry) -> AsyncIterator[Any]:
+        async with self._join() if self._joins else self._transaction():
+            fenced = await entry.fence(self._executor, "joined" if self._joins else "own")
+            yield self._connection
+            await fenced.verify()
+
+    @asynccontextmanager
+    async def nest(self, entry: Entry) -> AsyncIterator[Any]:
+        async with self._savepoint(), entry.join_outer() as value:
+            yield value
+
+    def _savepoint(self) -> AbstractAsyncContextManager[None]:
+        return savepoint(self._executor, len(open_entries()))
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator[None]:
+        """Runs a transaction with autocommit off.
+
+        After a plain BEGIN and a commit or deadlock, each later statement would commit at once.
+        """
+        was_autocommit = await self._is_autocommit()
+        try:
+            if was_autocommit:
+                await self._set_autocommit(False)
+            yield
+            await maybe_await(self._connection.commit())
+        except BaseException:
+            await self._roll_back()
+            raise
+        finally:
+            if was_autocommit:
+                with suppress(Exception):  # an error now must not hide a valid commit
+                    await self._set_autocommit(True)
+
+    @asynccontextmanager
+    async def _join(self) -> AsyncIterator[None]:
+        """Runs the block in the open transaction. A failure only undoes the block's statements.
+
+        A driver begins a transaction for any SELECT. Its user may not know that, and expects the
+        block to commit.
+        """
+        commits = not await self._is_explicit()
+        async with self._savepoint():
+            yield
+        if commits:
+            await maybe_await(self._connection.commit())
+
+    async def _roll_back(self) -> None:
+        with suppress(Exception):  # the user must see the first error
+            await maybe_await(self._connection.rollback())
+
+
+class PostgresqlTarget(ConnectionTarget):
+    """A connection of psycopg 2 or 3, or of pg8000."""
+
+    dialect = "postgresql"
+
+    async def is_open(self) -> bool:
+        if hasattr(self._connection, "info"):
+            return bool(self._connection.info.transaction_status != 0)
+        return self._connection._transaction_status not in (None, b"I")
+
+    async def _set_autocommit(self, is_on: bool) -> None:
+        if hasattr(self._connection, "set_autocommit"):
+            await maybe_await(self._connection.set_autocommit(is_on))
+        else:
+            self._connection.autocommit = is_on
+
+    async def _is_explicit(self) -> bool:
+        in_block = getattr(self._connection, "_num_transactions", 0) > 0  # psycopg 3
+        return in_block or await self._is_autocommit()
+
+    async def _execute(self, statement: Statement) -> Any:
+        if not hasattr(self._connection, "pgconn"):
+            return await super()._execute(statement)
+        # The user's row and cursor factories may expect other columns and placeholders.
+        cursor = self._connection.cursor(row_factory=lambda _: tuple)
+        is_raw = any("RawCursor" in base.__name__ for base in cursor.__class__.__mro__)
+        return await run_on_cursor(cursor, statement, "${}" if is_raw else "%s")
+
+    async def prepare(self, entry: Entry) -> None:
+        if hasattr(self._connection, "pgconn") and self._connection.pgconn.pipeline_status:
+            raise InvalidArgument(
+                f'lock "{entry.name}": a pipeline is open on the connection, and would report too '
+                "late that another holder was faster. Open it inside the block"
+            )
+        await super().prepare(entry)
+
+
+class AsyncpgTarget(ConnectionTarget):
+    """A connection of asyncpg, which is always in autocommit."""
+
+    dialect = "postgresql"
+
+    async def is_open(self) -> bool:
+        return bool(self._connection.is_in_transaction())
+
+    async def _is_autocommit(self) -> bool:
+        return True
+
+    async def _execute(self, statement: Statement) -> Any:
+        return await self._connection.fetchrow(statement.format("${}"), *statement.values)
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator[None]:
+        transaction = self._connection.transaction()
+        try:
+            await transaction.start()
+            yield
+        except BaseException:
+            # asyncpg refuses `rollback()` after a cancelled start, though BEGIN may have run.
+            for roll_back in (transaction.rollback, self._roll_back):
+                with suppress(Exception):
+                    await roll_back()
+            raise
+        await transaction.commit()
+
+    async def _roll_back(self) -> None:
+        await self._connection.execute("ROLLBACK")
+
+
+class MysqlTarget(ConnectionTarget):
+    """A connection of PyMySQL, mysqlclient, mysql-connector, aiomysql or asyncmy."""
+
+    dialect = "mysql"
+
+    async def is_open(self) -> bool:
+        connection = self._connection
+        if hasattr(connection, "in_transaction"):
+            return bool(connection.in_transaction)
+        if hasattr(connection, "server_status"):
+            if not connection.server_status & MYSQL_IN_TRANSACTION:
+                await self._execute(Statement("DO 0"))  # a SELECT doesn't update the status
+            return bool(connection.server_status & MYSQL_IN_TRANSACTION)
+        return await self._ask_if_open()
+
+    async def _ask_if_open(self) -> bool:
+        """Asks the server, because mysqlclient hides the status."""
+        try:
+            await self._execute(Statement("SET TRANSACTION READ WRITE"))
+        except Exception as error:
+            if error.args[:1] == (MYSQL_ERROR_IN_TRANSACTION,):
+                return True
+            raise
+        return False
+
+    async def is_idle(self) -> bool:
+        return False  # the core asks the server, but only if the fenced transaction has ended
+
+    async def _is_autocommit(self) -> bool:
+        if hasattr(self._connection, "get_autocommit"):
+            return bool(await maybe_await(self._connection.get_autocommit()))
+        return await super()._is_autocommit()
+
+    async def _set_autocommit(self, is_on: bool) -> None:
+        await self._execute(Statement(f"SET autocommit = {int(is_on)}"))
+
+
+class SqliteTarget(ConnectionTarget):
+    """A connection of sqlite3 or aiosqlite, in any of its modes."""
+
+    dialect = "sqlite"
+
+    @property
+    def _is_always_open(self) -> bool:
+        """True with ``autocommit=False`` of Python 3.12, where each commit sends a BEGIN."""
+        return getattr(self._connection, "autocommit", None) is False
+
+    async def is_open(self) -> bool:
+        if not self._is_always_open:
+            return bool(self._connection.in_transaction)
+        try:
+            # In every journal mode, this fails once the transaction has read or written.
+            await self._execute(Statement("PRAGMA wal_checkpoint"))
+        except Exception as error:
+            if getattr(error, "sqlite_errorname", None) == "SQLITE_LOCKED":
+                return True
+            raise
+        return False
+
+    async def _is_autocommit(self) -> bool:
+        connection = self._connection
+        if isinstance(getattr(connection, "autocommit", None), bool):
+            return bool(connection.autocommit)
+        return connection.isolation_level is None
+
+    async def _execute(self, statement: Statement) -> Any:
+        cursor = await maybe_await(self._connection.cursor())
+        cursor.row_factory = None
+        return await run_on_cursor(cursor, statement, "?")
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator[None]:
+        try:
+            if not self._connection.in_transaction:
+                await self._execute(Statement("BEGIN"))
+            yield
+            await self._end("COMMIT")
+        except BaseException:
+            await self._roll_back()
+            raise
+
+    async def _roll_back(self) -> None:
+        with suppress(Exception):  # the user must see the first error
+            await self._end("ROLLBACK")
+
+    async def _end(self, sql: str) -> None:
+        """Sends SQL, because ``commit()`` and ``rollback()`` ignore ``autocommit=True``."""
+        if self._connection.in_transaction:
+            await self._execute(Statement(sql))
+        if self._is_always_open:
+            await self._execute(Statement("BEGIN"))
+
+
+def connection_target(connection: Any) -> ConnectionTarget | None:
+    """Returns the target for a connection, or None if its driver is unknown."""
+    if _has(connection, "is_in_transaction", "fetchrow"):
+        return AsyncpgTarget(connection)
+    if not _has(connection, "cursor", "commit", "rollback"):
+        return None
+    if hasattr(connection, "total_changes"):
+        return SqliteTarget(connection)
+    if hasattr(connection, "get_server_info"):
+        return MysqlTarget(connection)
+    info = getattr(connection, "info", None)
+    if hasattr(info, "transaction_status") or hasattr(connection, "_transaction_status"):
+        return PostgresqlTarget(connection)
+    return None
+
+
+class PoolTarget(Target):
+    """A pool of connections. Waiters for the lock don't occupy connections."""
+
+    is_pool = True
+
+    def __init__(
+        self,
+        pool: Any,
+        borrow: Callable[[float | None], Any],
+        give_back: Callable[[Any], Any],
+        is_async: bool,
+    ) -> None:
+        self.identity = pool
+        self.is_async = is_async
+        self._borrow = borrow
+        self._give_back = give_back
+
+    @asynccontextmanager
+    async def begin(self, entry: Entry) -> AsyncIterator[Any]:
+        async with AsyncExitStack() as stack:
+            async with entry.waiting_for_pool() as limit:
+                connection = await maybe_await(self._borrow(limit))
+                stack.push_async_callback(self._return, connection)
+            target = connection_target(connection)
+            if target is None:
+                raise TypeError(f"the pool lends an unknown {type(connection)}; write an Adapter")
+            self._target = target
+            if await target.is_open():
+                await target._roll_back()  # an earlier borrower has left its snapshot
+            yield await stack.enter_async_context(target.begin(entry))
+
+    async def _return(self, connection: Any) -> None:
+        with suppress(Exception):  # an error now must not hide a valid commit
+            await maybe_await(self._give_back(connection))
+
+    def nest(self, entry: Entry) -> AbstractAsyncContextManager[Any]:
+        return self._target.nest(entry)
+
+
+def pool_target(pool: Any) -> PoolTarget | None:
+    """Returns the target for a pool, or None if the object isn't a known pool."""
+    if _has(pool, "getconn", "putconn", "timeout"):  # psycopg_pool
+
+        def borrow(limit: float | None) -> Any:
+            return pool.getconn(None if limit is None else min(limit, pool.timeout))
+
+        return PoolTarget(pool, borrow, pool.putconn, inspect.iscoroutinefunction(pool.getconn))
+    # The next two never wait: they raise their own error when they are exhausted.
+    if _has(pool, "getconn", "putconn"):  # psycopg2
+        return PoolTarget(pool, lambda _: pool.getconn(), pool.putconn, False)
+    if _has(pool, "get_connection", "pool_size"):  # mysql-connector
+        is_async = inspect.iscoroutinefunction(pool.get_connection)
+        return PoolTarget(pool, lambda _: pool.get_connection(), lambda c: c.close(), is_async)
+    if _has(pool, "acquire", "release", "terminate"):  # asyncpg, aiomysql, asyncmy
+        return PoolTarget(pool, lambda _: pool.acquire(), pool.release, True)
+    return None
+
+
+def is_idle(connection: Any) -> bool:
+    """Returns True if a known driver has run nothing since its last commit or rollback."""
+    target = connection_target(connection)
+    return target is not None and run_blocking(target.is_idle())
+
+
+def _is_async(connection: Any) -> bool:
+    return not hasattr(connection, "commit") or inspect.iscoroutinefunction(connection.commit)
+
+
+def _has(value: object, *names: str) -> bool:
+    return all(hasattr(value, name) for name in names)

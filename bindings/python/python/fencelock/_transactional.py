@@ -1,0 +1,126 @@
+"""The method ``transaction``, which locks and leases share.
+
+The protocols here only tell a type checker what the block gets. They name no library, so that the
+types also work where a library isn't installed.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Protocol, TypedDict, TypeVar, Unpack, overload
+
+from ._adapter import Adapter, AsyncAdapter
+from ._targets import target_for
+from ._transaction import Transaction
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+
+class TransactionOptions(TypedDict, total=False):
+    """Options of ``transaction``."""
+
+    timeout: float | None
+    evict_stale: bool
+    unfenced: Iterable[object]
+
+
+class MongoClient(Protocol[T_co]):
+    def start_session(self) -> T_co: ...
+
+
+class MongoDatabase(Protocol[T_co]):
+    @property
+    def client(self) -> MongoClient[T_co]: ...
+
+
+class Engine(Protocol[T_co]):
+    def connect(self) -> T_co: ...
+    def dispose(self) -> object: ...
+
+
+class Pool(Protocol[T_co]):
+    def getconn(self) -> T_co: ...
+
+
+class MysqlPool(Protocol[T_co]):
+    def get_connection(self) -> T_co: ...
+
+
+class Connection(Protocol):
+    def cursor(self) -> object: ...
+
+
+AnyConnection = TypeVar("AnyConnection", bound=Connection)
+
+
+class Transactional:
+    """A lock or a lease, under which a database transaction can run."""
+
+    __slots__ = ()
+
+    def _lock_for_fence(self) -> Any:
+        """Returns the ``Lock`` that a transaction acquires, or None if this is a lease."""
+        return None
+
+    @overload
+    def transaction(
+        self, target: MongoDatabase[T] | MongoClient[T], **options: Unpack[TransactionOptions]
+    ) -> Transaction[T]: ...
+    @overload
+    def transaction(
+        self, target: Adapter[T] | AsyncAdapter[T], **options: Unpack[TransactionOptions]
+    ) -> Transaction[T]: ...
+    @overload
+    def transaction(
+        self, target: AnyConnection, **options: Unpack[TransactionOptions]
+    ) -> Transaction[AnyConnection]: ...
+    @overload
+    def transaction(
+        self, target: Pool[Awaitable[T]], **options: Unpack[TransactionOptions]
+    ) -> Transaction[T]: ...
+    @overload
+    def transaction(
+        self,
+        target: Engine[T] | Pool[T] | MysqlPool[T] | Callable[[], T],
+        **options: Unpack[TransactionOptions],
+    ) -> Transaction[T]: ...
+    @overload
+    def transaction(self, target: T, **options: Unpack[TransactionOptions]) -> Transaction[T]: ...
+
+    def transaction(self, target: Any, **options: Unpack[TransactionOptions]) -> Transaction[Any]:
+        """Runs a database transaction under the lock, as a block or a decorator.
+
+        ::
+
+            with lock.transaction(engine) as connection: ...
+
+        Other holders wait for your commit in the database, even if the lock expires before. Your
+        database needs a small table for that, which ``fencelock fence postgresql`` prints.
+
+        A lock is acquired for the block, and is free when the block returns. A lease stays held,
+        and can have several transactions. Both must be exclusive, and may have several names.
+        ``current_lease()`` returns the lease inside the block.
+
+        Args:
+            target: An engine, session, sessionmaker or connection of SQLAlchemy, a connection or
+                pool of a driver for PostgreSQL, MySQL or SQLite, a pymongo database, or an
+                ``Adapter``. The block gets the session or connection that you must use. With an
+                asynchronous target, write ``async with``.
+            **options: ``timeout`` in seconds limits the whole entry: the lock, the pool and the
+                fence row. None = forever. The default is the lock's own, and None for a lease.
+                ``evict_stale=True`` ends the database session of an earlier holder that has lost
+                the lock and still blocks the fence row. ``unfenced`` lists the binds of SQLAlchemy
+                that the block may use without a fence.
+
+        A nested block on the same target joins the transaction. The block also joins a transaction
+        that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. On a DB-API
+        connection it then commits like ``with connection:``, unless you began that transaction
+        explicitly in autocommit mode or with the driver's ``transaction()``.
+
+        Entering raises the errors of ``acquire``, and TypeError for an unknown target. It raises
+        LockLost if a newer holder has overtaken a lease or a joined transaction. Leaving raises
+        your driver's errors, or Unfenced if the body continued after the transaction had ended.
+        After the commit, a failed release is only logged. A cancelled block rolls back and releases,
+        unless its commit has begun.
+        """
+        has_unfenced = bool(options.get("unfenced"))
+        return Transaction(self, lambda: target_for(target, has_unfenced), **options)
