@@ -45,10 +45,19 @@ def stock(database: sqlite3.Connection) -> int:
 
 
 def test_sql_one_row(database: sqlite3.Connection) -> None:
-    prepare, update = programs.statements(pages.code(PAGE, "sql", "SQL, one row"))
+    prepare, fence, select, update = programs.statements(pages.code(PAGE, "sql", "SQL, one row"))
     database.execute(prepare)
-    rejects_late_writers(lambda token: database.execute(update, {"token": token}).rowcount == 1)
-    assert stock(database) == 95
+
+    def read(token: int) -> Any:
+        database.execute(fence, {"token": token})
+        return database.execute(select, {"token": token}).fetchone()
+
+    def write(token: int, new_stock: int) -> bool:
+        return database.execute(update, {"token": token, "new_stock": new_stock}).rowcount == 1
+
+    rejects_late_writers(lambda token: bool(row := read(token)) and write(token, row[0] - 1))
+    assert read(10) == read(11) == (95,)
+    assert [write(10, 94), write(11, 94)] == [False, True], "both holders have read the same stock"
 
 
 def test_sql_several_rows(database: sqlite3.Connection) -> None:
@@ -79,24 +88,54 @@ def test_sql_several_rows(database: sqlite3.Connection) -> None:
     assert [token for (token,) in rows] == [5, 5, 8, 8, 9]
 
 
-def test_redis() -> None:
-    script = pages.code(PAGE, "lua", "Redis")
-    keys = [f"fencing-{uuid.uuid4()}", f"fencing-{uuid.uuid4()}"]
-    with Redis.from_url(programs.server("redis"), decode_responses=True) as client:
-        rejects_late_writers(lambda token: client.eval(script, 2, *keys, token, "new") == 1)
-        assert client.eval(script, 2, *keys, 2**53 - 2, "newest") == 1
-        assert client.eval(script, 2, *keys, 2**53 - 3, "late") == 0
-        assert client.get(keys[0]) == "newest"
-        client.delete(*keys)
+class FencedKey:
+    """A Redis key that is read and written through the page's script."""
+
+    def __init__(self, client: Redis) -> None:
+        self.keys = [f"fencing-{uuid.uuid4()}", f"fencing-{uuid.uuid4()}"]
+        self.client = client
+
+    def call(self, token: int, *value: str) -> Any:
+        return self.client.eval(pages.code(PAGE, "lua", "Redis"), 2, *self.keys, token, *value)
+
+    def update(self, token: int) -> bool:
+        return bool(self.call(token) and self.call(token, f"by {token}"))
+
+    def get(self) -> Any:
+        return self.client.get(self.keys[0])
 
 
-def test_redis_written_by_two_at_once() -> None:
-    script = pages.code(PAGE, "lua", "Redis")
-    keys = [f"fencing-{uuid.uuid4()}", f"fencing-{uuid.uuid4()}"]
+@pytest.fixture
+def key() -> Iterator[FencedKey]:
     with Redis.from_url(programs.server("redis"), decode_responses=True) as client:
-        keeps_the_greatest(lambda token: client.eval(script, 2, *keys, token, f"by {token}") == 1)
-        assert client.get(keys[0]) == "by 100"
-        client.delete(*keys)
+        key = FencedKey(client)
+        yield key
+        client.delete(*key.keys)
+
+
+def test_redis(key: FencedKey) -> None:
+    assert key.call(1) == [None]
+    rejects_late_writers(key.update)
+    assert key.update(2**53 - 2)
+    assert [key.call(2**53 - 3), key.call(2**53 - 3, "late")] == [0, 0]
+    assert key.get() == f"by {2**53 - 2}"
+
+
+def test_redis_written_by_two_at_once(key: FencedKey) -> None:
+    keeps_the_greatest(key.update)
+    assert key.get() == "by 100"
+
+
+def test_redis_sells_once_if_two_holders_have_read_the_same_stock(key: FencedKey) -> None:
+    key.client.set(key.keys[0], 1)
+    assert key.call(5) == key.call(8) == ["1"]
+    assert [key.call(5, "0"), key.call(8, "0")] == [0, 1]
+
+
+def test_redis_rejects_a_write_after_a_plain_get(key: FencedKey) -> None:
+    key.client.set(key.keys[0], 1)
+    assert [key.call(5, "0"), key.call(8, "0")] == [0, 0]
+    assert key.get() == "1"
 
 
 def run(heading: str) -> dict[str, Any]:
@@ -125,6 +164,25 @@ def test_mongodb(mongodb: dict[str, Any]) -> None:
     assert products.find_one("a") == {"_id": "a", "stock": 0, "fence": 9}
 
 
+def test_mongodb_sells_once_if_a_newer_holder_buys_after_the_read(
+    mongodb: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    products, sell_one = mongodb["products"], mongodb["sell_one"]
+    products.insert_one({"_id": "a", "stock": 1, "fence": 0})
+    find = products.find_one
+    newer = iter([8])
+
+    def paused(query: dict[str, Any]) -> Any:
+        found = find(query)
+        for token in newer:
+            assert sell_one("a", token)
+        return found
+
+    monkeypatch.setattr(products, "find_one", paused)
+    assert not sell_one("a", 5)
+    assert find("a") == {"_id": "a", "stock": 0, "fence": 8}
+
+
 @pytest.fixture
 def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Any]]:
     server = ThreadedMotoServer("127.0.0.1", port=0, verbose=False)
@@ -143,7 +201,21 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Any]]:
 
 
 def test_object_store(s3: dict[str, Any]) -> None:
-    rejects_late_writers(lambda token: bool(s3["write"](s3["bucket"], "a", "data", token)))
+    rejects_late_writers(lambda token: bool(s3["update"](s3["bucket"], "a", str, token)))
+
+
+def test_object_store_reads_again_after_a_write_of_the_older_holder(s3: dict[str, Any]) -> None:
+    update, bucket = s3["update"], s3["bucket"]
+    assert update(bucket, "a", lambda _: 2, 1)
+    older = iter([5])
+
+    def sell(stock: int) -> int:
+        for token in older:
+            assert update(bucket, "a", sell, token)
+        return stock - 1
+
+    assert update(bucket, "a", sell, 8)
+    assert s3["s3"].get_object(Bucket=bucket, Key="a")["Body"].read() == b'{"fence": 8, "data": 0}'
 
 
 @pytest.mark.parametrize("first", [True, False])
@@ -151,19 +223,19 @@ def test_object_store_written_between_read_and_write(
     s3: dict[str, Any], first: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The ETag differs even if the newer holder writes the same data."""
-    client, write, bucket = s3["s3"], s3["write"], s3["bucket"]
+    client, update, bucket = s3["s3"], s3["update"], s3["bucket"]
     if not first:
-        assert write(bucket, "a", "data", 1)
+        assert update(bucket, "a", lambda _: "data", 1)
     put = client.put_object
     newer = iter([8])
 
     def late(**arguments: Any) -> Any:
         for token in newer:
-            assert write(bucket, "a", "data", token)
+            assert update(bucket, "a", lambda _: "data", token)
         return put(**arguments)
 
     monkeypatch.setattr(client, "put_object", late)
-    assert not write(bucket, "a", "data", 5)
+    assert not update(bucket, "a", lambda _: "data", 5)
     assert b'"fence": 8' in client.get_object(Bucket=bucket, Key="a")["Body"].read()
 
 
