@@ -50,4 +50,8 @@ impl Lock {
     fn try_acquire(&self, task_id: Option<u64>, trace: Option<&str>) -> Call {
         Call::new(self.0.try_acquire(operation::caller(task_id, trace)))
     }
+
+    fn hand_over_if_free(&self) -> Result<(), CallError> {
+        Ok(self.0.hand_over_if_free()?)
+    }
 }

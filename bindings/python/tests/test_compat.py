@@ -1,34 +1,35 @@
 """``fencelock.compat.RedisLock`` behaves like redis-py's lock: it passes the tests of redis-py."""
 
 import importlib.metadata
-import re
+import math
+import signal
 import subprocess
 import sys
 import tarfile
-import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
+import redis.asyncio
 
 import fencelock
 from fencelock.compat import RedisLock
-from support import RedisServer
+from support import HANG_TIMEOUT, Program, RedisServer, freeze, wait_until
 
 TESTS = "tests/test_lock.py"
-TESTS_OF_INTERNALS = {
-    "test_lock": "reads the key's value out of lock.local, and wants a key that never expires",
-    "test_lock_token": "wants its token as the key's value, where our owner id is",
-    "test_lock_token_thread_local_false": "the same",
-    "test_context_manager": "reads the key's value out of lock.local",
-    "test_releasing_lock_no_longer_owned_raises_error": "reads lock.local.token",
-    "test_blocking_timeout": "counts the pauses between polls, on a clock put in its place",
-    "test_context_manager_blocking_timeout": "the same",
-}
-# redis-py adds to the ttl on the server. fencelock adds in the client, so the key may live longer
-# by the request's travel time. This test allows no such time; a test below has the exact bounds.
-TIMING_DEPENDENT = f"{TESTS}::TestLock::test_extend_lock_float"
+DAY = 24 * 3600
+
+
+@pytest.fixture
+def server(redis_url: str, name: str) -> Iterator[redis.Redis]:
+    """A client of the shared server. A stalled server must not fail a request."""
+    timeouts = {"socket_timeout": HANG_TIMEOUT, "socket_connect_timeout": HANG_TIMEOUT}
+    with redis.Redis.from_url(redis_url, **timeouts) as server:
+        yield server
+        server.delete(name)
 
 
 def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> None:
@@ -42,15 +43,7 @@ def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> Non
     (tmp_path / "replaced.py").write_text(
         "import fencelock.compat, redis.lock\nredis.lock.Lock = fencelock.compat.RedisLock\n"
     )
-    pytest_options = [
-        "-rA",
-        "-p",
-        "replaced",
-        "-p",
-        "no:cacheprovider",
-        "--deselect",
-        TIMING_DEPENDENT,
-    ]
+    pytest_options = ["-rA", "-p", "replaced", "-p", "no:cacheprovider"]
     run = subprocess.run(
         [sys.executable, "-m", "pytest", *pytest_options, f"--redis-url={own_redis.url}", TESTS],
         cwd=tmp_path / f"redis-{version}",
@@ -58,10 +51,9 @@ def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> Non
         capture_output=True,
         text=True,
     )
-    outcomes = re.findall(rf"^(PASSED|FAILED) {TESTS}::TestLock::(\w+)", run.stdout, re.MULTILINE)
-    failed = {test for outcome, test in outcomes if outcome == "FAILED"}
-    assert failed == TESTS_OF_INTERNALS.keys(), run.stdout
-    assert len(outcomes) - len(failed) >= 20, run.stdout
+    assert run.returncode == 0 and run.stdout.count(f"PASSED {TESTS}") >= 30, run.stdout
+    commands = redis.Redis.from_url(own_redis.url).info("commandstats")
+    assert "cmdstat_time" in commands, "only fencelock's scripts read the server's clock"
 
 
 @pytest.mark.slow
@@ -75,18 +67,141 @@ def test_redis_py_and_fencelock_exclude_each_other(redis_url: str, name: str) ->
         second.release()
 
 
-def test_it_outlives_any_ttl_without_a_timeout_and_is_free_after_the_process(
-    own_redis: RedisServer, name: str
+@pytest.mark.slow
+@pytest.mark.parametrize("timeout", [600, None])
+@pytest.mark.parametrize("end", ["", "del lock; gc.collect()", "lock.redis.close()"])
+def test_it_outlives_its_process_and_another_process_releases_it(
+    server: redis.Redis, redis_url: str, name: str, timeout: int | None, end: str
 ) -> None:
-    client = redis.Redis.from_url(own_redis.url)
-    program = f"""
-import redis
+    code = f"""
+import gc, redis
 from fencelock.compat import RedisLock
-lock = RedisLock(redis.Redis.from_url({own_redis.url!r}), {name!r})
-assert lock.acquire()
+lock = RedisLock(redis.Redis.from_url({redis_url!r}), {name!r}, timeout={timeout})
+assert lock.acquire(token="job-1")
+{end}
 """
-    subprocess.run([sys.executable, "-c", program], check=True)
-    assert client.get(name) is None
+    with Program(code) as program:
+        program.end()
+    assert server.ttl(name) in (range(300, 601) if timeout else [-1])
+    lock = RedisLock(server, name)
+    assert not lock.acquire(blocking=False)
+    with pytest.raises(redis.exceptions.LockNotOwnedError):
+        lock.do_release("job-2")
+    lock.do_release("job-1")
+    assert not lock.locked()
+
+
+def test_waiters_get_the_lock_in_order_and_with_their_own_timeout(
+    own_redis: RedisServer,
+) -> None:
+    server = redis.Redis.from_url(own_redis.url)
+    lock = RedisLock(server, "a", timeout=1000, blocking_timeout=HANG_TIMEOUT)
+    order = []
+
+    def work(number: int) -> None:
+        with lock:
+            order.append(number)
+            assert server.ttl("a") > 900
+
+    with fencelock.connect(own_redis.url, prefix="") as client, ThreadPoolExecutor(3) as pool:
+        waiters = []
+        with lock:
+            for number in range(3):
+                waiters.append(pool.submit(work, number))
+                wait_until(lambda: len(client.inspect("a").queue) == len(waiters))
+        for waiter in waiters:
+            waiter.result()
+    assert order == [0, 1, 2]
+
+
+def test_a_release_hands_the_lock_to_a_waiter_that_cannot_poll(own_redis: RedisServer) -> None:
+    server = redis.Redis.from_url(own_redis.url)
+    code = f"import fencelock; fencelock.connect({own_redis.url!r}, prefix='').lock('a').acquire()"
+    lock = RedisLock(server, "a")
+    assert lock.acquire()
+    with fencelock.connect(own_redis.url, prefix="") as client, Program(code) as waiter:
+        wait_until(lambda: client.inspect("a").queue)
+        freeze(waiter.process)
+        lock.release()
+        wait_until(lambda: client.inspect("a").state == "held")
+        waiter.send(signal.SIGCONT)
+
+
+@pytest.mark.parametrize("blocking_timeout", [-1, 0, 0.000_1, math.inf])
+def test_a_free_lock_is_acquired_with_any_blocking_timeout(
+    server: redis.Redis, name: str, blocking_timeout: float
+) -> None:
+    assert RedisLock(server, name, timeout=600).acquire(blocking_timeout=blocking_timeout)
+
+
+def test_only_acquire_waits_for_a_held_lock(server: redis.Redis, name: str) -> None:
+    lock = RedisLock(server, name, timeout=600)
+    assert lock.acquire()
+    assert not lock.do_acquire("other")
+    assert not lock.acquire(blocking_timeout=0.01)
+
+
+def test_a_timeout_may_be_days_long_and_may_be_shortened(server: redis.Redis, name: str) -> None:
+    with server.lock(name, timeout=2 * DAY, lock_class=RedisLock) as lock:
+        assert server.ttl(name) > DAY
+        assert lock.extend(2 * DAY) and server.ttl(name) > 3 * DAY
+        assert lock.extend(600, replace_ttl=True) and server.ttl(name) <= 600
+        assert lock.reacquire() and server.ttl(name) > DAY
+
+
+@pytest.mark.parametrize("place", ["instance", "class", "source in a subclass"])
+@pytest.mark.parametrize("action", ["extend", "reacquire", "release"])
+def test_a_replaced_script_runs(
+    server: redis.Redis, name: str, monkeypatch: pytest.MonkeyPatch, action: str, place: str
+) -> None:
+    source = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('SET', KEYS[1], 'ran')"
+    attributes: dict[str, Any] = {}
+    if place == "source in a subclass":
+        attributes = {f"LUA_{action.upper()}_SCRIPT": source, f"lua_{action}": None}
+    lock = type("Subclass", (RedisLock,), attributes)(server, name, timeout=600)
+    if not attributes:
+        owner = lock if place == "instance" else type(lock)
+        monkeypatch.setattr(owner, f"lua_{action}", server.register_script(source))
+    assert lock.acquire()
+    getattr(lock, action)(*([1] if action == "extend" else []))
+    assert server.get(name) == b"ran"
+
+
+def test_an_overridden_do_acquire_is_called(server: redis.Redis, name: str) -> None:
+    class Subclass(RedisLock):
+        def do_acquire(self, token: str) -> bool:
+            return super().do_acquire("replaced")
+
+    assert Subclass(server, name, timeout=600).acquire()
+    assert server.get(name) == b"replaced"
+
+
+def test_a_client_that_has_left_the_database_of_its_pool_gets_an_error(
+    own_redis: RedisServer,
+) -> None:
+    server = redis.Redis.from_url(own_redis.url, single_connection_client=True)
+    server.select(1)
+    server.set("a", "theirs")
+    with pytest.raises(redis.exceptions.LockNotOwnedError, match="database of its pool"):
+        RedisLock(server, "a").acquire()
+    assert server.get("a") == b"theirs"
+
+
+@pytest.mark.parametrize("client", [redis.asyncio.Redis(), "redis://localhost"])
+def test_other_clients_are_rejected(client: object) -> None:
+    with pytest.raises(TypeError, match=r"needs a redis\.Redis, not .*fencelock\.connect"):
+        RedisLock(client, "a")
+
+
+@pytest.mark.parametrize("key", [b"\xff", "", "x" * 1025], ids=["bytes", "empty", "long"])
+def test_a_name_that_fencelock_rejects_raises_at_once(key: Any) -> None:
+    with pytest.raises(fencelock.InvalidArgument):
+        RedisLock(redis.Redis(), key)
+
+
+def test_tls_without_a_check_of_the_certificate_is_rejected() -> None:
+    with pytest.raises(fencelock.InvalidArgument, match="certificate"):
+        RedisLock(redis.Redis(ssl=True, ssl_cert_reqs="none"), "a")
 
 
 def test_it_connects_with_the_settings_of_the_redis_client(
@@ -110,39 +225,3 @@ def test_it_connects_with_the_settings_of_the_redis_client(
     gone = redis.Redis(port=1)
     with pytest.raises(redis.ConnectionError):
         RedisLock(gone, name).acquire(blocking=False)
-    with pytest.raises(TypeError, match="a client of"):
-        RedisLock("redis://localhost", name)  # type: ignore[arg-type]
-
-
-@pytest.mark.slow_on_redis
-def test_it_accepts_any_fencelock_client(url: str, name: str) -> None:
-    with fencelock.connect(url) as client, RedisLock(client, name, timeout=30) as lock:
-        assert lock.owned() and not RedisLock(client, name).acquire(blocking=False)
-        assert lock.extend(30) and lock.reacquire()
-
-
-def test_extend_adds_fractions_of_a_second(own_redis: RedisServer) -> None:
-    client = redis.Redis.from_url(own_redis.url)
-    lock = RedisLock(client, "a", timeout=100.5)
-    assert not lock.locked()  # connects
-    start = time.monotonic()
-    assert lock.acquire(blocking=False)
-    before = client.pttl("a")
-    assert lock.extend(10.5)
-    added = client.pttl("a") - before
-    elapsed_ms = (time.monotonic() - start) * 1000
-    # Both sides round to whole milliseconds.
-    assert abs(added - 10_500) <= elapsed_ms + 3
-    lock.release()
-
-
-def test_extend_adds_to_the_whole_timeout_after_a_handover(own_redis: RedisServer) -> None:
-    with fencelock.connect(own_redis.url) as client, ThreadPoolExecutor() as pool:
-        lock = RedisLock(client, "a", timeout=1000, thread_local=False)
-        with client.lock("a"):
-            extended = pool.submit(lambda: lock.acquire() and lock.extend(1000))
-            while not client.inspect("a").queue and not extended.done():
-                time.sleep(0.01)
-        assert extended.result()
-        assert (client.inspect("a").ttl_left_ms or 0) > 1_500_000
-        lock.release()

@@ -167,6 +167,24 @@ impl LockSpec {
         Error::timeout(&self.names[0], waited)
     }
 
+    /// Withdraws a waiter that never queued. Redis hands a free lock over after each withdrawal.
+    pub(crate) fn hand_over_if_free(&self, client: &Arc<ClientInner>) -> Result<()> {
+        client.check_usable()?;
+        for name in &self.names {
+            let waiter = Arc::new(LockRequest {
+                owner: client.backend.new_owner_id(),
+                name: name.clone(),
+                ttl: self.options.ttl,
+                limit: self.options.holder_limit(),
+                metadata: "".into(),
+            });
+            let request_timeout = client.settings.request_timeout;
+            Withdrawal { waiter, in_flight: None, tombstone: false, request_timeout }
+                .run_in_background(client);
+        }
+        Ok(())
+    }
+
     fn counters(&self, client: &ClientInner, name: &Name) -> Arc<Counters> {
         let look_up = |name: &Name| {
             client.group_counters.counters_for(self.options.group.as_deref(), name.as_str())

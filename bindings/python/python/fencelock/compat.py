@@ -9,165 +9,125 @@ It uses the same key as ``redis.lock.Lock``, so both exclude each other while yo
 """
 
 import contextlib
-import logging
+import math
 import ssl
 import threading
 import time
 import weakref
 from collections.abc import Iterator
-from types import SimpleNamespace, TracebackType
-from typing import Any, Literal, Self
+from contextvars import ContextVar
 from urllib.parse import quote
 
 import redis
-from redis.exceptions import LockError, LockNotOwnedError
+import redis.lock
+from redis.exceptions import LockNotOwnedError
 
 from ._client import Client, ClientOptions, connect
-from ._errors import AuthFailed, InvalidArgument, LockLost, LockTimeout, Unavailable
+from ._errors import AuthFailed, Closed, InvalidArgument, LockTimeout, Unavailable
 from ._lease import Lease
+from ._lock import Lock
 
 __all__ = ["RedisLock"]
 
-_log = logging.getLogger("fencelock")
+# The lease only lasts until redis-py's token replaces it. Waiters poll three times per ttl.
+_LEASE_TTL = 3.0
+
+# KEYS: the lock.  ARGV: the lease's owner id, the token, the arguments of SET for the expiry.
+_REPLACE_LEASE = """
+local holder = redis.call('GET', KEYS[1])
+if holder and string.find(holder, ARGV[1], 1, true) then
+  return redis.call('SET', KEYS[1], unpack(ARGV, 2))
+end
+"""
+
+# The monotonic time until which `do_acquire` waits.
+_deadline = ContextVar("deadline", default=0.0)
 
 
-class RedisLock:
-    """A replacement for ``redis.lock.Lock`` with the same arguments.
+class RedisLock(redis.lock.Lock):
+    """A ``redis.lock.Lock`` whose callers wait in fencelock's queue, and get the lock in order.
 
-    ``client`` is a client of fencelock or a ``redis.Redis``. For a ``redis.Redis``, fencelock
-    connects to the same server with the same credentials.
+    Once acquired, it is an ordinary lock of redis-py. Its key holds the token, outlives the
+    process, and isn't renewed. redis-py's scripts extend and release it, or the scripts that you
+    put in their place.
 
-    ``timeout`` is the ttl in seconds. With None, fencelock renews the lock until you release it. If
-    the process ends before, the lock expires instead of staying forever. ``sleep`` has no effect,
-    because nothing polls.
+    fencelock connects to the client's server with the same credentials. Raises TypeError unless
+    the client is a ``redis.Redis``. Raises InvalidArgument for a name that fencelock rejects, and
+    for TLS without a check of the certificate.
     """
 
-    def __init__(
-        self,
-        client: redis.Redis | Client,
-        name: str | bytes,
-        timeout: float | None = None,
-        sleep: float = 0.1,
-        blocking: bool = True,
-        blocking_timeout: float | None = None,
-        thread_local: bool = True,
-        raise_on_release_error: bool = True,
-    ) -> None:
-        self.redis = client
-        self.name = name
-        self.timeout = timeout
-        self.sleep = sleep
-        self.blocking = blocking
-        self.blocking_timeout = blocking_timeout
-        self.thread_local = thread_local
-        self.raise_on_release_error = raise_on_release_error
-        self.local: Any = threading.local() if thread_local else SimpleNamespace()
-        self._client = client if isinstance(client, Client) else _client_for(client)
-        self._name = name if isinstance(name, str) else bytes(name).decode()
-        self._lock = self._client.lock(self._name, ttl=timeout or 30.0, renew=not timeout)
+    def register_scripts(self) -> None:
+        """Registers redis-py's scripts, and checks the client and the name. No I/O."""
+        self._queue()
+        super().register_scripts()
 
     def acquire(
         self,
         sleep: float | None = None,
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
-        token: str | bytes | None = None,
+        token: str | None = None,
     ) -> bool:
-        """Returns True if it got the lock. ``Client.inspect`` shows ``token``."""
+        """Returns True if it got the lock. It waits in the queue, so ``sleep`` has no effect."""
         if blocking is None:
             blocking = self.blocking
         if blocking_timeout is None:
             blocking_timeout = self.blocking_timeout
-        lock = self._lock
-        if token is not None:
-            text = token if isinstance(token, str) else bytes(token).decode()
-            ttl, renew = self.timeout or 30.0, not self.timeout
-            lock = self._client.lock(self._name, ttl=ttl, renew=renew, metadata=text)
+        timeout = math.inf if blocking_timeout is None else blocking_timeout
+        # redis-py calls `do_acquire` with only the token, and a subclass may override that method.
+        previous = _deadline.set(time.monotonic() + timeout if blocking else 0.0)
         try:
-            with _redis_py_errors(self._name):
-                wait = blocking and blocking_timeout != 0
-                lease = lock.acquire(timeout=blocking_timeout) if wait else lock.try_acquire()
-        except LockTimeout:
-            return False
-        if lease is not None:
-            self.local.end = time.monotonic() + (self.timeout or 0)
-            self.local.lease = lease
-        return lease is not None
+            return bool(super().acquire(sleep, blocking, blocking_timeout, token))
+        finally:
+            _deadline.reset(previous)
 
-    def locked(self) -> bool:
-        """Returns True unless the lock is free."""
-        with _redis_py_errors(self._name):
-            return self._lock.locked()
-
-    def owned(self) -> bool:
-        """Returns True if this thread holds the lock through this object. Asks the server."""
-        lease = self._lease()
-        with _redis_py_errors(self._name):
-            return lease is not None and self._client.inspect(self._name).owner == lease.owner
-
-    def release(self) -> None:
-        """Releases the lock. Raises LockNotOwnedError if it was lost, LockError if not acquired."""
-        lease = self._held("release", "not owned or already unlocked")
-        self.local.lease = None
-        with _redis_py_errors(self._name):
-            lease.release()
-
-    def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
-        """Adds to the remaining time, or replaces it. It never shortens the remaining time."""
-        lease = self._held("extend", "unlocked")
-        # Right after a handover, `lease.remaining` is only a part of the timeout.
-        left = 0 if replace_ttl else max(0, self.local.end - time.monotonic())
-        return self._renew(lease, additional_time + left)
-
-    def reacquire(self) -> Literal[True]:
-        """Sets the remaining time to ``timeout`` again."""
-        return self._renew(self._held("reacquire", "unlocked"), self.timeout or 0)
-
-    def _renew(self, lease: Lease, ttl: float) -> Literal[True]:
-        if self.timeout is None:
-            raise LockError("Cannot extend a lock with no timeout", lock_name=self._name)
-        end = time.monotonic() + ttl
-        with _redis_py_errors(self._name):
-            lease.renew(ttl)
-        self.local.end = max(self.local.end, end)
-        return True
-
-    def _lease(self) -> Lease | None:
-        lease: Lease | None = getattr(self.local, "lease", None)
-        return lease
-
-    def _held(self, action: str, reason: str) -> Lease:
-        lease = self._lease()
+    def do_acquire(self, token: str) -> bool:
+        """Acquires the lock with this token. Outside of ``acquire``, it makes one attempt."""
+        expiry = ["PX", int(self.timeout * 1000)] if self.timeout else []
+        with _redis_py_errors():
+            lease = _acquire_by(self._queue(), _deadline.get())
         if lease is None:
-            raise LockError(f"Cannot {action} a lock that is {reason}", lock_name=self._name)
-        return lease
-
-    def __enter__(self) -> Self:
-        if self.acquire():
-            return self
-        raise LockError("Unable to acquire lock within the time specified", lock_name=self._name)
-
-    def __exit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+            return False
         try:
-            self.release()
-        except LockError as error:
-            if self.raise_on_release_error:
-                raise
-            _log.warning("%s, on leaving its block", error)
+            replace_lease = self.redis.register_script(_REPLACE_LEASE)
+            if not replace_lease(keys=[self.name], args=[lease.owner, token, *expiry]):
+                raise LockNotOwnedError(
+                    f'lock "{lease.name}": acquired, but missing on the server of the redis-py '
+                    "client; check that the client uses the address and database of its pool",
+                    lock_name=self.name,
+                )
+            return True
+        finally:
+            lease._abandon()  # frees the key only if the token isn't there
+
+    def do_release(self, expected_token: str) -> None:
+        """Releases the lock that has this token, from any process, and wakes the next waiter."""
+        super().do_release(expected_token)
+        with contextlib.suppress(Closed):  # the process is ending; the waiter also polls
+            self._queue()._native_for_call().hand_over_if_free()
+
+    def _queue(self) -> Lock:
+        """Returns the fencelock lock with the same key."""
+        client = _client_for(self.redis)
+        key = bytes(self.redis.get_encoder().encode(self.name))
+        return client.lock(key.decode(errors="surrogateescape"), ttl=_LEASE_TTL)
+
+
+def _acquire_by(lock: Lock, deadline: float) -> Lease | None:
+    """Waits for the lock until a monotonic time. Returns None if the time is over."""
+    timeout = deadline - time.monotonic()
+    if timeout > 0:
+        with contextlib.suppress(LockTimeout):
+            return lock.acquire(timeout=None if timeout == math.inf else timeout)
+    # redis-py always completes one attempt, even if connecting takes longer than the timeout.
+    return lock.try_acquire()
 
 
 @contextlib.contextmanager
-def _redis_py_errors(name: str) -> Iterator[None]:
+def _redis_py_errors() -> Iterator[None]:
     """Raises the exceptions of redis-py, so that the handlers of a service still catch them."""
     try:
         yield
-    except LockLost as error:
-        raise LockNotOwnedError(str(error), lock_name=name) from error
     except Unavailable as error:
         raise redis.ConnectionError(str(error)) from error
     except AuthFailed as error:
@@ -181,9 +141,10 @@ _clients_lock = threading.Lock()
 def _client_for(client: redis.Redis) -> Client:
     """Returns a fencelock client for the same server. Each pool has one."""
     if not isinstance(client, redis.Redis):
+        kind = type(client)
         raise TypeError(
-            f"client must be a redis.Redis or a client of fencelock.connect(), not "
-            f"{type(client).__name__}"
+            f"RedisLock needs a redis.Redis, not {kind.__module__}.{kind.__name__}; keep "
+            "redis-py's lock for this client, or use fencelock.connect(url).lock(name)"
         )
     pool = client.connection_pool
     with _clients_lock:
