@@ -129,6 +129,11 @@
 #define FENCELOCK_INTERNAL 11
 
 /**
+ * The work of a fenced transaction has left the fence. No function of this version returns it.
+ */
+#define FENCELOCK_UNFENCED 12
+
+/**
  * Makes an acquire use the lock's own timeout; see fencelock_lock_options_set_timeout_ms().
  */
 #define FENCELOCK_DEFAULT_TIMEOUT INT64_MIN

@@ -43,6 +43,8 @@ pub const FENCELOCK_AUTH_FAILED: i32 = 9;
 pub const FENCELOCK_CONFLICT: i32 = 10;
 /// A bug in this library.
 pub const FENCELOCK_INTERNAL: i32 = 11;
+/// The work of a fenced transaction has left the fence. No function of this version returns it.
+pub const FENCELOCK_UNFENCED: i32 = 12;
 
 // Checks that the constants above match the table that all languages share.
 const _: () = {
@@ -60,6 +62,7 @@ const _: () = {
     assert!(is(ErrorKind::AuthFailed, FENCELOCK_AUTH_FAILED));
     assert!(is(ErrorKind::Conflict, FENCELOCK_CONFLICT));
     assert!(is(ErrorKind::Internal, FENCELOCK_INTERNAL));
+    assert!(is(ErrorKind::Unfenced, FENCELOCK_UNFENCED));
 };
 
 /// The details of a failure. Created by a call that fails, freed by the caller with
@@ -182,6 +185,7 @@ fn name(code: fencelock_code) -> &'static CStr {
         FENCELOCK_AUTH_FAILED => c"AUTH_FAILED",
         FENCELOCK_CONFLICT => c"CONFLICT",
         FENCELOCK_INTERNAL => c"INTERNAL",
+        FENCELOCK_UNFENCED => c"UNFENCED",
         _ => c"UNKNOWN",
     }
 }

@@ -16,7 +16,7 @@ static const struct {
     {FENCELOCK_FORKED, "FORKED"},           {FENCELOCK_INVALID_ARGUMENT, "INVALID_ARGUMENT"},
     {FENCELOCK_UNSUPPORTED, "UNSUPPORTED"}, {FENCELOCK_UNAVAILABLE, "UNAVAILABLE"},
     {FENCELOCK_AUTH_FAILED, "AUTH_FAILED"}, {FENCELOCK_CONFLICT, "CONFLICT"},
-    {FENCELOCK_INTERNAL, "INTERNAL"},
+    {FENCELOCK_INTERNAL, "INTERNAL"},       {FENCELOCK_UNFENCED, "UNFENCED"},
 };
 
 /* Each kind of error in the core has its own code and name in C. */
@@ -35,7 +35,7 @@ static void every_kind_has_a_code(const void *unused) {
     }
     CHECK_EQ(fencelock_test_kind(number, NULL), -1);
     CHECK_STR_EQ(fencelock_code_name(FENCELOCK_OK), "OK");
-    CHECK_STR_EQ(fencelock_code_name(12), "UNKNOWN");
+    CHECK_STR_EQ(fencelock_code_name(13), "UNKNOWN");
     CHECK_STR_EQ(fencelock_code_name(-1), "UNKNOWN");
     CHECK_STR_EQ(fencelock_version(), FENCELOCK_VERSION);
 }

@@ -91,6 +91,8 @@ fn exit_code_for(kind: ErrorKind) -> u8 {
         ErrorKind::Cancelled | ErrorKind::Closed | ErrorKind::Forked | ErrorKind::Internal => {
             INTERNAL
         }
+        // The command runs no transactions.
+        ErrorKind::Unfenced => INTERNAL,
         _ => INTERNAL,
     }
 }
@@ -122,7 +124,7 @@ mod tests {
     fn every_kind_of_error_has_a_code_and_each_is_documented() {
         for kind in ErrorKind::ALL {
             let code = exit_code_for(*kind);
-            let faults = ["CANCELLED", "CLOSED", "FORKED", "INTERNAL"];
+            let faults = ["CANCELLED", "CLOSED", "FORKED", "INTERNAL", "UNFENCED"];
             assert_eq!(code == INTERNAL, faults.contains(&kind.code()), "{kind}");
             let mut documented = RUN_EXIT_CODES.iter().chain(COMMON_EXIT_CODES);
             assert!(documented.any(|(known, _)| *known == code.to_string()), "{kind}");

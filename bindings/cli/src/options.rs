@@ -81,8 +81,9 @@ pub(crate) enum Command {
     ///
     /// Add the statement to your migrations. Each lock has a row in this table, and each
     /// transaction under the lock writes that row first. Other holders then wait for the commit.
+    /// For MongoDB, the statement is for mongosh, and creates a collection.
     Fence {
-        /// postgresql, mysql (also for MariaDB) or sqlite
+        /// postgresql, mysql (also for MariaDB), sqlite or mongodb
         database: String,
     },
     /// Print a completion script for a shell

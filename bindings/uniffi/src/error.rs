@@ -39,6 +39,9 @@ pub enum FencelockError {
     /// A bug in fencelock.
     #[error("{0}")]
     Internal(Error),
+    /// The work of a fenced transaction has left the fence. Earlier writes may be stored.
+    #[error("{0}")]
+    Unfenced(Error),
 }
 
 impl From<Error> for FencelockError {
@@ -54,6 +57,7 @@ impl From<Error> for FencelockError {
             ErrorKind::Unavailable => FencelockError::Unavailable,
             ErrorKind::AuthFailed => FencelockError::AuthFailed,
             ErrorKind::Conflict => FencelockError::Conflict,
+            ErrorKind::Unfenced => FencelockError::Unfenced,
             _ => FencelockError::Internal,
         };
         case(error)

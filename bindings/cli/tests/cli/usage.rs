@@ -158,6 +158,9 @@ fn the_table_of_the_fences_is_printed_for_each_database() {
         );
         assert!(finished.output.ends_with(";\n"), "{}", finished.output);
     }
+    let finished = plain(&["fence", "mongodb"], None);
+    assert_eq!(finished.code(), 0);
+    assert_eq!(finished.output, "db.createCollection(\"fencelock_fence\");\n");
     let finished = plain(&["fence", "oracle"], None);
     assert_eq!(finished.code(), 78);
     assert!(finished.errors.contains("postgresql, mysql"), "{}", finished.errors);

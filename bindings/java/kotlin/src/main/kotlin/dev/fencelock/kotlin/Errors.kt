@@ -63,6 +63,9 @@ public class ConflictException internal constructor(message: String) : Fencelock
 /** A bug in fencelock. */
 public class InternalException internal constructor(message: String) : FencelockException("INTERNAL", message)
 
+/** The work of a fenced transaction has left the fence. No function of this version throws it. */
+public class UnfencedException internal constructor(message: String) : FencelockException("UNFENCED", message)
+
 /** Calls the native library, and translates its errors to [FencelockException]. */
 internal inline fun <T> translateErrors(call: () -> T): T =
     try {
@@ -87,5 +90,6 @@ internal fun toPublicException(error: FfiException): FencelockException {
         is FfiException.AuthFailed -> AuthFailedException(message)
         is FfiException.Conflict -> ConflictException(message)
         is FfiException.Internal -> InternalException(message)
+        is FfiException.Unfenced -> UnfencedException(message)
     }
 }
