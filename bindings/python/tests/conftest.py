@@ -23,7 +23,7 @@ SLOW_FILES = [
     *("busy", "cancel", "django", "exit", "fork", "gevent", "memory", "migration_docs"),
     *("redis_interop", "app_servers", "shutdown", "signals", "zookeeper_interop"),
 ]
-SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb"]
+SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb", "mysql", "pgbouncer"]
 
 collect_ignore = [f"test_{name}.py" for name in SLOW_FILES if QUICK]
 

@@ -8,7 +8,12 @@ from pathlib import Path
 
 from sqlalchemy import URL, create_engine, make_url, text
 
-DRIVERS = {"sqlite": "sqlite", "postgresql": "postgresql+psycopg", "mariadb": "mysql+pymysql"}
+DRIVERS = {
+    "postgresql": "postgresql+psycopg",
+    "pgbouncer": "postgresql+psycopg",
+    "mariadb": "mysql+pymysql",
+    "mysql": "mysql+pymysql",
+}
 
 
 @contextmanager
@@ -27,10 +32,9 @@ def database(kind: str, folder: Path) -> Iterator[URL]:
             yield server.set(database=name)
         finally:
             # A failed test may have left a transaction open.
-            if kind == "postgresql":
+            if server.get_backend_name() == "postgresql":
                 connection.execute(text(f"DROP DATABASE {name} WITH (FORCE)"))
             else:
-                connection.execute(
-                    text(f"SET STATEMENT lock_wait_timeout=5 FOR DROP DATABASE {name}")
-                )
+                connection.execute(text("SET lock_wait_timeout = 5"))
+                connection.execute(text(f"DROP DATABASE {name}"))
     admin.dispose()

@@ -259,7 +259,7 @@ class Entry:
                 except (Closed, Forked):
                     pass
                 except FencelockError as error:
-                    _log.warning("%s; the transaction was fenced, and isn't affected", error)
+                    _log.warning("the release after a transaction failed: %s", error)
         except BaseException:
             for lease in leases:
                 _abandon(lease)

@@ -1,0 +1,272 @@
+"""The targets of ``test_scenarios.py`` that need no framework: drivers, pools and an adapter."""
+
+import sqlite3
+import uuid
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Any
+
+import aiomysql
+import aiosqlite
+import asyncmy
+import asyncpg
+import mysql.connector
+import mysql.connector.pooling
+import peewee
+import pg8000.dbapi
+import psycopg
+import psycopg2
+import psycopg2.pool
+import psycopg_pool
+import pymongo
+import pymysql
+
+import fencelock
+from fencelock._fence import maybe_await
+from scenario_targets import Shop, mongodb_url
+
+
+class DriverShop(Shop):
+    @property
+    def address(self) -> dict[str, Any]:
+        url = self.url
+        return {"host": url.host, "port": url.port, "user": url.username, "database": url.database}
+
+    @property
+    def dsn(self) -> str:
+        return self.url.set(drivername="postgresql").render_as_string()
+
+    @property
+    def psycopg_options(self) -> dict[str, Any]:
+        return {"prepare_threshold": None} if self.kind == "pgbouncer" else {}
+
+    async def close(self) -> None:
+        with suppress(Exception):  # some drivers can't close an evicted connection
+            await super().close()
+
+
+class Psycopg(DriverShop):
+    name = "psycopg"
+
+    async def connect(self) -> Any:
+        return psycopg.connect(self.dsn, **self.psycopg_options)
+
+
+class PsycopgAsync(DriverShop):
+    name = "psycopg, async"
+    is_async = True
+
+    async def connect(self) -> Any:
+        return await psycopg.AsyncConnection.connect(self.dsn, **self.psycopg_options)
+
+
+class PsycopgPool(DriverShop):
+    name = "psycopg pool"
+
+    async def connect(self) -> Any:
+        return psycopg_pool.ConnectionPool(self.dsn, min_size=1, open=True)
+
+
+class PsycopgPoolAsync(DriverShop):
+    name = "psycopg pool, async"
+    is_async = True
+
+    async def connect(self) -> Any:
+        pool = psycopg_pool.AsyncConnectionPool(self.dsn, min_size=1, open=False)
+        await pool.open()
+        return pool
+
+
+class Psycopg2(DriverShop):
+    name = "psycopg2"
+
+    async def connect(self) -> Any:
+        return psycopg2.connect(self.dsn)
+
+
+class Psycopg2Pool(DriverShop):
+    name = "psycopg2 pool"
+
+    async def connect(self) -> Any:
+        return psycopg2.pool.ThreadedConnectionPool(1, 1, self.dsn)
+
+    async def close(self) -> None:
+        self.target.closeall()
+
+
+class Pg8000(DriverShop):
+    name = "pg8000"
+
+    async def connect(self) -> Any:
+        return pg8000.dbapi.connect(**self.address)
+
+
+class Asyncpg(DriverShop):
+    name = "asyncpg"
+    is_async = True
+    writes_after_commit = True
+
+    async def connect(self) -> Any:
+        return await asyncpg.connect(self.dsn)
+
+    async def execute(self, handle: Any, sql: str) -> Any:
+        return await handle.fetchval(sql)
+
+    async def commit(self, handle: Any) -> None:
+        await handle.execute("COMMIT")
+
+    @asynccontextmanager
+    async def open_transaction(self) -> AsyncIterator[None]:
+        async with self.target.transaction():
+            await self.read(self.target)
+            yield
+
+
+class AsyncpgPool(Asyncpg):
+    name = "asyncpg pool"
+
+    async def connect(self) -> Any:
+        return await asyncpg.create_pool(self.dsn, min_size=1)
+
+
+class Pymysql(DriverShop):
+    name = "PyMySQL"
+
+    async def connect(self) -> Any:
+        return pymysql.connect(**self.address)
+
+
+class Mysqlclient(DriverShop):
+    name = "mysqlclient"
+
+    async def connect(self) -> Any:
+        import MySQLdb  # only the slow tier has it
+
+        return MySQLdb.connect(**self.address)
+
+
+class MysqlConnector(DriverShop):
+    name = "mysql-connector"
+
+    async def connect(self) -> Any:
+        return mysql.connector.connect(**self.address)
+
+
+class MysqlConnectorPool(DriverShop):
+    name = "mysql-connector pool"
+
+    async def connect(self) -> Any:
+        return mysql.connector.pooling.MySQLConnectionPool(pool_size=1, **self.address)
+
+    async def close(self) -> None:
+        self.target._remove_connections()
+
+
+class Aiomysql(DriverShop):
+    name = "aiomysql"
+    is_async = True
+
+    async def connect(self) -> Any:
+        address = self.address
+        return await aiomysql.connect(db=address.pop("database"), **address)
+
+
+class AsyncmyPool(DriverShop):
+    name = "asyncmy pool"
+    is_async = True
+
+    async def connect(self) -> Any:
+        return await asyncmy.create_pool(**self.address)
+
+    async def close(self) -> None:
+        self.target.close()
+        await self.target.wait_closed()
+
+
+class Sqlite(DriverShop):
+    name = "sqlite3"
+
+    async def connect(self) -> Any:
+        return sqlite3.connect(str(self.url.database))
+
+
+class Aiosqlite(DriverShop):
+    name = "aiosqlite"
+    is_async = True
+
+    async def connect(self) -> Any:
+        return await aiosqlite.connect(str(self.url.database))
+
+
+@dataclass
+class PeeweeAdapter:
+    database: peewee.Database
+    dialect: str
+
+    def transaction(self) -> Any:
+        if self.database.in_transaction():
+            raise fencelock.InvalidArgument("take the lock outside of atomic()")
+        return self.database.atomic()
+
+    def execute(self, transaction: Any, sql: str, values: Sequence[str]) -> Any:
+        cursor = self.database.execute_sql(sql.replace("?", self.database.param), values)
+        return cursor.fetchone() if cursor.description else None
+
+
+class Peewee(DriverShop):
+    name = "Adapter for peewee"
+
+    async def connect(self) -> Any:
+        address = self.address
+        database = address.pop("database")
+        if self.kind == "sqlite":
+            return PeeweeAdapter(peewee.SqliteDatabase(database), "sqlite")
+        if self.kind == "postgresql":
+            return PeeweeAdapter(peewee.PostgresqlDatabase(database, **address), "postgresql")
+        return PeeweeAdapter(peewee.MySQLDatabase(database, **address), "mysql")
+
+    async def close(self) -> None:
+        self.target.database.close()
+
+    async def execute(self, handle: Any, sql: str) -> Any:
+        row = self.target.execute(handle, sql, ())
+        return row and row[0]
+
+    @asynccontextmanager
+    async def open_transaction(self) -> AsyncIterator[None]:
+        with self.target.database.atomic() as transaction:
+            await self.read(transaction)
+            yield
+
+
+class Pymongo(Shop):
+    """Its operations have no ``session=``, so they rely on the bound session."""
+
+    name = "pymongo"
+    writes_after_commit = True
+
+    async def connect(self) -> Any:
+        client: Any = pymongo.AsyncMongoClient if self.is_async else pymongo.MongoClient
+        return client(mongodb_url())[self.url.database]
+
+    async def close(self) -> None:
+        await maybe_await(self.target.client.close())
+
+    async def read(self, handle: Any) -> int:
+        return int((await maybe_await(self.target.product.find_one()))["stock"])
+
+    async def sell(self, handle: Any, stock: int) -> None:
+        await maybe_await(self.target.product.update_many({}, {"$set": {"stock": stock - 1}}))
+        await maybe_await(self.target.sale.insert_one({"_id": uuid.uuid4().hex}))
+
+    async def fail(self, handle: Any) -> None:
+        await maybe_await(self.target.product.insert_one({"_id": 1}))
+
+    async def commit(self, handle: Any) -> None:
+        await maybe_await(handle.commit_transaction())
+
+
+class PymongoAsync(Pymongo):
+    name = "pymongo, async"
+    is_async = True
