@@ -99,20 +99,6 @@ extern "system" fn Java_dev_fencelock_Native_check<'l>(
     })
 }
 
-/// Fails unless a transaction can run under the lease.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_checkLeaseForTransaction<'l>(
-    mut env: EnvUnowned<'l>,
-    _: JClass<'l>,
-    handle: jlong,
-    out: JLongArray<'l>,
-) -> JByteArray<'l> {
-    run_sync(&mut env, &out, |_| {
-        get::<Lease>(handle)?.check_transaction()?;
-        Ok(0)
-    })
-}
-
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_renew<'l>(
     mut env: EnvUnowned<'l>,

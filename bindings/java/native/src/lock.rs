@@ -68,20 +68,6 @@ fn caller(env: &Env<'_>, thread: jlong, trace: &JByteArray<'_>) -> Result<Caller
     Ok(operation::caller(u64::try_from(thread).ok(), trace.as_deref()))
 }
 
-/// Fails unless a transaction can run under the lock.
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_checkLockForTransaction<'l>(
-    mut env: EnvUnowned<'l>,
-    _: JClass<'l>,
-    handle: jlong,
-    out: JLongArray<'l>,
-) -> JByteArray<'l> {
-    run_sync(&mut env, &out, |_| {
-        get::<Lock>(handle)?.check_transaction()?;
-        Ok(0)
-    })
-}
-
 /// Frees the handle when Java no longer refers to the lock.
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_freeLock(

@@ -32,6 +32,7 @@ final class Errors {
             case "UNAVAILABLE" -> new UnavailableException(message);
             case "AUTH_FAILED" -> new AuthFailedException(message);
             case "CONFLICT" -> new ConflictException(message);
+            case "UNFENCED" -> new UnfencedException(message);
             case "INTERNAL" -> new InternalException(message);
             default -> new InternalException(code + ": " + message);
         };

@@ -15,6 +15,7 @@ public abstract sealed class FencelockException extends RuntimeException
                 LockLostException,
                 LockTimeoutException,
                 UnavailableException,
+                UnfencedException,
                 UnsupportedException {
     private static final long serialVersionUID = 1L;
 

@@ -3,6 +3,7 @@ package dev.fencelock;
 import java.lang.ref.Reference;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -43,7 +44,7 @@ import javax.sql.DataSource;
  * and {@link UnsupportedException} if the backend says so; {@link ClosedException} if the client is
  * closed.
  */
-public final class NamedLock implements Lock {
+public final class NamedLock implements Lock, TransactionRunner {
     /** The core's longest wait. {@link Lock} allows longer waits, which are cut to this one. */
     private static final Duration MAX_TIMEOUT = Duration.ofDays(3650);
 
@@ -180,103 +181,23 @@ public final class NamedLock implements Lock {
 
     // Transactions.
 
-    void checkTransaction() {
+    @Override
+    public <T, E extends Exception> T inTransaction(
+            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
+            throws E, SQLException {
+        return JdbcTransaction.run(new Fence(this, options), dataSource, body);
+    }
+
+    List<String> names() {
+        return scope.names();
+    }
+
+    FencedTransaction newTransaction(TransactionOptions options) {
         try {
-            Call.now((callId, out) -> Native.checkLockForTransaction(handle, out));
+            return new FencedTransaction(handle, false, options);
         } finally {
             Reference.reachabilityFence(this);
         }
-    }
-
-    /**
-     * Runs one transaction of your database under this lock, and releases the lock after the
-     * commit. Other holders wait for the commit even if the lock is lost before. Create the table
-     * once, with {@link Fence#createTable}.
-     *
-     * <pre>{@code
-     * int left = lock.inTransaction(dataSource, connection -> sell(connection, product));
-     * }</pre>
-     *
-     * <p>The body runs once at most, and its exceptions roll back. After the commit, nothing is
-     * thrown.
-     *
-     * @param <T> the type of the result
-     * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool; it lends no connection while you wait for the lock
-     * @param body the reads and writes
-     * @return the result of the body
-     * @throws E if the body throws it
-     * @throws SQLException if the database fails
-     * @throws InvalidArgumentException if this thread is in such a transaction already, or this is
-     *     not an exclusive lock of one name
-     * @throws UnsupportedException if the table is missing, or fencelock doesn't know the database
-     * @throws ConflictException if the database has seen higher tokens than the backend gives
-     */
-    public <T, E extends Exception> T inTransaction(
-            DataSource dataSource, TransactionBody<T, E> body) throws E, SQLException {
-        return inTransaction(dataSource, null, body);
-    }
-
-    /**
-     * Does the same as {@link #inTransaction(DataSource, TransactionBody)} with a time limit.
-     *
-     * @param <T> the type of the result
-     * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool; it lends no connection while you wait for the lock
-     * @param timeout the time limit for the lock and for an earlier holder's transaction; null = the
-     *     lock's own {@link LockOptions#timeout timeout}
-     * @param body the reads and writes
-     * @return the result of the body
-     * @throws E if the body throws it
-     * @throws SQLException if the database fails
-     * @throws LockTimeoutException if the timeout expires
-     */
-    public <T, E extends Exception> T inTransaction(
-            DataSource dataSource, Duration timeout, TransactionBody<T, E> body)
-            throws E, SQLException {
-        JdbcTransaction.rejectIfOpen(name);
-        return Fence.<T, E>run(
-                this, timeout, true, fence -> JdbcTransaction.run(fence, dataSource, body));
-    }
-
-    /**
-     * Does the same as {@link #inTransaction(DataSource, TransactionBody)} for a body without a
-     * result.
-     *
-     * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool; it lends no connection while you wait for the lock
-     * @param body the reads and writes
-     * @throws E if the body throws it
-     * @throws SQLException if the database fails
-     */
-    public <E extends Exception> void runInTransaction(
-            DataSource dataSource, TransactionBody.WithoutResult<E> body) throws E, SQLException {
-        runInTransaction(dataSource, null, body);
-    }
-
-    /**
-     * Does the same as {@link #inTransaction(DataSource, Duration, TransactionBody)} for a body
-     * without a result.
-     *
-     * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool; it lends no connection while you wait for the lock
-     * @param timeout the time limit for the lock and for an earlier holder's transaction; null = the
-     *     lock's own {@link LockOptions#timeout timeout}
-     * @param body the reads and writes
-     * @throws E if the body throws it
-     * @throws SQLException if the database fails
-     * @throws LockTimeoutException if the timeout expires
-     */
-    public <E extends Exception> void runInTransaction(
-            DataSource dataSource, Duration timeout, TransactionBody.WithoutResult<E> body)
-            throws E, SQLException {
-        this.<Void, E>inTransaction(
-                dataSource,
-                timeout,
-                connection -> {
-                    body.run(connection);
-                    return null;
-                });
     }
 
     // The contract of java.util.concurrent.locks.Lock.

@@ -113,8 +113,6 @@ final class Native {
     static native byte[] tryAcquire(
             long callId, long lock, long thread, byte[] trace, long[] out);
 
-    static native byte[] checkLockForTransaction(long lock, long[] out);
-
     static native void freeLock(long lock);
 
     /** Writes the token of each name, in the order of the names' bytes. */
@@ -133,8 +131,6 @@ final class Native {
 
     static native byte[] check(long lease, long[] out);
 
-    static native byte[] checkLeaseForTransaction(long lease, long[] out);
-
     static native byte[] renew(long callId, long lease, long[] out);
 
     static native byte[] release(long callId, long lease, long[] out);
@@ -143,9 +139,30 @@ final class Native {
 
     static native void freeLease(long lease);
 
-    static native byte[] fenceConstraint();
-
     static native byte[] fenceTable(byte[] database, long[] out);
 
-    static native byte[] fenceSql(byte[] database, long seconds, int nanos, long[] out);
+    static native byte[] fence(
+            long owner, boolean isLease, long seconds, int nanos, boolean evictStale, long[] out);
+
+    /** Returns the nanoseconds as the value, or -1 if there is no timeout. */
+    static native byte[] fenceTimeLeft(long fence, long[] out);
+
+    static native byte[] fenceAutoCommitError(long fence, long[] out);
+
+    static native void freeFence(long fence);
+
+    // These return the next action: its kind and its fields, separated by NUL.
+
+    static native byte[] fenceCheckJoin(long fence, byte[] database, long[] out);
+
+    static native byte[] fenceRaise(
+            long fence, long lease, byte[] database, int start, int depth, long[] out);
+
+    static native byte[] fenceWatch(long fence, byte[] database, int depth, long[] out);
+
+    static native byte[] fenceVerify(long fence, long[] out);
+
+    static native byte[] fenceExecuted(long fence, byte[] value, long[] out);
+
+    static native byte[] fenceFailed(long fence, byte[] state, int code, byte[] message, long[] out);
 }

@@ -115,9 +115,12 @@ final class NativeLease {
         throw new LockLostException("lock \"" + name + "\": it was released");
     }
 
-    void checkTransaction() {
-        check();
-        Call.now((callId, out) -> Native.checkLeaseForTransaction(handle, out));
+    /** Returns the handle, also of a lost lease. Throws if the lease was released. */
+    long handle() {
+        if (cleanup.released) {
+            check();
+        }
+        return handle;
     }
 
     synchronized CompletableFuture<Void> lost() {

@@ -24,7 +24,7 @@ import javax.sql.DataSource;
  * a lock that your program no longer refers to. The lock stays held until you close the client, or
  * until its {@code maxHold} has passed.
  */
-public final class RustLock implements AutoCloseable {
+public final class RustLock implements AutoCloseable, TransactionRunner {
     private final HoldRegistry.Hold hold;
     private final NativeLease lease;
     private final Cleaner.Cleanable cleanable;
@@ -44,11 +44,8 @@ public final class RustLock implements AutoCloseable {
         }
     }
 
-    void checkTransaction() {
-        if (hold.isReleased()) {
-            check();
-        }
-        lease.checkTransaction();
+    NativeLease lease() {
+        return lease;
     }
 
     /**
@@ -171,46 +168,11 @@ public final class RustLock implements AutoCloseable {
         return lease.lost();
     }
 
-    /**
-     * Runs one of several transactions under this lock; see {@link NamedLock#inTransaction}.
-     *
-     * @param <T> the type of the result
-     * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool
-     * @param body the reads and writes
-     * @return the result of the body
-     * @throws E if the body throws it
-     * @throws SQLException if the database fails
-     * @throws LockLostException if the lock was lost, or another holder has been in the database
-     *     since you acquired it; the body did not run
-     * @throws InvalidArgumentException if the lock is not an exclusive lock of one name
-     */
+    @Override
     public <T, E extends Exception> T inTransaction(
-            DataSource dataSource, TransactionBody<T, E> body) throws E, SQLException {
-        JdbcTransaction.rejectIfOpen(name());
-        return Fence.<T, E>run(this, fence -> JdbcTransaction.run(fence, dataSource, body));
-    }
-
-    /**
-     * Does the same as {@link #inTransaction} for a body without a result.
-     *
-     * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool
-     * @param body the reads and writes
-     * @throws E if the body throws it
-     * @throws SQLException if the database fails
-     * @throws LockLostException if the lock was lost, or another holder has been in the database
-     *     since you acquired it; the body did not run
-     * @throws InvalidArgumentException if the lock is not an exclusive lock of one name
-     */
-    public <E extends Exception> void runInTransaction(
-            DataSource dataSource, TransactionBody.WithoutResult<E> body) throws E, SQLException {
-        this.<Void, E>inTransaction(
-                dataSource,
-                connection -> {
-                    body.run(connection);
-                    return null;
-                });
+            DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
+            throws E, SQLException {
+        return JdbcTransaction.run(new Fence(this, options), dataSource, body);
     }
 
     /**

@@ -4,7 +4,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 
 /**
- * The work of one transaction under a lock; see {@link NamedLock#inTransaction}.
+ * The work of one transaction under a lock; see {@link TransactionRunner}.
  *
  * @param <T> the type of the result
  * @param <E> an exception that the work can throw besides {@link SQLException}
@@ -14,7 +14,7 @@ public interface TransactionBody<T, E extends Exception> {
     /**
      * Reads and writes.
      *
-     * @param connection the transaction; don't commit it or close it
+     * @param connection the transaction; the call commits it and closes it
      * @return the result
      * @throws E to roll back
      * @throws SQLException to roll back
@@ -31,7 +31,7 @@ public interface TransactionBody<T, E extends Exception> {
         /**
          * Reads and writes.
          *
-         * @param connection the transaction; don't commit it or close it
+         * @param connection the transaction; the call commits it and closes it
          * @throws E to roll back
          * @throws SQLException to roll back
          */

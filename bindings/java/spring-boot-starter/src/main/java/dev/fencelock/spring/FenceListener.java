@@ -1,10 +1,10 @@
 package dev.fencelock.spring;
 
-import dev.fencelock.Fence;
 import dev.fencelock.UnsupportedException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.List;
 import java.util.Set;
 import javax.sql.DataSource;
 import org.springframework.dao.InvalidDataAccessResourceUsageException;
@@ -70,7 +70,7 @@ final class FenceListener implements TransactionExecutionListener {
         }
         try {
             if (needsFence(transaction)) {
-                raise(source());
+                raise(transaction, source());
             } else if (source() != null) {
                 forbidWrites(connection(source()));
             }
@@ -88,18 +88,32 @@ final class FenceListener implements TransactionExecutionListener {
         if (!needsFence(transaction)) {
             return;
         }
+        List<HeldLock> held = HeldLock.ofThisThread();
         try {
-            Fence.checkCommit(connection(source()));
+            for (int depth = held.size() - 1; depth >= 0; depth--) {
+                held.get(depth).verify(transaction);
+            }
         } catch (SQLException error) {
             throw new InvalidDataAccessResourceUsageException(
-                    "This transaction can't commit, because a statement has failed", error);
+                    "This transaction can't commit, because its fence was not verified", error);
         }
     }
 
-    private void raise(DataSource source) throws SQLException {
+    @Override
+    public void afterCommit(TransactionExecution transaction, Throwable failure) {
+        HeldLock.ofThisThread().forEach(held -> held.forget(transaction));
+    }
+
+    @Override
+    public void afterRollback(TransactionExecution transaction, Throwable failure) {
+        HeldLock.ofThisThread().forEach(held -> held.forget(transaction));
+    }
+
+    private void raise(TransactionExecution transaction, DataSource source) throws SQLException {
         Connection connection = connection(source);
-        for (HeldLock held : HeldLock.ofThisThread()) {
-            held.raise(source, connection);
+        List<HeldLock> held = HeldLock.ofThisThread();
+        for (int depth = 0; depth < held.size(); depth++) {
+            held.get(depth).raise(transaction, source, connection, depth);
         }
     }
 
@@ -135,6 +149,7 @@ final class FenceListener implements TransactionExecutionListener {
      * manager itself resumes an outer transaction afterwards, so this status has none.
      */
     private void rollBack(DefaultTransactionStatus begun, Throwable reason) {
+        HeldLock.ofThisThread().forEach(held -> held.forget(begun));
         DefaultTransactionStatus status =
                 new DefaultTransactionStatus(
                         begun.getTransactionName(),

@@ -1,6 +1,7 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.Fence;
+import dev.fencelock.FencedTransaction;
 import dev.fencelock.InvalidArgumentException;
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -8,8 +9,10 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import javax.sql.DataSource;
+import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -31,6 +34,9 @@ final class HeldLock implements AutoCloseable {
      * wait for the first.
      */
     private final Set<DataSource> fencedSources = Collections.newSetFromMap(new IdentityHashMap<>());
+
+    /** The open transactions that began under this lock. */
+    private final Map<TransactionExecution, FencedTransaction> transactions = new IdentityHashMap<>();
 
     HeldLock(String name, Fence fence) {
         this.name = name;
@@ -64,12 +70,13 @@ final class HeldLock implements AutoCloseable {
     }
 
     /** Raises the fence in a transaction that has just begun, unless an outer one has done so. */
-    void raise(DataSource source, Connection connection) throws SQLException {
+    void raise(TransactionExecution transaction, DataSource source, Connection connection, int depth)
+            throws SQLException {
         if (fencedSources.contains(source)) {
-            Fence.prepareCommitCheck(connection);
+            transactions.put(transaction, fence.watch(connection, depth));
             return;
         }
-        fence.raise(connection);
+        transactions.put(transaction, fence.raise(connection, depth));
         fencedSources.add(source);
         TransactionSynchronizationManager.registerSynchronization(
                 new TransactionSynchronization() {
@@ -91,8 +98,25 @@ final class HeldLock implements AutoCloseable {
                 });
     }
 
+    /** Fails if the commit wouldn't store exactly the fenced work. */
+    void verify(TransactionExecution transaction) throws SQLException {
+        FencedTransaction fenced = transactions.get(transaction);
+        if (fenced != null) {
+            fenced.verify();
+        }
+    }
+
+    /** Forgets a transaction that has ended. */
+    void forget(TransactionExecution transaction) {
+        FencedTransaction fenced = transactions.remove(transaction);
+        if (fenced != null) {
+            fenced.close();
+        }
+    }
+
     @Override
     public void close() {
+        transactions.values().forEach(FencedTransaction::close);
         List<HeldLock> held = HELD.get();
         held.remove(this);
         if (held.isEmpty()) {

@@ -6,6 +6,7 @@ import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
+import dev.fencelock.TransactionOptions;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.function.Consumer;
@@ -128,7 +129,7 @@ public final class Locks {
         OpenEntityManagers.disconnect();
         return Fence.<T, E>run(
                 lock,
-                timeout,
+                TransactionOptions.defaults().timeout(timeout),
                 repeatable,
                 fence -> {
                     try (HeldLock held = new HeldLock(name, fence)) {

@@ -1,0 +1,18 @@
+package dev.fencelock;
+
+/**
+ * Work under a lock would run, or has run, outside its fenced transaction. Writes that the work has
+ * committed stay stored, so check before you retry.
+ */
+public final class UnfencedException extends FencelockException {
+    private static final long serialVersionUID = 1L;
+
+    /**
+     * Creates an exception, for frameworks and tests.
+     *
+     * @param message the problem and a remedy
+     */
+    public UnfencedException(String message) {
+        super("UNFENCED", message);
+    }
+}
