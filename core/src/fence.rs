@@ -129,6 +129,21 @@ impl Fence {
         self.pass_on(result)
     }
 
+    /// Starts to prepare [`verify`](Fence::verify) in a new transaction, without raising the fence.
+    ///
+    /// Use this if an enclosing transaction holds the row on another connection, as with Spring's
+    /// `REQUIRES_NEW`. `depth` is the same as for [`raise`](Fence::raise).
+    ///
+    /// # Errors
+    ///
+    /// Returns `Unsupported` for MongoDB.
+    pub fn watch(&mut self, dialect: Dialect, depth: u32) -> Result<Action> {
+        self.is_raising = false;
+        let id = OwnerId::random();
+        let attempt = Attempt { rows: Vec::new(), dialect, start: Start::Late, depth, id };
+        self.machine.watch(attempt, self.moment())
+    }
+
     /// Starts to check that a commit would store exactly the fenced work.
     ///
     /// Set `is_idle` only if the driver isn't in autocommit and reports no open transaction. Then

@@ -218,6 +218,14 @@ impl Machine {
         })
     }
 
+    pub(crate) fn watch(&mut self, attempt: Attempt, moment: Moment) -> Result<Action> {
+        self.entry.raised = None;
+        self.start(moment, |mut entry, port| async move {
+            let result = verify::watch(&mut entry, &port, attempt).await;
+            (entry, result)
+        })
+    }
+
     pub(crate) fn verify(&mut self, is_idle: bool, moment: Moment) -> Result<Action> {
         self.start(moment, move |entry, port| async move {
             let result = verify::verify(&entry, &port, is_idle).await;

@@ -246,6 +246,13 @@ pub(super) mod postgresql {
         Statement::query(Postgresql, sql).with(values)
     }
 
+    /// Adds `id` to the setting by which [`status`] recognises the transaction, and returns its id.
+    pub(crate) fn mark(id: OwnerId) -> Statement {
+        let sql = "SELECT CAST(txid_current() AS text) AS fencelock, set_config('fencelock.ids', \
+            concat(current_setting('fencelock.ids', true), CAST(? AS text)), true) AS ids";
+        Statement::query(Postgresql, sql).with([id.to_string()])
+    }
+
     /// Returns `open` inside the transaction that raised the fence, and else that one's outcome.
     pub(crate) fn status(id: OwnerId, transaction_id: &str) -> Statement {
         let sql = "SELECT CASE \

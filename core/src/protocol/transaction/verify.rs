@@ -25,6 +25,28 @@ async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
     Ok(level.to_ascii_lowercase().ends_with("committed"))
 }
 
+/// Marks a transaction that writes no row, so that [`verify`] recognises it.
+pub(super) async fn watch(entry: &mut Entry, port: &Port, attempt: Attempt) -> Result<Action> {
+    let marked = match attempt.dialect {
+        Dialect::Postgresql => port.query(postgresql::mark(attempt.id)).await,
+        Dialect::Mysql | Dialect::Sqlite => port
+            .execute(sql::savepoint(attempt.dialect, attempt.depth))
+            .await
+            .map(|_| String::new()),
+        Dialect::Mongodb => {
+            let text = "MongoDB can't verify a transaction that has no fence of its own";
+            return Err(entry.fail(ErrorKind::Unsupported, text));
+        }
+    };
+    match marked {
+        Ok(transaction_id) => {
+            entry.raised = Some((attempt, Receipt { transaction_id, ..Receipt::default() }));
+            Ok(Action::Done)
+        }
+        Err(cause) => entry.give_up(cause, attempt.dialect),
+    }
+}
+
 /// Succeeds if the fenced transaction is still open, or if it was committed and no harm can follow.
 pub(super) async fn verify(entry: &Entry, port: &Port, is_idle: bool) -> Result<Action> {
     let Some((attempt, receipt)) = &entry.raised else {
@@ -74,7 +96,8 @@ async fn is_safe(
             return Ok(port.query(mongodb::raise(name, *token)).await? == token.to_string());
         }
     };
-    Ok(may_be_committed && was_last_writer(port, attempt).await?)
+    // Without a row, a commit looks the same as a rollback.
+    Ok(may_be_committed && !attempt.rows.is_empty() && was_last_writer(port, attempt).await?)
 }
 
 /// Returns true if the rows still show this attempt, and no other holder is at them.
