@@ -69,14 +69,14 @@ extern "system" fn Java_dev_fencelock_Native_fence<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync(&mut env, &out, |_| {
- let timeout = bytes::time(seconds, nanos, "timeout", TIMEOUT_RANGE)?;
- let options = Options { timeout, evict_stale };
- let fence = match is_lease {
- true => Fence::for_lease(&*get::<Lease>(owner)?, options)?,
- false => Fence::for_lock(&*get::<Lock>(owner)?, options)?,
- };
- handle(Arc::new(SharedFence(Mutex::new(fence))))
- })
+        let timeout = bytes::time(seconds, nanos, "timeout", TIMEOUT_RANGE)?;
+        let options = Options { timeout, evict_stale };
+        let fence = match is_lease {
+            true => Fence::for_lease(&*get::<Lease>(owner)?, options)?,
+            false => Fence::for_lock(&*get::<Lock>(owner)?, options)?,
+        };
+        handle(Arc::new(SharedFence(Mutex::new(fence))))
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -87,9 +87,9 @@ extern "system" fn Java_dev_fencelock_Native_fenceTimeLeft<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync(&mut env, &out, |_| {
- let left = with_fence(fence, |fence| fence.time_left())?;
- Ok(left.map_or(-1, |left| left.as_nanos().try_into().unwrap_or(jlong::MAX)))
- })
+        let left = with_fence(fence, |fence| fence.time_left())?;
+        Ok(left.map_or(-1, |left| left.as_nanos().try_into().unwrap_or(jlong::MAX)))
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -99,7 +99,9 @@ extern "system" fn Java_dev_fencelock_Native_fenceAutoCommitError<'l>(
     fence: jlong,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    run_sync_text(&mut env, &out, |_| with_fence(fence, |fence| fence.error(Failure::Autocommit).to_json()))
+    run_sync_text(&mut env, &out, |_| {
+        with_fence(fence, |fence| fence.error(Failure::Autocommit).to_json())
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -110,7 +112,9 @@ extern "system" fn Java_dev_fencelock_Native_fenceCheckJoin<'l>(
     database: JByteArray<'l>,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    run_sync_text(&mut env, &out, |env| next_action(fence, |fence| fence.check_join(dialect(env, &database)?)))
+    run_sync_text(&mut env, &out, |env| {
+        next_action(fence, |fence| fence.check_join(dialect(env, &database)?))
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -125,9 +129,11 @@ extern "system" fn Java_dev_fencelock_Native_fenceRaise<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync_text(&mut env, &out, |env| {
- let (lease, dialect) = (get::<Lease>(lease)?, dialect(env, &database)?);
- next_action(fence, |fence| fence.raise(&lease, dialect, STARTS[start as usize], depth as u32))
- })
+        let (lease, dialect) = (get::<Lease>(lease)?, dialect(env, &database)?);
+        next_action(fence, |fence| {
+            fence.raise(&lease, dialect, STARTS[start as usize], depth as u32)
+        })
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -139,7 +145,9 @@ extern "system" fn Java_dev_fencelock_Native_fenceWatch<'l>(
     depth: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    run_sync_text(&mut env, &out, |env| next_action(fence, |fence| fence.watch(dialect(env, &database)?, depth as u32)))
+    run_sync_text(&mut env, &out, |env| {
+        next_action(fence, |fence| fence.watch(dialect(env, &database)?, depth as u32))
+    })
 }
 
 /// JDBC doesn't tell if a transaction is open, so the connection never counts as idle.
@@ -162,9 +170,9 @@ extern "system" fn Java_dev_fencelock_Native_fenceExecuted<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync_text(&mut env, &out, |env| {
- let value = bytes::maybe_text(env, &value)?;
- next_action(fence, |fence| fence.executed(value.as_deref()))
- })
+        let value = bytes::maybe_text(env, &value)?;
+        next_action(fence, |fence| fence.executed(value.as_deref()))
+    })
 }
 
 /// A `code` of 0 means that the driver has none.
@@ -179,16 +187,20 @@ extern "system" fn Java_dev_fencelock_Native_fenceFailed<'l>(
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync_text(&mut env, &out, |env| {
- let error = DatabaseError {
- sqlstate: bytes::maybe_text(env, &state)?,
- code: (code != 0).then_some(code.into()),
- message: bytes::text(env, &message, "message")?,
- };
- next_action(fence, |fence| fence.failed(&error))
- })
+        let error = DatabaseError {
+            sqlstate: bytes::maybe_text(env, &state)?,
+            code: (code != 0).then_some(code.into()),
+            message: bytes::text(env, &message, "message")?,
+        };
+        next_action(fence, |fence| fence.failed(&error))
+    })
 }
 
 #[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_freeFence(_: EnvUnowned<'_>, _: JClass<'_>, fence: jlong) {
+extern "system" fn Java_dev_fencelock_Native_freeFence(
+    _: EnvUnowned<'_>,
+    _: JClass<'_>,
+    fence: jlong,
+) {
     crate::lease::free::<SharedFence>(fence);
 }

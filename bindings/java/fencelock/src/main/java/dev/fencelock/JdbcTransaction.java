@@ -230,6 +230,8 @@ final class JdbcTransaction {
             connection.rollback();
             markIdle();
             return null;
+        } else if (name.equals("close") && target == connection) {
+            return null;
         } else if (name.equals("setAutoCommit") && (Boolean) arguments[0]) {
             throw raised.get(0).autoCommitError();
         } else if (runsStatement(name)) {

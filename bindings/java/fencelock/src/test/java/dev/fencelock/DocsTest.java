@@ -96,8 +96,6 @@ class DocsTest {
             page.getField("dataSource").set(null, shop.database);
             assertEquals(null, page.getMethod("run").invoke(null));
             assertTrue(page.getField("worked").getInt(null) > 0 || !body.contains("update"));
-            // A transaction releases its lock in the background.
-            client.lock("a").acquireAsync(Support.HANG_TIMEOUT).get().close();
         }
     }
 

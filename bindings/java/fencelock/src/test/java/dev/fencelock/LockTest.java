@@ -512,8 +512,5 @@ class LockTest {
         }
         assertTrue(other.lock("b").tryLock());
         assertThrows(InvalidArgumentException.class, () -> client.lockAll(List.of()));
-        InvalidArgumentException error =
-                assertThrows(InvalidArgumentException.class, () -> both.inTransaction(null, c -> 1));
-        assertTrue(error.getMessage().contains("exclusive lock of one name"), error.getMessage());
     }
 }

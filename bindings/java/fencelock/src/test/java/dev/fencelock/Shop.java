@@ -1,41 +1,92 @@
 package dev.fencelock;
 
+import com.mysql.cj.jdbc.MysqlDataSource;
+import java.io.IOException;
+import java.lang.reflect.Proxy;
 import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.Paths;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.UUID;
 import javax.sql.DataSource;
+import org.h2.jdbcx.JdbcDataSource;
 import org.mariadb.jdbc.MariaDbDataSource;
 import org.postgresql.ds.PGSimpleDataSource;
+import org.sqlite.SQLiteDataSource;
 
 /** A database for a single test, with 100 units of a product and the table of the fences. */
 final class Shop implements AutoCloseable {
     private final String name = "t_" + UUID.randomUUID().toString().replace("-", "");
-    private final DataSource server;
+    private final Path file = Paths.get(System.getProperty("java.io.tmpdir"), name + ".db");
+    private final String kind;
     final DataSource database;
 
+    /**
+     * Creates the database. The kinds {@code h2/postgresql} and {@code h2/mysql} are H2's
+     * compatibility modes, with the table of that database.
+     */
     Shop(String kind) throws SQLException {
-        server = source(kind, null);
-        run(server, "CREATE DATABASE " + name);
-        database = source(kind, name);
-        run(database, Fence.createTable(kind));
+        this.kind = kind;
+        if (hasServer()) {
+            run(onServer(null), "CREATE DATABASE " + name);
+        }
+        database = hasServer() ? onServer(name) : embedded();
+        run(database, Fence.createTable(kind.replace("h2/", "")));
         run(database, "CREATE TABLE product (id int PRIMARY KEY, stock int)");
         run(database, "INSERT INTO product VALUES (1, 100)");
     }
 
-    private static DataSource source(String kind, String name) throws SQLException {
-        URI url = URI.create(Support.server(kind));
-        String path = name == null ? url.getPath() : "/" + name;
-        String jdbc = "jdbc:" + kind + "://" + url.getHost() + ":" + url.getPort() + path;
-        if (kind.equals("mariadb")) {
-            return new MariaDbDataSource(jdbc + "?user=" + url.getUserInfo());
+    private boolean hasServer() {
+        return !kind.equals("sqlite") && !kind.startsWith("h2");
+    }
+
+    private DataSource embedded() {
+        if (kind.equals("sqlite")) {
+            SQLiteDataSource sqlite = new SQLiteDataSource();
+            sqlite.setUrl("jdbc:sqlite:" + file);
+            sqlite.setSynchronous("OFF");
+            return sqlite;
         }
-        PGSimpleDataSource source = new PGSimpleDataSource();
-        source.setUrl(jdbc);
-        source.setUser(url.getUserInfo());
-        return source;
+        String mode = kind.equals("h2") ? "" : ";DATABASE_TO_LOWER=TRUE;MODE=" + kind.substring(3);
+        JdbcDataSource h2 = new JdbcDataSource();
+        h2.setURL("jdbc:h2:mem:" + name + ";DB_CLOSE_DELAY=-1" + mode);
+        return h2;
+    }
+
+    private DataSource onServer(String database) throws SQLException {
+        URI url = URI.create(Support.server(kind));
+        String path = database == null ? url.getPath() : "/" + database;
+        String jdbc = "jdbc:" + kind + "://" + url.getHost() + ":" + url.getPort() + path
+                + "?user=" + url.getUserInfo();
+        if (kind.equals("mariadb")) {
+            return new MariaDbDataSource(jdbc);
+        } else if (kind.equals("mysql")) {
+            MysqlDataSource mysql = new MysqlDataSource();
+            mysql.setUrl(jdbc + "&sslMode=DISABLED");
+            return mysql;
+        }
+        PGSimpleDataSource postgresql = new PGSimpleDataSource();
+        postgresql.setUrl(jdbc);
+        return postgresql;
+    }
+
+    /** Provides the connections of a data source. */
+    @FunctionalInterface
+    interface Lender {
+        Connection lend() throws Exception;
+    }
+
+    /** Returns a data source that gets its connections from the lender. */
+    static DataSource lending(Lender lender) {
+        return (DataSource)
+                Proxy.newProxyInstance(
+                        Shop.class.getClassLoader(),
+                        new Class<?>[] {DataSource.class},
+                        (proxy, method, arguments) -> lender.lend());
     }
 
     static void run(DataSource source, String sql) throws SQLException {
@@ -70,8 +121,18 @@ final class Shop implements AutoCloseable {
 
     /** Drops the database. This fails if a connection is still open. */
     @Override
-    public void close() throws SQLException {
-        boolean waits = server instanceof MariaDbDataSource;
-        run(server, (waits ? "SET STATEMENT lock_wait_timeout=5 FOR " : "") + "DROP DATABASE " + name);
+    public void close() throws SQLException, IOException {
+        if (kind.equals("sqlite")) {
+            Files.delete(file);
+        } else if (!hasServer()) {
+            run(database, "SHUTDOWN");
+        } else {
+            try (Connection connection = onServer(null).getConnection()) {
+                if (!kind.equals("postgresql")) {
+                    run(connection, "SET lock_wait_timeout = " + Support.HANG_TIMEOUT.getSeconds());
+                }
+                run(connection, "DROP DATABASE " + name);
+            }
+        }
     }
 }

@@ -29,7 +29,7 @@ final class Support {
     static final Duration HANG_TIMEOUT = Duration.ofSeconds(20);
 
     /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
-    private static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
+    static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
 
     /**
      * The delay that a busy machine may cause. A request to a silent server takes longer. The quick
@@ -49,7 +49,11 @@ final class Support {
     }
 
     static List<String> databases() {
-        return QUICK ? List.of("postgresql") : List.of("postgresql", "mariadb");
+        return Stream.concat(databaseServers().stream(), Stream.of("sqlite", "h2")).toList();
+    }
+
+    static List<String> databaseServers() {
+        return QUICK ? List.of("postgresql") : List.of("postgresql", "mariadb", "mysql");
     }
 
     /** Returns the backends that several processes can share. */

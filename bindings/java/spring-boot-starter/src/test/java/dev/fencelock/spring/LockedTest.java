@@ -15,6 +15,7 @@ import dev.fencelock.LockLostException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.LockTimeoutException;
 import dev.fencelock.RustLock;
+import dev.fencelock.UnfencedException;
 import dev.fencelock.UnsupportedException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -38,6 +39,7 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
@@ -86,7 +88,7 @@ class LockedTest {
         return other.inspect(NAME).state() == LockInfo.State.FREE;
     }
 
-    /** Waits until the lock is free, because the release runs in the background. */
+    /** Waits until the lock is free, because a cooldown or an async method may still have it. */
     private void awaitFree() {
         other.lock(NAME).acquire(Duration.ofSeconds(20)).close();
     }
@@ -124,7 +126,7 @@ class LockedTest {
                         });
         assertEquals(100, stock);
         assertEquals(List.of(false), free);
-        awaitFree();
+        assertTrue(isFree());
     }
 
     @ParameterizedTest
@@ -202,7 +204,7 @@ class LockedTest {
                 () -> {
                     fails(
                             LockTimeoutException.class,
-                            "an earlier holder is still open in the database",
+                            "an earlier holder is still open in",
                             () -> shop.lockedSoon(1, shop::sell));
                     return true;
                 };
@@ -385,7 +387,7 @@ class LockedTest {
         database.run("DROP TABLE fencelock_fence");
         fails(
                 UnsupportedException.class,
-                Fence.createTable("mariadb"),
+                Fence.createTable("mariadb").replaceAll("\\s+", " "),
                 () -> shop.locked(1, shop::sell));
     }
 
@@ -399,10 +401,35 @@ class LockedTest {
                     assertThrows(DataAccessException.class, shop::fail);
                     return stock;
                 };
-        DataAccessException error =
-                assertThrows(DataAccessException.class, () -> shop.locked(1, body));
-        assertTrue(error.getMessage().contains("because a statement has failed"), error.getMessage());
+        fails(UnfencedException.class, "a statement failed", () -> shop.locked(1, body));
+        fails(
+                UnfencedException.class,
+                "a statement failed",
+                () -> shop.locked(1, () -> shop.inNewTransaction(body)));
         assertEquals(100, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void aTransactionThatHasEndedInsideTheMethodDoesNotCommit(String kind) throws Exception {
+        start(kind);
+        Callable<Integer> body =
+                () -> {
+                    DataSourceUtils.getConnection(context.getBean(DataSource.class)).rollback();
+                    return shop.sell();
+                };
+        String says = "ended the fenced transaction";
+        fails(UnfencedException.class, says, () -> shop.locked(1, body));
+        fails(UnfencedException.class, says, () -> shop.locked(1, () -> shop.inNewTransaction(body)));
+        assertEquals(100, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void aTransactionUnderTwoLocksRaisesBothFences(String kind) throws Exception {
+        start(kind);
+        assertEquals(100, shop.lockedWithoutTransaction(1, () -> shop.locked(2, shop::sell)));
+        assertEquals(2, shop.fences());
     }
 
     @Test

@@ -1,0 +1,264 @@
+package dev.fencelock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.SQLTransactionRollbackException;
+import java.sql.Statement;
+import java.time.Duration;
+import java.util.UUID;
+import javax.sql.DataSource;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+
+/** Tests bodies that end their transaction, and bodies with nested calls. */
+class TransactionBodyTest {
+    private static final String DATABASES = "dev.fencelock.Support#databases";
+
+    private final String url = "memory:" + UUID.randomUUID();
+    private final Fencelock client = Fencelock.connect(url);
+    private final Fencelock other = Fencelock.connect(url);
+    private final NamedLock lock = client.lock("outer");
+    private final NamedLock inner = client.lock("inner");
+    private Shop shop;
+    private DataSource source;
+
+    private void open(String kind) throws SQLException {
+        shop = new Shop(kind);
+        source = shop.database;
+    }
+
+    private void run(TransactionBody.WithoutResult<Exception> body) throws Exception {
+        lock.runInTransaction(source, body);
+    }
+
+    private <E extends Exception> E fails(Class<E> kind, TransactionBody.WithoutResult<Exception> body) {
+        return assertThrows(kind, () -> run(body));
+    }
+
+    private boolean isFree(String name) {
+        return other.inspect(name).state() == LockInfo.State.FREE;
+    }
+
+    /** Ends the lock, and lets a newer holder sell on another thread. */
+    private void overtake(String name) throws Exception {
+        assertTrue(other.forceRelease(name));
+        Support.Threads threads = new Support.Threads();
+        threads.start(() -> other.lock(name).runInTransaction(source, Shop::sell));
+        threads.join(Support.HANG_TIMEOUT);
+    }
+
+    @AfterEach
+    void assertNoLeaksAndClose() throws Exception {
+        assertTrue(isFree("outer") && isFree("inner"));
+        client.close();
+        other.close();
+        shop.close();
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aBodyThatEndsWithItsOwnCommitSucceedsEvenIfItIsOvertakenThen(String kind) throws Exception {
+        open(kind);
+        run(
+                connection -> {
+                    Shop.sell(connection);
+                    connection.commit();
+                    connection.close();
+                    overtake("outer");
+                });
+        assertEquals(98, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_anOvertakenBodyRunsNoStatementAfterItsCommit(String kind) throws Exception {
+        open(kind);
+        fails(
+                LockLostException.class,
+                connection -> {
+                    String sell = "UPDATE product SET stock = stock - 1";
+                    try (PreparedStatement prepared = connection.prepareStatement(sell)) {
+                        prepared.execute();
+                        prepared.getConnection().commit();
+                        overtake("outer");
+                        assertThrows(LockLostException.class, prepared::execute);
+                        assertThrows(LockLostException.class, prepared::execute);
+                        assertThrows(LockLostException.class, connection::commit);
+                    }
+                });
+        assertEquals(98, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aBodyContinuesAfterItsRollback(String kind) throws Exception {
+        open(kind);
+        run(
+                connection -> {
+                    Shop.sell(connection);
+                    connection.rollback();
+                    Shop.sell(connection);
+                });
+        assertEquals(99, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_writesAfterACommitThatBypassesTheProxyAreNotCommitted(String kind) throws Exception {
+        open(kind);
+        fails(
+                UnfencedException.class,
+                connection -> {
+                    Shop.sell(connection);
+                    connection.unwrap(Connection.class).commit();
+                    Shop.sell(connection);
+                    connection.commit();
+                });
+        assertEquals(99, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_writesThatBypassTheProxyAfterACommitAreNotCommitted(String kind) throws Exception {
+        open(kind);
+        fails(
+                UnfencedException.class,
+                connection -> {
+                    connection.commit();
+                    Shop.sell(connection.unwrap(Connection.class));
+                });
+        assertEquals(100, shop.stock());
+    }
+
+    @Test
+    void g11_aBodyCannotTurnAutoCommitOn() throws Exception {
+        open("sqlite");
+        fails(
+                InvalidArgumentException.class,
+                connection -> {
+                    Shop.sell(connection);
+                    connection.setAutoCommit(true);
+                });
+        assertEquals(100, shop.stock());
+    }
+
+    @Test
+    void allObjectsOfTheBodyLeadBackToItsConnection() throws Exception {
+        open("postgresql");
+        run(
+                connection -> {
+                    try (Statement statement = connection.createStatement();
+                            ResultSet rows = statement.executeQuery("SELECT 1")) {
+                        assertEquals(connection, rows.getStatement().getConnection());
+                        assertEquals(connection, connection.getMetaData().getConnection());
+                    }
+                });
+    }
+
+    // Nested calls.
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aNestedCallJoinsAndKeepsItsLockUntilTheOuterCommit(String kind) throws Exception {
+        open(kind);
+        run(
+                connection -> {
+                    assertSame(connection, inner.inTransaction(source, joined -> joined));
+                    inner.runInTransaction(source, Shop::sell);
+                    assertFalse(isFree("inner"));
+                    assertTrue(other.forceRelease("inner"));
+                    Support.Threads threads = new Support.Threads();
+                    threads.start(() -> assertBlocked("inner"));
+                    threads.join(Support.HANG_TIMEOUT);
+                });
+        assertEquals(99, shop.stock());
+    }
+
+    private void assertBlocked(String name) {
+        assertThrows(
+                LockTimeoutException.class,
+                () -> other.lock(name).runInTransaction(source, Duration.ZERO, connection -> {}));
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void theSameNameAgainIsAReentry(String kind) throws Exception {
+        open(kind);
+        try (RustLock held = lock.acquire()) {
+            held.runInTransaction(
+                    source,
+                    connection -> {
+                        Shop.sell(connection);
+                        lock.runInTransaction(source, Shop::sell);
+                        held.runInTransaction(source, Shop::sell);
+                    });
+        }
+        assertEquals(97, shop.stock());
+    }
+
+    @Test
+    void aNestedCallWhoseExceptionIsCaughtRollsEverythingBack() throws Exception {
+        open("sqlite");
+        TransactionBody.WithoutResult<IOException> halfDone =
+                connection -> {
+                    Shop.sell(connection);
+                    throw new IOException("no paper for the invoice");
+                };
+        SQLException error =
+                fails(
+                        SQLTransactionRollbackException.class,
+                        outer -> assertThrows(IOException.class, () -> inner.runInTransaction(source, halfDone)));
+        assertEquals("no paper for the invoice", error.getCause().getMessage());
+        assertEquals(100, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aNestedCallThatIsOvertakenEndsTheOuterTransaction(String kind) throws Exception {
+        open(kind);
+        inner.runInTransaction(source, connection -> {});
+        Shop.run(source, "UPDATE fencelock_fence SET token = 9000000000000000000");
+        fails(
+                LockLostException.class,
+                connection -> {
+                    assertThrows(LockLostException.class, () -> inner.runInTransaction(source, Shop::sell));
+                    Shop.sell(connection);
+                });
+        assertEquals(100, shop.stock());
+    }
+
+    @Test
+    void theOuterBodyContinuesIfANestedLockIsTaken() throws Exception {
+        open("postgresql");
+        try (RustLock taken = other.acquire("inner")) {
+            run(
+                    connection -> {
+                        Shop.sell(connection);
+                        assertThrows(
+                                LockTimeoutException.class,
+                                () -> inner.runInTransaction(source, Duration.ZERO, Shop::sell));
+                    });
+        }
+        assertEquals(99, shop.stock());
+    }
+
+    @Test
+    void aNestedCallOnAnotherDataSourceIsRejected() throws Exception {
+        open("sqlite");
+        DataSource second = Shop.lending(source::getConnection);
+        InvalidArgumentException error =
+                fails(InvalidArgumentException.class, outer -> lock.runInTransaction(second, Shop::sell));
+        assertTrue(error.getMessage().contains("Pass the same DataSource"), error.getMessage());
+    }
+}
