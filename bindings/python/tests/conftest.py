@@ -4,8 +4,10 @@ import os
 import re
 import signal
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -14,6 +16,9 @@ import fencelock
 pytest.register_assert_rewrite("support")
 
 from support import QUICK, RedisServer, redis_server  # noqa: E402 - after the line above
+
+if TYPE_CHECKING:
+    from scenario_targets import Store
 
 # A shell starts background jobs with SIGINT ignored. The tests' programs would inherit that, and
 # Ctrl-C would never reach them. A signal with a handler has its default action in these programs.
@@ -101,6 +106,23 @@ def own_redis() -> Iterator[RedisServer]:
     """A Redis server that the test may stop."""
     with redis_server() as server:
         yield server
+
+
+@pytest.fixture(scope="session")
+def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], "Store"]]:
+    """Returns a store with one unit. The tests of one worker share the store of each kind."""
+    from scenario_targets import Store, open_store  # imports the drivers
+
+    made: dict[str, Store] = {}
+
+    def store(kind: str) -> Store:
+        if kind not in made:
+            made[kind] = stack.enter_context(open_store(kind, tmp_path_factory.mktemp("shop")))
+        made[kind].reset()
+        return made[kind]
+
+    with ExitStack() as stack:
+        yield store
 
 
 @pytest.fixture

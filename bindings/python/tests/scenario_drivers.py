@@ -201,7 +201,7 @@ class Aiosqlite(DriverShop):
 
 @dataclass
 class PeeweeAdapter:
-    database: peewee.Database
+    database: Any
     dialect: str
 
     def transaction(self) -> Any:

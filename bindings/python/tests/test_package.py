@@ -43,7 +43,7 @@ def test_the_exceptions_extend_the_builtin_ones() -> None:
     assert {cls.__name__ for cls in classes()} == {
         *("FencelockError", "LockTimeout", "LockLost", "Unavailable", "InvalidArgument"),
         *("AuthFailed", "Unsupported", "Conflict", "Cancelled", "Closed", "Forked", "Internal"),
-        "NotOwner",
+        *("NotOwner", "Unfenced"),
     }
 
 

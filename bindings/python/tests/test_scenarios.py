@@ -8,7 +8,7 @@ import importlib
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +17,7 @@ import pytest
 import fencelock
 from fencelock import Client, FencelockError, LockTimeout
 from fencelock._fence import run_blocking
-from scenario_targets import Shop, Store, open_store
+from scenario_targets import Shop, Store
 from support import HANG_TIMEOUT, MAX_LATENESS
 
 HERE = Path(__file__).parent
@@ -137,21 +137,6 @@ class Sale:
 
 
 @pytest.fixture(scope="module")
-def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Store]]:
-    """Returns a store with one unit. The tests of one worker share the store of each kind."""
-    made: dict[str, Store] = {}
-
-    def store(kind: str) -> Store:
-        if kind not in made:
-            made[kind] = stack.enter_context(open_store(kind, tmp_path_factory.mktemp("shop")))
-        made[kind].reset()
-        return made[kind]
-
-    with ExitStack() as stack:
-        yield store
-
-
-@pytest.fixture(scope="module")
 def client() -> Iterator[Client]:
     with fencelock.connect("memory:") as client:
         yield client
@@ -205,7 +190,7 @@ def test_evict_stale_lets_the_next_buyer_pass_a_frozen_holder(
     stores: Any, client: Client, name: str, target: str, kind: str
 ) -> None:
     sale = Sale(SHOPS[target], stores(kind), client, name)
-    with pytest.raises(Exception) as raised:  # noqa: PT011 - each driver has its own error
+    with pytest.raises(Exception) as raised:  # each driver has its own error
         sale.run(sale.evicted_holder)
     assert not isinstance(raised.value, AssertionError | LockTimeout)
     assert sale.store.sales() == 1

@@ -19,8 +19,7 @@ Connection = TypeVar("Connection")
 class Adapter(Protocol[Connection]):
     """A target of ``Lock.transaction`` for a library that fencelock doesn't know.
 
-    A nested block joins the transaction if its adapter is equal to the outer block's. Inside a
-    transaction that the library began elsewhere, the block raises InvalidArgument.
+    A nested block joins the transaction if its adapter is equal to the outer block's.
     """
 
     @property
@@ -31,6 +30,7 @@ class Adapter(Protocol[Connection]):
         """Returns a block that begins a transaction, and commits or rolls back at its end.
 
         Your body gets the value of this block. fencelock may call this again before the body runs.
+        If the library already has a transaction open, raise an error instead of making a savepoint.
         The ``timeout`` can't interrupt this call, so limit the wait in your pool.
         """
 
@@ -79,5 +79,8 @@ class AdapterTarget(Target):
 
     @asynccontextmanager
     async def nest(self, entry: Entry) -> AsyncIterator[Any]:
-        async with savepoint(self._executor, len(open_entries())), entry.join_outer() as value:
+        async with (
+            savepoint(self._executor, len(open_entries()), self.is_async),
+            entry.join_outer() as value,
+        ):
             yield value

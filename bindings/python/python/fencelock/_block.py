@@ -191,7 +191,7 @@ class Block:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
-            f'lock "{self._name}": a lock belongs to its client, so it can\'t be pickled or copied. '
+            f'lock "{self._name}": a lock belongs to its client, so it can\'t be pickled. '
             "Pass its name, and call `client.lock(name)` where you need it"
         )
 

@@ -5,18 +5,33 @@ the connection show both, even through a proxy. An object without them is refuse
 """
 
 import inspect
+import weakref
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
-from ._entry import Entry, Target, open_entries
-from ._errors import InvalidArgument
-from ._fence import Executor, Statement, maybe_await, run_blocking, run_on_cursor, savepoint
+from . import _native
+from ._entry import Entry, Fenced, Target, open_entries
+from ._errors import InvalidArgument, Unfenced
+from ._fence import (
+    Executor,
+    Statement,
+    clean_up,
+    maybe_await,
+    run_blocking,
+    run_on_cursor,
+    run_procedure,
+    savepoint,
+)
 
 MYSQL_IN_TRANSACTION = 1
 """The flag in MySQL's server status."""
 MYSQL_ERROR_IN_TRANSACTION = 1568
 """The error code of ``SET TRANSACTION`` in an open transaction."""
+
+_joined: weakref.WeakKeyDictionary[Any, list[tuple[_native.Fence, Any]]]
+_joined = weakref.WeakKeyDictionary()
+"""For each connection, the fences and leases of the blocks in its latest explicit transaction."""
 
 
 class ConnectionTarget(Target):
@@ -29,6 +44,8 @@ class ConnectionTarget(Target):
         self.is_async = _is_async(connection)
         self._executor = Executor(self.dialect, self._execute, self.is_idle)
         self._joins = False
+        self._commits = True
+        self._must_roll_back = self._must_restore_autocommit = False
 
     async def is_open(self) -> bool:
         """Returns True if a transaction is open."""
@@ -56,11 +73,26 @@ class ConnectionTarget(Target):
         self._joins = await self.is_open()
         if self._joins:
             await entry.check_join(self._executor)
+            # A driver begins a transaction for any SELECT. Its user may not know that, and expects
+            # the block to commit.
+            self._commits = not await self._is_explicit()
+        if not self._commits:
+            await self._prepare_explicit(entry)
+
+    async def _prepare_explicit(self, entry: Entry) -> None:
+        raise InvalidArgument(
+            f'lock "{entry.name}": a transaction was begun explicitly, and fencelock can\'t see '
+            "its end on this connection. Take the lock first, and let the block begin"
+        )
+
+    async def _on_fenced(self, entry: Entry, fenced: Fenced) -> None:
+        """Runs between the fence and the body."""
 
     @asynccontextmanager
     async def begin(self, entry: Entry) -> AsyncIterator[Any]:
         async with self._join() if self._joins else self._transaction():
             fenced = await entry.fence(self._executor, "joined" if self._joins else "own")
+            await self._on_fenced(entry, fenced)
             yield self._connection
             await fenced.verify()
 
@@ -70,44 +102,57 @@ class ConnectionTarget(Target):
             yield value
 
     def _savepoint(self) -> AbstractAsyncContextManager[None]:
-        return savepoint(self._executor, len(open_entries()))
+        return savepoint(self._executor, len(open_entries()), self.is_async)
 
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator[None]:
-        """Runs a transaction with autocommit off.
-
-        After a plain BEGIN and a commit or deadlock, each later statement would commit at once.
-        """
-        was_autocommit = await self._is_autocommit()
         try:
-            if was_autocommit:
-                await self._set_autocommit(False)
+            self._must_roll_back = True
+            await self._begin()
             yield
-            await maybe_await(self._connection.commit())
-        except BaseException:
-            await self._roll_back()
-            raise
+            await self._commit()
+            self._must_roll_back = False
         finally:
-            if was_autocommit:
-                with suppress(Exception):  # an error now must not hide a valid commit
-                    await self._set_autocommit(True)
+            await self.finish()
+
+    async def finish(self) -> None:
+        if self._must_roll_back or self._must_restore_autocommit:
+            await clean_up(self._reset, self.is_async)
+
+    async def _reset(self) -> None:
+        try:
+            if self._must_roll_back:
+                await self._roll_back()
+            if self._must_restore_autocommit:
+                await self._set_autocommit(True)
+        except Exception:
+            # A later commit must not store a part of the block's work.
+            with suppress(Exception):
+                await maybe_await(self._connection.close())
+        self._must_roll_back = self._must_restore_autocommit = False
 
     @asynccontextmanager
     async def _join(self) -> AsyncIterator[None]:
-        """Runs the block in the open transaction. A failure only undoes the block's statements.
-
-        A driver begins a transaction for any SELECT. Its user may not know that, and expects the
-        block to commit.
-        """
-        commits = not await self._is_explicit()
+        """Runs the block in the open transaction. A failure only undoes the block's statements."""
         async with self._savepoint():
             yield
-        if commits:
-            await maybe_await(self._connection.commit())
+        if self._commits:
+            await self._commit()
+
+    async def _begin(self) -> None:
+        """Turns autocommit off.
+
+        After a plain BEGIN and a commit or deadlock, each later statement would commit at once.
+        """
+        if await self._is_autocommit():
+            self._must_restore_autocommit = True
+            await self._set_autocommit(False)
+
+    async def _commit(self) -> None:
+        await maybe_await(self._connection.commit())
 
     async def _roll_back(self) -> None:
-        with suppress(Exception):  # the user must see the first error
-            await maybe_await(self._connection.rollback())
+        await maybe_await(self._connection.rollback())
 
 
 class PostgresqlTarget(ConnectionTarget):
@@ -146,11 +191,37 @@ class PostgresqlTarget(ConnectionTarget):
             )
         await super().prepare(entry)
 
+    async def _prepare_explicit(self, entry: Entry) -> None:
+        """Finds an earlier block with one of these names in the open transaction.
 
-class AsyncpgTarget(ConnectionTarget):
+        The user commits at an unknown time, so each block releases its lease at its end. The fence
+        row stays locked until the commit.
+        """
+        connection = getattr(self._connection, "_con", self._connection)  # from asyncpg's pool
+        self._earlier = earlier = _joined.setdefault(connection, [])
+        if earlier and not await self._is_in_place(earlier[0][0]):
+            earlier.clear()
+        for fence, lease in earlier:
+            if entry.names & lease.tokens.keys() and await self._is_in_place(fence):
+                entry.earlier_lease = lease
+                return
+
+    async def _is_in_place(self, fence: _native.Fence) -> bool:
+        try:
+            await run_procedure(fence, fence.verify(False), self._executor)
+        except Unfenced:
+            return False
+        return True
+
+    async def _on_fenced(self, entry: Entry, fenced: Fenced) -> None:
+        if not await self.is_open():  # a proxy may not have passed on `autocommit = False`
+            raise entry.error("autocommit")
+        if not self._commits:
+            self._earlier.append((fenced.fence, entry.lease))
+
+
+class AsyncpgTarget(PostgresqlTarget):
     """A connection of asyncpg, which is always in autocommit."""
-
-    dialect = "postgresql"
 
     async def is_open(self) -> bool:
         return bool(self._connection.is_in_transaction())
@@ -161,22 +232,18 @@ class AsyncpgTarget(ConnectionTarget):
     async def _execute(self, statement: Statement) -> Any:
         return await self._connection.fetchrow(statement.format("${}"), *statement.values)
 
-    @asynccontextmanager
-    async def _transaction(self) -> AsyncIterator[None]:
-        transaction = self._connection.transaction()
-        try:
-            await transaction.start()
-            yield
-        except BaseException:
-            # asyncpg refuses `rollback()` after a cancelled start, though BEGIN may have run.
-            for roll_back in (transaction.rollback, self._roll_back):
-                with suppress(Exception):
-                    await roll_back()
-            raise
-        await transaction.commit()
+    async def _begin(self) -> None:
+        self._block = self._connection.transaction()
+        await self._block.start()
+
+    async def _commit(self) -> None:
+        await self._block.commit()
 
     async def _roll_back(self) -> None:
-        await self._connection.execute("ROLLBACK")
+        try:
+            await self._block.rollback()
+        except Exception:  # asyncpg refuses that after a cancelled BEGIN, which may have run
+            await self._connection.execute("ROLLBACK")
 
 
 class MysqlTarget(ConnectionTarget):
@@ -249,20 +316,15 @@ class SqliteTarget(ConnectionTarget):
         cursor.row_factory = None
         return await run_on_cursor(cursor, statement, "?")
 
-    @asynccontextmanager
-    async def _transaction(self) -> AsyncIterator[None]:
-        try:
-            if not self._connection.in_transaction:
-                await self._execute(Statement("BEGIN"))
-            yield
-            await self._end("COMMIT")
-        except BaseException:
-            await self._roll_back()
-            raise
+    async def _begin(self) -> None:
+        if not self._connection.in_transaction:
+            await self._execute(Statement("BEGIN"))
+
+    async def _commit(self) -> None:
+        await self._end("COMMIT")
 
     async def _roll_back(self) -> None:
-        with suppress(Exception):  # the user must see the first error
-            await self._end("ROLLBACK")
+        await self._end("ROLLBACK")
 
     async def _end(self, sql: str) -> None:
         """Sends SQL, because ``commit()`` and ``rollback()`` ignore ``autocommit=True``."""
@@ -310,7 +372,9 @@ class PoolTarget(Target):
         async with AsyncExitStack() as stack:
             async with entry.waiting_for_pool() as limit:
                 connection = await maybe_await(self._borrow(limit))
-                stack.push_async_callback(self._return, connection)
+                stack.push_async_callback(
+                    clean_up, lambda: self._give_back(connection), self.is_async
+                )
             target = connection_target(connection)
             if target is None:
                 raise TypeError(f"the pool lends an unknown {type(connection)}; write an Adapter")
@@ -318,10 +382,6 @@ class PoolTarget(Target):
             if await target.is_open():
                 await target._roll_back()  # an earlier borrower has left its snapshot
             yield await stack.enter_async_context(target.begin(entry))
-
-    async def _return(self, connection: Any) -> None:
-        with suppress(Exception):  # an error now must not hide a valid commit
-            await maybe_await(self._give_back(connection))
 
     def nest(self, entry: Entry) -> AbstractAsyncContextManager[Any]:
         return self._target.nest(entry)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import time
 import weakref
 from collections.abc import AsyncIterator
@@ -19,8 +20,8 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from . import _native
 from ._block import current_owner
-from ._errors import Closed, FencelockError, Forked, InvalidArgument
-from ._fence import Executor, Retry, check_action, maybe_await, report_failure, run_procedure
+from ._errors import Closed, FencelockError, Forked, InvalidArgument, LockTimeout
+from ._fence import Executor, Retry, maybe_await, report_failure, run_procedure
 
 if TYPE_CHECKING:
     from ._lease import Lease
@@ -58,27 +59,27 @@ class Target:
         """Makes one attempt: begins, calls ``entry.fence``, yields, verifies and commits."""
         raise NotImplementedError
 
-    @asynccontextmanager
-    async def nest(self, entry: Entry) -> AsyncIterator[Any]:
+    async def finish(self) -> None:
+        """Ends the transaction, if a signal handler kept ``begin`` from doing that."""
+
+    def nest(self, entry: Entry) -> AbstractAsyncContextManager[Any]:
         """Runs a nested block in the transaction of this target."""
-        async with entry.join_outer() as value:
-            yield value
+        return entry.join_outer()
 
 
 class Fenced:
     """A database transaction whose fence is raised."""
 
-    def __init__(self, entry: Entry, executor: Executor, fences: list[_native.Fence]) -> None:
+    def __init__(self, entry: Entry, executor: Executor, fence: _native.Fence) -> None:
         self.executor = executor
         self._entry = entry
-        self._fences = fences
+        self.fence = fence
 
     async def verify(self) -> None:
         """Raises unless this is still the fenced transaction, and it can commit."""
         self._entry.check()
         is_idle = bool(await maybe_await(self.executor.is_idle()))
-        fence = self._fences[0]
-        await run_procedure(fence, fence.verify(is_idle), self.executor)
+        await run_procedure(self.fence, self.fence.verify(is_idle), self.executor)
 
     def end(self) -> None:
         """Records the commit or rollback, so that nested blocks don't join this transaction."""
@@ -94,7 +95,7 @@ class SharedLease:
         self.client = client
         self.users = 1 if is_owned else 2  # the caller's own lease is never released here
         if is_owned:
-            weakref.finalize(self, _abandon, lease).atexit = False
+            weakref.finalize(self, lease._release_if_held).atexit = False
 
 
 _open: ContextVar[tuple[Entry, ...]] = ContextVar("fencelock_transactions", default=())
@@ -105,7 +106,7 @@ _kept: weakref.WeakValueDictionary[tuple[int, str], SharedLease] = weakref.WeakV
 
 
 def open_entries() -> tuple[Entry, ...]:
-    """Returns the open blocks of this context, outermost first. Some may belong to a parent task."""
+    """Returns the open blocks of this context, outermost first, also those of a parent task."""
     return tuple(entry for entry in _open.get() if entry._is_open)
 
 
@@ -117,7 +118,11 @@ class Entry:
     """The value that the body gets."""
     outer: Entry | None = None
     """The outermost block, if this block joins its transaction."""
+    earlier_lease: Lease | None = None
+    """A released lease whose fence the open transaction still holds. The next holder waits for
+    that transaction, so this entry must not wait for the lock."""
     in_body = False
+    has_finished = False
 
     def __init__(
         self,
@@ -128,12 +133,15 @@ class Entry:
         unfenced: tuple[object, ...],
     ) -> None:
         self.name: str = source.name
+        self._lock = source._lock_for_fence()
+        self.names = set(source.tokens if self._lock is None else self._lock._native.names)
+        self._client = self._lock and self._lock._client
         self.target = target
         self.unfenced = unfenced
         self._source = source
         self._timeout = timeout
         self._evict_stale = evict_stale
-        self._owner = current_owner()
+        self._owner = (os.getpid(), current_owner())
         self._leases: list[SharedLease] = []
         self._transactions: list[Fenced] = []
         self._nested: list[Entry] = []
@@ -143,7 +151,7 @@ class Entry:
     @property
     def is_mine(self) -> bool:
         """True in the task or thread that entered the block."""
-        return self._owner == current_owner()
+        return self._owner == (os.getpid(), current_owner())
 
     @property
     def pool_timeout(self) -> float | None:
@@ -190,10 +198,10 @@ class Entry:
 
     async def fence(self, executor: Executor, start: Start) -> Fenced:
         """Raises the fence in a transaction, also for the nested blocks that are open."""
-        fences = [await self._raise(executor, start, 0)]
+        fence = await self._raise(executor, start, 0)
         for depth, nested in enumerate(self._nested, 1):
-            fences.append(await nested._raise(executor, "late", depth))
-        fenced = Fenced(self, executor, fences)
+            await nested._raise(executor, "late", depth)
+        fenced = Fenced(self, executor, fence)
         self._transactions.append(fenced)
         return fenced
 
@@ -206,7 +214,7 @@ class Entry:
         self._has_fenced = True
         try:
             action = fence.raise_(self.lease._native, executor.dialect, start, depth)
-            await run_procedure(fence, check_action(action, None), executor)
+            await run_procedure(fence, action, executor)
         except BaseException as error:
             if (self.outer or self).in_body:
                 self.fail(error)
@@ -224,7 +232,7 @@ class Entry:
         joined = []
         for fenced in outer._transactions.copy():
             fence = await self._raise(fenced.executor, "joined", len(outer._nested) + 1)
-            joined.append((fenced, Fenced(self, fenced.executor, [fence])))
+            joined.append((fenced, Fenced(self, fenced.executor, fence)))
         outer._nested.append(self)
         try:
             yield outer.value
@@ -297,18 +305,19 @@ class Entry:
             self.abandon()  # the block was dropped, so it can't wait
             raise
         finally:
-            await self._finish()
+            try:
+                await self.target.finish()
+            finally:
+                await self._finish()
 
     async def _prepare(self) -> None:
         """Finds the enclosing block and a lease to use again, and checks open transactions."""
         native = self._source._native_for_fence()
-        lock = self._source._lock_for_fence()
-        self._client = lock and lock._client
+        names = self.names
         enclosing = [entry for entry in open_entries() if entry.is_mine]
         for entry in enclosing:
             if self.target.identity in (entry.target.identity, entry.value):
                 self.outer = entry.outer or entry
-        names = set(self._source.tokens if lock is None else lock._native.names)
         if self.outer is not None:
             fenced = (entry.lease.tokens for entry in (self.outer, *self.outer._nested))
             self._is_reentry = names <= set().union(*fenced)
@@ -318,7 +327,7 @@ class Entry:
         if self._timeout is None and any(names & entry.lease.tokens.keys() for entry in others):
             self._timeout = SECOND_TARGET_TIMEOUT
 
-        if lock is None:
+        if self._lock is None:
             self._source.check()
             self._use(SharedLease(self._source, None, is_owned=False))
         elif (shared := self._find_lease(names, others)) is not None:
@@ -376,19 +385,36 @@ class Entry:
 
     async def _attempt(self, transaction: AsyncExitStack) -> bool:
         """Acquires, begins and fences. Returns False after the pause if it must be repeated."""
-        is_async = self.target.is_async
         if not self._leases:
-            acquire = self._source.acquire_async if is_async else self._source.acquire
-            lease = await maybe_await(acquire(timeout=self._fence.time_left()))
-            self._use(SharedLease(lease, self._client, is_owned=True))
+            await self._acquire()
         try:
             self.value = await self._begin(transaction)
         except Retry as retry:
             if retry.release and self._acquires:
                 await self._release_leases()
-            await maybe_await((asyncio.sleep if is_async else time.sleep)(retry.delay))
+            sleep = asyncio.sleep if self.target.is_async else time.sleep
+            await maybe_await(sleep(retry.delay))
             return False
         return True
+
+    async def _acquire(self) -> None:
+        earlier = self.earlier_lease
+        timeout = self._fence.time_left() if earlier is None else 0
+        lease = None
+        try:
+            if self.target.is_async:
+                lease = await self._source.acquire_async(timeout=timeout)
+            else:
+                lease = self._source.acquire(timeout=timeout)
+            self._use(SharedLease(lease, self._client, is_owned=True))
+        except LockTimeout:
+            if earlier is None or not self.names <= earlier.tokens.keys():
+                raise
+            self._use(SharedLease(earlier, self._client, is_owned=False))
+        except BaseException:
+            if lease is not None:  # a signal handler has raised
+                _abandon(lease)
+            raise
 
     async def _begin(self, transaction: AsyncExitStack) -> Any:
         if self.outer is not None:
@@ -415,6 +441,7 @@ class Entry:
                     _kept[id(self.target.identity), name] = shared
         else:
             await self.release()
+        self.has_finished = True
 
 
 def _abandon(lease: Lease) -> None:

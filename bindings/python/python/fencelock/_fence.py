@@ -4,15 +4,21 @@ The core owns all SQL, error codes and messages. The steps here are coroutines. 
 connection they never suspend, so ``run_blocking`` can run them to their end.
 """
 
+import asyncio
 import inspect
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from . import _native
 
 Result = TypeVar("Result")
+
+CLEAN_UP_TIMEOUT = 5.0
+"""Seconds for which a rollback may delay a cancellation."""
 
 
 class Statement(NamedTuple):
@@ -40,7 +46,7 @@ class Executor:
     """Returns True if the driver isn't in autocommit and reports no open transaction."""
 
 
-class Retry(Exception):  # noqa: N818 - an instruction, and never seen by users
+class Retry(Exception):
     """Makes the block roll back and begin again."""
 
     def __init__(self, delay: float, release: bool) -> None:
@@ -50,27 +56,29 @@ class Retry(Exception):  # noqa: N818 - an instruction, and never seen by users
 
 async def run_procedure(fence: _native.Fence, action: Any, executor: Executor) -> None:
     """Executes statements until the procedure is done. Raises Retry or its error."""
+    error = None
     while action is not None:
         statement = Statement(action[0], tuple(action[1]), action[2])
         try:
             row = await maybe_await(executor.execute(statement))
-        except Exception as error:
+        except Exception as failure:
+            error = failure
             action = report_failure(fence, error)
         else:
-            action = check_action(fence.executed(_first_value(row, statement)), None)
+            action = _next_action(partial(fence.executed, _first_value(row, statement)), error)
 
 
 def report_failure(fence: _native.Fence, error: Exception) -> Any:
     """Reports a driver's error to the fence, and returns the next action."""
+    return _next_action(partial(fence.failed, *_describe(error)), error)
+
+
+def _next_action(event: Callable[[], Any], error: Exception | None) -> Any:
+    """Returns a statement or None, and raises for other actions. ``error`` is the driver's last."""
     try:
-        action = fence.failed(*_describe(error))
+        action = event()
     except Exception as verdict:
         raise verdict from error
-    return check_action(action, error)
-
-
-def check_action(action: Any, error: Exception | None) -> Any:
-    """Returns a statement or None unchanged, and raises for the other actions."""
     match action:
         case (float(delay), bool(release)):
             raise Retry(delay, release) from error
@@ -122,16 +130,40 @@ async def run_on_cursor(cursor: Any, statement: Statement, placeholder: str) -> 
 
 
 @asynccontextmanager
-async def savepoint(executor: Executor, depth: int) -> AsyncIterator[None]:
+async def savepoint(executor: Executor, depth: int, is_async: bool = False) -> AsyncIterator[None]:
     """Undoes the statements of a block that raises, and keeps the transaction around it."""
     name = f"fencelock_block_{depth}"
     await maybe_await(executor.execute(Statement(f"SAVEPOINT {name}")))
     try:
         yield
     except BaseException:
-        with suppress(Exception):  # the transaction has ended; the user must see the first error
-            await maybe_await(executor.execute(Statement(f"ROLLBACK TO SAVEPOINT {name}")))
+        undo = Statement(f"ROLLBACK TO SAVEPOINT {name}")
+        await clean_up(lambda: executor.execute(undo), is_async)
         raise
+
+
+async def clean_up(step: Callable[[], Any], is_async: bool) -> None:
+    """Runs a step such as a rollback. Its error would hide the first error or a valid commit.
+
+    anyio cancels a task again at each ``await``, so an asynchronous step gets its own task.
+    """
+
+    async def run() -> None:
+        with suppress(Exception):
+            await maybe_await(step())
+
+    if not is_async:
+        return await run()
+    task = asyncio.ensure_future(run())
+    deadline = time.monotonic() + CLEAN_UP_TIMEOUT
+    cancelled = None
+    while not task.done() and (cancelled is None or time.monotonic() < deadline):
+        try:
+            await asyncio.wait([task], timeout=CLEAN_UP_TIMEOUT)
+        except asyncio.CancelledError as error:
+            cancelled = error
+    if cancelled is not None:
+        raise cancelled
 
 
 async def maybe_await(value: Any) -> Any:

@@ -3,7 +3,7 @@
 import inspect
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, nullcontext
 from typing import Any
 
 from ._entry import Entry, Target
@@ -12,16 +12,11 @@ from ._fence import Executor, Statement, enter, maybe_await
 
 
 class MongoTarget(Target):
-    """A database of pymongo, or a client whose URL names one. The body gets the session."""
+    """A database of pymongo. The body gets the session."""
 
     is_pool = True
 
     def __init__(self, target: Any) -> None:
-        from pymongo.errors import ConfigurationError
-
-        if hasattr(type(target), "get_default_database"):
-            with suppress(ConfigurationError):
-                target = target.get_default_database()
         if not hasattr(type(target), "list_collection_names"):
             # All holders must agree on the database of the fence, so it can't be guessed.
             raise TypeError(

@@ -170,10 +170,13 @@ class Transaction(Generic[Value_co]):
 
     def _interrupt(self, run: _Run) -> None:
         """Rolls back and releases, if a signal handler kept the block from ending."""
-        if run in self._runs:
-            self._runs.remove(run)
+        if not run.entry.has_finished:
             with suppress(Exception):
                 run_blocking(run.steps.__aexit__(GeneratorExit, GeneratorExit(), None))
+            run_blocking(run.entry.target.finish())
+            run.entry.abandon()
+        with suppress(ValueError):
+            self._runs.remove(run)
 
     def __repr__(self) -> str:
         return f"<fencelock.Transaction {self._source.name!r}>"

@@ -63,7 +63,7 @@ class Transactional:
 
     @overload
     def transaction(
-        self, target: MongoDatabase[T] | MongoClient[T], **options: Unpack[TransactionOptions]
+        self, target: MongoDatabase[T], **options: Unpack[TransactionOptions]
     ) -> Transaction[T]: ...
     @overload
     def transaction(
@@ -112,15 +112,14 @@ class Transactional:
                 that the block may use without a fence.
 
         A nested block on the same target joins the transaction. The block also joins a transaction
-        that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. On a DB-API
-        connection it then commits like ``with connection:``, unless you began that transaction
-        explicitly in autocommit mode or with the driver's ``transaction()``.
+        that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. If a DB-API
+        driver began that transaction implicitly, the block commits it, like ``with connection:``.
 
         Entering raises the errors of ``acquire``, and TypeError for an unknown target. It raises
         LockLost if a newer holder has overtaken a lease or a joined transaction. Leaving raises
         your driver's errors, or Unfenced if the body continued after the transaction had ended.
-        After the commit, a failed release is only logged. A cancelled block rolls back and releases,
-        unless its commit has begun.
+        After the commit, a failed release is only logged. A cancelled block rolls back and
+        releases, unless its commit has begun.
         """
         has_unfenced = bool(options.get("unfenced"))
         return Transaction(self, lambda: target_for(target, has_unfenced), **options)
