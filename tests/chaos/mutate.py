@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from mutants import client, mongodb, quorum, redis, zookeeper
+from mutants import client, mongodb, quorum, redis, transaction, zookeeper
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
@@ -62,6 +62,7 @@ SELECTIONS = {
     ],
     "sentinel": [["--test", "deployments", "sentinel::"]],
     "client": [["--lib", "--", "waiter::", "leases::"], ["--lib"], ["--test", "contract"]],
+    "transaction": [["--lib", "transaction::"]],
 }
 # Tests for mutants without a backend in their name. They change Redis scripts and connections.
 REDIS_SELECTIONS = [
@@ -94,7 +95,7 @@ class Mutant:
 
 MUTANTS = [
     Mutant(name, list(zip(edits[0::3], edits[1::3], edits[2::3], strict=True)))
-    for module in (redis, quorum, mongodb, zookeeper, client)
+    for module in (redis, quorum, mongodb, zookeeper, client, transaction)
     for name, *edits in module.MUTANTS
 ]
 

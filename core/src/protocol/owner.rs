@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) struct OwnerId(u128);
 
 impl OwnerId {
-    pub(crate) fn from_bits(random_bits: u128) -> Self {
+    pub(crate) const fn from_bits(random_bits: u128) -> Self {
         OwnerId(random_bits)
     }
 

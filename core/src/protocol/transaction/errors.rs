@@ -70,7 +70,7 @@ impl Cause {
             },
             (Some(Dialect::Mongodb), Some(code), _) => match code {
                 24 | 112 => Cause::Busy,
-                11000 => Cause::Transient,
+                246 | 11000 => Cause::Transient,
                 263 => Cause::TableMissing,
                 251 => Cause::Aborted,
                 20 => Cause::Standalone,

@@ -32,7 +32,10 @@ const MIN_POOL_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// The limit for the whole entry: the waits for the lock, for a connection and at the fence
-    /// row. It doesn't limit your work. `None` waits forever.
+    /// row. It doesn't limit your work.
+    ///
+    /// `None` waits forever, except where fencelock can't see whether you block yourself. So a wait
+    /// at the row ends after 30 s on SQLite, and in a joined transaction of MySQL.
     pub timeout: Option<Duration>,
     /// Ends the database session of a holder with a lower token, once this holder has waited a
     /// second at the fence row. Only PostgreSQL, MySQL and MariaDB support this.
@@ -45,7 +48,7 @@ pub enum Start {
     /// You've just sent `BEGIN` yourself. You can roll back and begin again.
     Own,
     /// A library has just begun the transaction, and can begin another one. fencelock checks for
-    /// autocommit, a savepoint and an older snapshot.
+    /// autocommit and an older snapshot, and on PostgreSQL also for a savepoint.
     Foreign,
     /// The user's code began the transaction, which has run no statement. It can't begin again.
     Late,

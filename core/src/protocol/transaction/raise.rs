@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql, sqlite};
 use super::{Action, Attempt, Dialect, Entry, Failure, Moment, Port, Receipt, Start};
+use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::instant::Instant;
 use crate::protocol::owner::OwnerId;
@@ -15,6 +16,9 @@ const SLICE: Duration = Duration::from_secs(1);
 const MIN_SLICE: Duration = Duration::from_millis(10);
 /// The time for which a call without a timeout retries a failure that may never go away.
 const RETRY_BUDGET: Duration = Duration::from_secs(5);
+/// The time for which a call without a timeout waits for a session that it can't look up. That
+/// session may be the caller's own, which would never end.
+const UNKNOWN_BLOCKER_BUDGET: Duration = Duration::from_secs(30);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -64,6 +68,7 @@ pub(super) fn begin_failed(entry: &mut Entry, cause: Cause, moment: Moment) -> R
     match cause {
         Cause::Busy if moment.now >= entry.deadline => Err(entry.blocked_error(None)),
         Cause::Busy => {
+            entry.check_unknown_blocker(moment.now)?;
             let seed = OwnerId::from_bits(moment.now.as_nanos().into());
             Ok(entry.retry(seed, moment.now, false))
         }
@@ -92,9 +97,27 @@ impl Entry {
         }
     }
 
+    /// Returns the time since the first wait at a row began.
+    fn waited(&mut self, now: Instant) -> Duration {
+        self.retries.blocked_since.get_or_insert(now).until(now)
+    }
+
+    /// Fails if a call without a timeout has waited too long for a session that it can't look up.
+    fn check_unknown_blocker(&mut self, now: Instant) -> Result<()> {
+        if self.options.timeout.is_some() || self.waited(now) < UNKNOWN_BLOCKER_BUDGET {
+            return Ok(());
+        }
+        Err(self.timeout(&format!(
+            "another transaction has blocked the fence for {}. If that transaction is yours, use \
+             one connection to each database under a lock. Otherwise set a longer timeout",
+            HumanDuration(UNKNOWN_BLOCKER_BUDGET)
+        )))
+    }
+
     fn blocked_error(&self, session: Option<u64>) -> Error {
         let reason = "the transaction of an earlier holder is still open in";
         self.timeout(&match session {
+            Some(id) if self.options.evict_stale => format!("{reason} database session {id}"),
             Some(id) => format!("{reason} database session {id}. End it, or set `evict_stale`"),
             None => format!("{reason} the database"),
         })
@@ -191,7 +214,8 @@ impl Raising<'_> {
         } else {
             self.handle_blocker(self.row).await?;
         }
-        let has_waited = began.until(now) >= MIN_SLICE;
+        // MongoDB never waits for another transaction, however long its reply takes.
+        let has_waited = self.attempt.dialect != Dialect::Mongodb && began.until(now) >= MIN_SLICE;
         if can_restart {
             let release = self.entry.owns_lease && !is_held && now < self.entry.deadline;
             return Ok(Some(match has_waited {
@@ -202,16 +226,20 @@ impl Raising<'_> {
         match (is_held, has_waited) {
             (true, true) => Ok(None),
             // This database doesn't wait in an open transaction, so another try would only spin.
-            (true, false) => Err(Stop::Error(self.entry.blocked_error(None))),
+            (true, false) => Err(Stop::Error(self.entry.fail(
+                ErrorKind::Timeout,
+                "another transaction holds the fence, and this database can't wait inside an open \
+                 transaction. Begin the transaction with `lock.transaction`, which retries",
+            ))),
             (false, _) => Err(Stop::Error(Error::lost(&self.entry.name))),
         }
     }
 
     /// Finds the session that holds a row. Then fails, evicts that session, or lets the wait go on.
-    async fn handle_blocker(&self, row: usize) -> Result<(), Stop> {
+    async fn handle_blocker(&mut self, row: usize) -> Result<(), Stop> {
         let blocker = self.find_blocker(row).await?;
         let Moment { now, is_held } = self.port.moment();
-        let waited = self.entry.retries.blocked_since.unwrap_or(now).until(now);
+        let waited = self.entry.waited(now);
         let own_token = self.attempt.rows[row].1.get();
         match blocker {
             // Parallel transactions of one lease take turns. A nested one would wait forever.
@@ -238,7 +266,20 @@ impl Raising<'_> {
             {
                 self.evict(row, session).await
             }
+            // MongoDB needs no such limit, because its server ends a transaction after a minute.
+            None if self.attempt.dialect != Dialect::Mongodb && !self.can_find_blocker() => {
+                self.entry.check_unknown_blocker(now).map_err(Stop::Error)
+            }
             _ => Ok(()),
+        }
+    }
+
+    fn can_find_blocker(&self) -> bool {
+        match self.attempt.dialect {
+            Dialect::Postgresql => true,
+            // A dirty read needs a transaction of its own, so a joined transaction can't do it.
+            Dialect::Mysql => self.attempt.start.can_restart() || self.is_empty,
+            Dialect::Sqlite | Dialect::Mongodb => false,
         }
     }
 
@@ -247,8 +288,7 @@ impl Raising<'_> {
         let (port, name) = (self.port, &self.attempt.rows[row].0);
         let found = match self.attempt.dialect {
             Dialect::Postgresql => port.execute(postgresql::blocker(name)).await?,
-            // A dirty read needs a transaction of its own, so a joined transaction can't do it.
-            Dialect::Mysql if self.attempt.start.can_restart() || self.is_empty => {
+            Dialect::Mysql if self.can_find_blocker() => {
                 port.execute(mysql::ROLLBACK).await?;
                 port.execute(mysql::READ_UNCOMMITTED).await?;
                 let dirty = port.execute(mysql::writer(name)).await?;

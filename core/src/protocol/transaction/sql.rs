@@ -89,9 +89,11 @@ impl Dialect {
                  ON CONFLICT (name) DO UPDATE SET token = \
                  CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END",
             ),
+            // With the id of an earlier transaction, `evict_stale` would end the wrong session.
             Dialect::Mysql => Some(
                 "INSERT INTO fencelock_fence (name, token) VALUES (:name, :token) \
-                 ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token)",
+                 ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token), \
+                 transaction_id = NULL",
             ),
             Dialect::Mongodb => None,
         }
@@ -363,9 +365,12 @@ pub(super) mod mysql {
 
     /// Returns true after a `BEGIN`, or after a statement that used a table with autocommit off.
     ///
-    /// MySQL has no variable for this, but it rejects `SET TRANSACTION` inside a transaction.
+    /// MySQL has no variable for this. But inside a transaction, it rejects a change of the next
+    /// transaction's access mode. The statement sets that mode to the session's own.
     pub(in super::super) async fn is_in_transaction(port: &Port) -> Result<bool, Cause> {
-        match port.execute(Statement::command(Mysql, "SET TRANSACTION READ WRITE")).await {
+        let sql = "SET /*M! @@tx_read_only = @@tx_read_only */ \
+            /*!80000 @@transaction_read_only = @@transaction_read_only */";
+        match port.execute(Statement::command(Mysql, sql)).await {
             Ok(_) => Ok(false),
             Err(Cause::InTransaction) => Ok(true),
             Err(cause) => Err(cause),

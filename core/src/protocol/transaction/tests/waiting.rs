@@ -1,0 +1,197 @@
+//! The wait at a row that another transaction holds: slices, timeouts and eviction.
+
+use super::super::Dialect::{Mongodb, Mysql, Postgresql, Sqlite};
+use super::super::*;
+use super::script::*;
+
+const EVICT: Options = Options { timeout: None, evict_stale: true };
+/// The dialects that can look up a blocker, each with the text of its eviction.
+const EVICTIONS: [(Dialect, &str); 2] = [(Postgresql, PG_EVICT), (Mysql, "KILL")];
+
+impl Script {
+    /// Lets the next write wait `millis` for session 9, which holds the row with `token`.
+    fn block_by(&mut self, millis: u64, token: u64) -> &mut Self {
+        self.block(millis)
+            .on(PG_BLOCKER, value(&format!("{token} 9")))
+            .on(MYSQL_WRITER, value(&format!("{token} 9 open")))
+            .on(MYSQL_WRITER, value("30 8 committed"))
+    }
+}
+
+#[test]
+fn the_timeout_covers_the_lock_and_the_pool() {
+    let mut script = Script::for_lock(Postgresql, timeout(5_000));
+    for (now, lock, pool) in [(2_000, 3_000, 3_000), (6_000, 0, 1_000)] {
+        script.now = now;
+        let (machine, now) = (&script.machine, script.moment().now);
+        assert_eq!(machine.time_left(now), Some(Duration::from_millis(lock)));
+        assert_eq!(machine.pool_timeout(now), Some(Duration::from_millis(pool)));
+    }
+    assert_eq!(Script::new(Postgresql).machine.pool_timeout(Instant::default()), None);
+}
+
+#[test]
+fn a_slice_of_postgresql_is_the_time_left_but_never_zero_or_above_a_second() {
+    for (millis, slice) in [(0, "10"), (300, "300"), (9_000, "1000")] {
+        let mut script = Script::for_lock(Postgresql, timeout(millis));
+        script.raise(Start::Own).unwrap();
+        assert_eq!(script.log[0].values()[2], slice);
+    }
+}
+
+#[test]
+fn mysql_only_shortens_its_wait_if_a_slice_matters() {
+    for (options, start, expected) in [
+        (Options::default(), Start::Own, 0),
+        (Options::default(), Start::Joined, 1),
+        (timeout(9_000), Start::Own, 1),
+        (EVICT, Start::Own, 1),
+    ] {
+        let mut script = Script::for_lock(Mysql, options);
+        script.raise(start).unwrap();
+        assert_eq!(script.ran("innodb_lock_wait_timeout = 1").len(), expected);
+    }
+}
+
+#[test]
+fn a_waiter_returns_its_connection_after_a_slice_and_keeps_a_valid_lease() {
+    for dialect in [Postgresql, Mysql, Sqlite] {
+        let mut script = Script::new(dialect);
+        assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, false));
+        script.is_held = false;
+        assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, true));
+    }
+}
+
+#[test]
+fn a_database_that_does_not_wait_is_never_polled_without_a_delay() {
+    for (dialect, millis) in [(Sqlite, 0), (Mongodb, 0), (Mongodb, 80)] {
+        assert_eq!(Script::new(dialect).block(millis).raise(Start::Own).unwrap(), retry(10, false));
+        let in_place = Script::new(dialect).block(millis).raise(Start::Late);
+        assert_fails(in_place, ErrorKind::Timeout, "can't wait inside an open transaction");
+    }
+}
+
+#[test]
+fn the_timeout_names_the_session_that_blocks() {
+    for (dialect, _) in EVICTIONS {
+        let result =
+            Script::for_lock(dialect, timeout(1_000)).block_by(1_000, 40).enter(Start::Own);
+        assert_fails(result, ErrorKind::Timeout, "session 9. End it, or set `evict_stale`");
+    }
+    for dialect in [Sqlite, Mongodb] {
+        let result = Script::for_lock(dialect, timeout(1_000)).block(1_000).enter(Start::Own);
+        assert_fails(result, ErrorKind::Timeout, "not acquired within 1 s");
+    }
+}
+
+#[test]
+fn g11_a_joined_transaction_waits_in_place_and_is_never_rolled_back() {
+    for dialect in [Postgresql, Mysql, Sqlite] {
+        for start in IN_PLACE {
+            let mut script = Script::for_lock(dialect, EVICT);
+            assert_eq!(script.block(1_000).block(1_000).raise(start).unwrap(), Action::Done);
+            assert_eq!(script.now, 2_000);
+            assert!(script.log.iter().all(|statement| statement.sql() != "ROLLBACK"));
+            script.is_held = false;
+            assert_fails(script.block(1_000).raise(start), ErrorKind::Lost, "lost");
+        }
+    }
+}
+
+#[test]
+fn g11_a_timeout_that_rolled_back_a_joined_transaction_is_reported() {
+    let mut script = Script::new(Mysql);
+    script.block(1_000).on("ROLLBACK TO", Ok(None)).on("ROLLBACK TO", code(1305));
+    assert_fails(script.raise(Start::Joined), ErrorKind::Unfenced, "ended the fenced transaction");
+}
+
+#[test]
+fn g11_a_lease_does_not_wait_forever_for_its_own_transaction() {
+    for (dialect, eviction) in EVICTIONS {
+        let mut script = Script::for_lease(dialect, EVICT);
+        assert_eq!(script.block_by(4_000, TOKEN).enter(Start::Own).unwrap(), Action::Done);
+        let result = script.block_by(1_000, TOKEN).enter(Start::Own);
+        assert_fails(result, ErrorKind::Unfenced, "this lease holds the fence");
+        assert!(script.ran(eviction).is_empty());
+
+        let mut late = Script::for_lease(dialect, EVICT);
+        let result =
+            late.on(MYSQL_IN_TRANSACTION, Ok(None)).block_by(1_000, TOKEN).raise(Start::Late);
+        assert_fails(result, ErrorKind::Unfenced, "Use one connection");
+    }
+}
+
+#[test]
+fn g11_a_wait_for_an_unknown_session_ends_even_without_a_timeout() {
+    for (dialect, start) in [(Sqlite, Start::Own), (Sqlite, Start::Late), (Mysql, Start::Joined)] {
+        assert_eq!(Script::new(dialect).block(29_999).enter(start).unwrap(), Action::Done);
+        let result = Script::new(dialect).block(30_000).enter(start);
+        assert_fails(result, ErrorKind::Timeout, "blocked the fence for 30 s");
+        let mut patient = Script::for_lock(dialect, timeout(60_000));
+        assert_eq!(patient.block(30_000).enter(start).unwrap(), Action::Done);
+    }
+    for (dialect, _) in EVICTIONS {
+        assert_eq!(Script::new(dialect).block(60_000).enter(Start::Own).unwrap(), Action::Done);
+    }
+}
+
+#[test]
+fn a_begin_that_finds_sqlite_busy_is_retried_until_the_timeout() {
+    for (options, end) in [(timeout(1_000), 1_000), (Options::default(), 30_000)] {
+        let mut script = Script::for_lock(Sqlite, options);
+        let mut begin = |now| {
+            script.now = now;
+            script.machine.reply(message("database is locked"), script.moment())
+        };
+        assert!(matches!(begin(0), Ok(Action::Retry { release: false, .. })));
+        assert_fails(begin(end), ErrorKind::Timeout, "not acquired");
+    }
+}
+
+#[test]
+fn a_valid_lease_evicts_a_lower_token_after_a_second_and_nothing_else_does() {
+    for (dialect, eviction) in EVICTIONS {
+        for (options, is_held, waited, token, expected) in [
+            (EVICT, true, 1_000, TOKEN - 1, 1),
+            (Options::default(), true, 1_000, TOKEN - 1, 0),
+            (EVICT, false, 1_000, TOKEN - 1, 0),
+            (EVICT, true, 999, TOKEN - 1, 0),
+            (EVICT, true, 1_000, TOKEN, 0),
+            (EVICT, true, 1_000, TOKEN + 1, 0),
+        ] {
+            let mut script = Script::for_lock(dialect, options);
+            script.is_held = is_held;
+            assert_eq!(script.block_by(waited, token).enter(Start::Own).unwrap(), Action::Done);
+            assert_eq!(script.ran(eviction).len(), expected, "{is_held} {waited} {token}");
+        }
+    }
+}
+
+#[test]
+fn the_eviction_concerns_the_name_that_is_blocked() {
+    let mut script = Script::for_lock(Postgresql, EVICT);
+    script.names = &["x", "y"];
+    script.on(UPSERT, value("700 top")).block_by(1_000, 40).enter(Start::Own).unwrap();
+    assert_eq!(script.ran(PG_EVICT)[0].values(), ["y", "50"]);
+}
+
+#[test]
+fn mysql_never_evicts_a_session_that_has_committed_or_is_unknown() {
+    for (dirty, clean) in [("40 9 a", "40 9 a"), ("40", "30 8 a")] {
+        let mut script = Script::for_lock(Mysql, EVICT);
+        script.block(1_000).on(MYSQL_WRITER, value(dirty)).on(MYSQL_WRITER, value(clean));
+        assert_eq!(script.enter(Start::Own).unwrap(), Action::Done);
+        assert!(script.ran("KILL").is_empty());
+    }
+}
+
+#[test]
+fn an_eviction_only_fails_if_it_is_not_permitted() {
+    let evict = |dialect, text, reply| {
+        Script::for_lock(dialect, EVICT).block_by(1_000, 40).on(text, reply).enter(Start::Own)
+    };
+    assert_eq!(evict(Mysql, "KILL", code(1094)).unwrap(), Action::Done);
+    assert_fails(evict(Mysql, "KILL", code(1095)), ErrorKind::AuthFailed, "session 9");
+    assert_fails(evict(Postgresql, PG_EVICT, state("42501")), ErrorKind::AuthFailed, "session 9");
+}
