@@ -125,6 +125,7 @@ lint: lint-rust lint-macos lint-python lint-node docs ## style, types, licences,
 lint-rust: tools-rust tools-lint .venv/.ready
 	cargo fmt --all --check
 	cargo clippy $(LOCKED) --workspace --exclude fencelock-uniffi-bindgen --all-targets -- -D warnings
+	cargo clippy $(LOCKED) -p fencelock-adapters --all-features --all-targets -- -D warnings
 	for backend in memory file redis mongodb zookeeper; do for targets in --all-targets --test=deployments; do \
 		cargo clippy $(LOCKED) -p fencelock --no-default-features --features $$backend $$targets -- -D warnings; done; done
 	$(VENV)/cargo-deny check bans licenses sources

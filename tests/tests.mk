@@ -109,6 +109,7 @@ test-core: export RUST_TEST_THREADS := 6
 test-core: $(call needs,rust-tests) ## the Rust tests and doc tests
 	$(CORE_SERVERS) cargo test $(CRATES) --no-fail-fast $(RUST_FILTER)
 	$(call tier,,cargo test $(LOCKED) -p fencelock --no-default-features --features memory$(comma)file --test conformance -- $(K))
+	$(call tier,,$(SERVERS) postgresql$(comma)pgbouncer cargo test $(LOCKED) -p fencelock-adapters --all-features -- $(K))
 
 test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clusters, which start their own servers
 	$(CORE_SERVERS) cargo test $(CRATES) --test deployments --no-fail-fast -- $(K)

@@ -14,10 +14,12 @@
 
 use std::time::Duration;
 
+use crate::fence::{DatabaseError, Dialect, Statement};
 use crate::runtime::engine::Engine;
+use crate::transaction::{self, Fenced};
 use crate::{
     ClientOptions, Deadlock, Error, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats,
-    Token,
+    Token, TransactionOptions,
 };
 
 /// The blocking form of [`crate::Client`]. It is cheap to clone.
@@ -166,6 +168,31 @@ impl Lock {
     ) -> Result<T, E> {
         self.acquire()?.with(work)
     }
+
+    /// As [`crate::Lock::transaction`].
+    pub fn transaction<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        adapter: A,
+        work: impl FnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.transaction_with(adapter, TransactionOptions::new(), work)
+    }
+
+    /// As [`crate::Lock::transaction_with`].
+    pub fn transaction_with<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        adapter: A,
+        options: TransactionOptions,
+        work: impl FnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let (engine, mut adapter) = (self.0.engine()?, AsAsync(adapter));
+        let entry = Fenced::enter_lock::<E>(&self.0, &mut adapter, options);
+        let (lease, mut fenced) = engine.block_on(entry).map(|(lease, it)| (Lease(lease), it))?;
+        let result = work(&mut fenced.transaction, &lease);
+        let result = engine.block_on(fenced.finish(result));
+        engine.block_on(transaction::release(&lease.0));
+        result
+    }
 }
 
 /// The blocking form of [`crate::Lease`]. Dropping it releases the lock in the background.
@@ -259,6 +286,29 @@ impl Lease {
         self.0.combine_results(result, self.release())
     }
 
+    /// As [`crate::Lease::transaction`].
+    pub fn transaction<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        adapter: A,
+        work: impl FnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.transaction_with(adapter, TransactionOptions::new(), work)
+    }
+
+    /// As [`crate::Lease::transaction_with`].
+    pub fn transaction_with<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        adapter: A,
+        options: TransactionOptions,
+        work: impl FnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let (engine, mut adapter) = (self.0.engine()?, AsAsync(adapter));
+        let entry = Fenced::enter_lease::<E>(&self.0, &mut adapter, options);
+        let mut fenced = engine.block_on(entry)?;
+        let result = work(&mut fenced.transaction, self);
+        engine.block_on(fenced.finish(result))
+    }
+
     /// As [`crate::Lease::release`].
     pub fn release(&self) -> Result<()> {
         self.0.engine()?.block_on(self.0.release())
@@ -279,6 +329,74 @@ impl LeaseWatcher {
     pub fn ended(&self) -> Result<LeaseEnd> {
         self.0.check_process()?;
         Ok(Engine::current()?.block_on(self.0.ended()))
+    }
+}
+
+/// The blocking form of [`crate::Adapter`]. It connects [`Lock::transaction`] to your driver.
+pub trait Adapter {
+    /// An open transaction, which your work gets. **Dropping it must roll it back.**
+    type Transaction;
+
+    /// The error of your driver.
+    type Error: std::error::Error + Send + Sync + 'static;
+
+    /// As [`crate::Adapter::dialect`].
+    fn dialect(&self) -> Dialect;
+
+    /// Gets a connection that nothing else uses, and begins a transaction on it. Don't run a query.
+    ///
+    /// Pass `timeout` to your pool, because fencelock can't interrupt this call. `None` means
+    /// forever. An error after that time becomes `Timeout`.
+    fn begin(&mut self, timeout: Option<Duration>) -> Result<Self::Transaction, Self::Error>;
+
+    /// As [`crate::Adapter::execute`].
+    fn execute(
+        transaction: &mut Self::Transaction,
+        statement: &Statement,
+    ) -> Result<Option<String>, Self::Error>;
+
+    /// As [`crate::Adapter::commit`].
+    fn commit(transaction: Self::Transaction) -> Result<(), Self::Error>;
+
+    /// As [`crate::Adapter::rollback`].
+    fn rollback(transaction: Self::Transaction) -> Result<(), Self::Error>;
+
+    /// As [`crate::Adapter::describe`].
+    fn describe(error: &Self::Error) -> DatabaseError;
+}
+
+/// A blocking adapter as an async one, whose futures block the thread that polls them.
+struct AsAsync<A>(A);
+
+impl<A: Adapter> crate::Adapter for AsAsync<A> {
+    type Transaction = A::Transaction;
+    type Error = A::Error;
+
+    fn dialect(&self) -> Dialect {
+        self.0.dialect()
+    }
+
+    async fn begin(&mut self, timeout: Option<Duration>) -> Result<A::Transaction, A::Error> {
+        self.0.begin(timeout)
+    }
+
+    async fn execute(
+        transaction: &mut A::Transaction,
+        statement: &Statement,
+    ) -> Result<Option<String>, A::Error> {
+        A::execute(transaction, statement)
+    }
+
+    async fn commit(transaction: A::Transaction) -> Result<(), A::Error> {
+        A::commit(transaction)
+    }
+
+    async fn rollback(transaction: A::Transaction) -> Result<(), A::Error> {
+        A::rollback(transaction)
+    }
+
+    fn describe(error: &A::Error) -> DatabaseError {
+        A::describe(error)
     }
 }
 

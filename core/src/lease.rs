@@ -12,6 +12,7 @@ use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 use crate::token::Token;
+use crate::transaction::{Adapter, Fenced, TransactionOptions};
 
 /// A held lock: the value that `acquire` returns. You can release it from any thread or task.
 ///
@@ -196,6 +197,35 @@ impl Lease {
             () = lease.lost() => Err(lease.0.lost_error().into()),
         };
         lease.combine_results(result, lease.release().await)
+    }
+
+    /// Runs `work` in a fenced database transaction, and commits. You keep the lease, so you can
+    /// run several transactions under it.
+    ///
+    /// If you drop the future, the transaction rolls back, unless the commit has already been sent.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Lost` without running `work` if another holder has been in between. The other
+    /// errors are those of [`Lock::transaction`](crate::Lock::transaction).
+    pub async fn transaction<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        adapter: A,
+        work: impl AsyncFnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.transaction_with(adapter, TransactionOptions::new(), work).await
+    }
+
+    /// Runs `work` like [`transaction`](Lease::transaction), with the given options.
+    pub async fn transaction_with<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        mut adapter: A,
+        options: TransactionOptions,
+        work: impl AsyncFnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut fenced = Fenced::enter_lease::<E>(self, &mut adapter, options).await?;
+        let result = work(&mut fenced.transaction, self).await;
+        fenced.finish(result).await
     }
 
     /// Merges the results of the protected work and the release. If the work succeeded but the

@@ -14,6 +14,7 @@ use crate::options::{CallTimeout, LockOptions, check_timeout};
 use crate::protocol::messages::AcquireMode;
 use crate::runtime::caller::Caller;
 use crate::runtime::engine::Engine;
+use crate::transaction::{self, Adapter, Fenced, TransactionOptions};
 
 /// A lock: a name plus options. Creating one doesn't acquire anything.
 ///
@@ -197,6 +198,70 @@ impl Lock {
     #[doc(hidden)]
     pub fn hand_over_if_free(&self) -> Result<()> {
         self.spec.hand_over_if_free(self.handle.inner()?)
+    }
+
+    /// Waits for the lock, runs `work` in a fenced database transaction, commits and releases the
+    /// lock.
+    ///
+    /// If the lease is lost before the commit, your database makes the next holder wait. So `work`
+    /// isn't interrupted, and it never runs twice. The database needs [the fence's
+    /// table](crate::fence::Dialect::create_table).
+    ///
+    /// ```
+    /// # use fencelock::{Adapter, Client};
+    /// # type AnyError = Box<dyn std::error::Error + Send + Sync>;
+    /// # async fn sell_one_unit<T>(_: &mut T) -> Result<(), AnyError> { Ok(()) }
+    /// # async fn run(client: &Client, database: impl Adapter) -> Result<(), AnyError> {
+    /// let lock = client.lock("product/123")?;
+    /// lock.transaction(database, async |transaction, _| sell_one_unit(transaction).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Only the transaction that `work` gets is fenced. Don't nest calls, because each call has a
+    /// transaction of its own. For several names, use [`lock_all`](crate::Client::lock_all).
+    ///
+    /// The call waits for the release, so the lock is free when it returns. After the commit, a
+    /// failed release or a lost lease is only logged.
+    ///
+    /// # Cancelling
+    ///
+    /// If you drop the future or `work` panics, fencelock drops the transaction, which rolls back.
+    /// It then releases the lock in the background. If the commit has already been sent, the
+    /// transaction may be stored.
+    ///
+    /// # Errors
+    ///
+    /// - The error of `work`, after a rollback.
+    /// - The error of your driver. If the commit fails, the transaction may still be stored.
+    /// - `Timeout` if the lock, a connection or the fence's row isn't free within the lock's
+    ///   [`timeout`](LockOptions::timeout).
+    /// - `Unfenced` if the database is read-only, or `work` has ended the transaction itself.
+    ///   Earlier writes may be stored, so don't retry blindly.
+    /// - `InvalidArgument` if the lock isn't exclusive, or the adapter begins no transaction.
+    /// - `Unsupported` if the table is missing.
+    /// - `Conflict` if the table has higher tokens than the lock's backend.
+    /// - The errors of [`acquire`](Lock::acquire).
+    pub async fn transaction<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        adapter: A,
+        work: impl AsyncFnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.transaction_with(adapter, TransactionOptions::new(), work).await
+    }
+
+    /// Runs `work` like [`transaction`](Lock::transaction), with the given options.
+    pub async fn transaction_with<A: Adapter, T, E: From<Error> + From<A::Error>>(
+        &self,
+        mut adapter: A,
+        options: TransactionOptions,
+        work: impl AsyncFnOnce(&mut A::Transaction, &Lease) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let (lease, mut fenced) = Fenced::enter_lock::<E>(self, &mut adapter, options).await?;
+        let result = work(&mut fenced.transaction, &lease).await;
+        let result = fenced.finish(result).await;
+        transaction::release(&lease).await;
+        result
     }
 
     pub(crate) fn engine(&self) -> Result<&'static Engine> {

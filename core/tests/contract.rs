@@ -34,6 +34,7 @@ mod contract {
     mod g07_no_leftovers;
     mod g08_retries;
     mod g10_validation;
+    mod g11_transactions;
     mod host_runtimes;
     #[cfg(feature = "redis")]
     mod redis_faults;

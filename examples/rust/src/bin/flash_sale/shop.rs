@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use fencelock::blocking::Lease;
 use fencelock::fence::Dialect;
-use rusqlite::{Connection, TransactionBehavior};
+use fencelock_adapters::sqlite::Sqlite;
+use rusqlite::Connection;
 
 use crate::AnyError;
 
@@ -30,9 +32,19 @@ impl Shop {
         Ok(Shop(shop))
     }
 
-    /// Begins a transaction that can write from its first statement on.
-    pub(crate) fn begin(&mut self) -> Result<rusqlite::Transaction<'_>, AnyError> {
-        Ok(self.0.transaction_with_behavior(TransactionBehavior::Immediate)?)
+    /// Runs `work` in a transaction. With a lease, the transaction is fenced.
+    pub(crate) fn transaction<T>(
+        &self,
+        lease: Option<&Lease>,
+        work: impl FnOnce(&Connection) -> Result<T, AnyError>,
+    ) -> Result<T, AnyError> {
+        if let Some(lease) = lease {
+            return lease.transaction(Sqlite(&self.0), |transaction, _| work(transaction));
+        }
+        let transaction = self.0.unchecked_transaction()?;
+        let value = work(&transaction)?;
+        transaction.commit()?;
+        Ok(value)
     }
 
     /// Returns the number of orders, and the stock that is left.

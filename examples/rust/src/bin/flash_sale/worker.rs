@@ -8,10 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
-use fencelock::fence::{self, Dialect};
 use fencelock::{ErrorKind, LockOptions};
 use pico_args::Arguments;
-use rusqlite::{Connection, named_params};
 
 use crate::AnyError;
 use crate::shop::{Shop, sell, stock};
@@ -48,46 +46,27 @@ pub(crate) fn run(mut arguments: Arguments) -> Result<(), AnyError> {
         .into_iter()
         .find(|protection| protection.name() == name)
         .ok_or("unknown protection")?;
-    let mut shop = Shop::open(&folder)?;
+    let shop = Shop::open(&folder)?;
     let client = Client::from_env()?;
     let lock = client.lock_with("product/123", LockOptions::new().ttl(TTL))?;
     let retry = |error| retry_if_lost(error, &client);
     while match protection {
-        Protection::NoLock => buy(&mut shop, None)?,
-        Protection::PlainLock => lock.with(|_| buy(&mut shop, None)).or_else(retry)?,
-        Protection::Transaction => lock.with(|lease| buy(&mut shop, Some(lease))).or_else(retry)?,
+        Protection::NoLock => buy(&shop, None)?,
+        Protection::PlainLock => lock.with(|_| buy(&shop, None)).or_else(retry)?,
+        Protection::Transaction => lock.with(|lease| buy(&shop, Some(lease))).or_else(retry)?,
     } {}
     Ok(())
 }
 
-/// Buys one unit. Returns false if the product is sold out. With a lease, the fence keeps other
-/// workers out until the commit.
-fn buy(shop: &mut Shop, lease: Option<&Lease>) -> Result<bool, AnyError> {
-    let transaction = shop.begin()?;
-    fence_sql(&transaction, lease)?;
-    let stock = stock(&transaction)?;
-    transaction.commit()?;
-
+/// Buys one unit. Returns false if the product is sold out.
+fn buy(shop: &Shop, lease: Option<&Lease>) -> Result<bool, AnyError> {
+    let stock = shop.transaction(lease, stock)?;
     inject_fault()?;
-
-    let transaction = shop.begin()?;
-    fence_sql(&transaction, lease)?;
     if stock > 0 {
-        sell(&transaction, stock - 1)?;
+        // With a lease, this fails with `Lost` if another worker has been in between.
+        shop.transaction(lease, |transaction| sell(transaction, stock - 1))?;
     }
-    transaction.commit()?;
     Ok(stock > 0)
-}
-
-/// Runs the first statement of each transaction under a lock. It fails if the database has seen a
-/// newer holder.
-fn fence_sql(transaction: &Connection, lease: Option<&Lease>) -> Result<(), AnyError> {
-    if let Some(lease) = lease {
-        let token = lease.token().get() as i64;
-        let values = named_params! { ":name": lease.name(), ":token": token };
-        transaction.execute(&Dialect::Sqlite.fence_sql(None), values)?;
-    }
-    Ok(())
 }
 
 /// Returns true if the worker has lost its lock, and can start again. Returns any other error.
@@ -96,7 +75,6 @@ fn retry_if_lost(error: AnyError, client: &Client) -> Result<bool, AnyError> {
         Some(ErrorKind::Lost) => Ok(true),
         // The server was too slow for such a short ttl. If it's gone, this fails too.
         Some(ErrorKind::Unavailable) => Ok(client.inspect("product/123").map(|_| true)?),
-        _ if error.to_string().contains(fence::CONSTRAINT_NAME) => Ok(true),
         _ => Err(error),
     }
 }
