@@ -124,6 +124,9 @@ impl Statement {
     }
 
     /// Returns one value for each placeholder. Bind them all as text.
+    ///
+    /// On MySQL, don't prepare a statement without values, because that server can't prepare a
+    /// savepoint.
     pub fn values(&self) -> &[String] {
         &self.values
     }
