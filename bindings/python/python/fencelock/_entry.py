@@ -194,7 +194,8 @@ class Entry:
 
     async def check_join(self, executor: Executor) -> None:
         """Raises InvalidArgument if the open transaction may read from an older snapshot."""
-        await run_procedure(self._fence, self._fence.check_join(executor.dialect), executor)
+        if not executor.can_always_join:
+            await run_procedure(self._fence, self._fence.check_join(executor.dialect), executor)
 
     async def fence(self, executor: Executor, start: Start) -> Fenced:
         """Raises the fence in a transaction, also for the nested blocks that are open."""
@@ -308,7 +309,7 @@ class Entry:
             try:
                 await self.target.finish()
             finally:
-                await self._finish()
+                await self.finish()
 
     async def _prepare(self) -> None:
         """Finds the enclosing block and a lease to use again, and checks open transactions."""
@@ -428,8 +429,11 @@ class Entry:
                 report_failure(self._fence, error)
             raise
 
-    async def _finish(self) -> None:
-        """Releases the leases, unless a transaction around this block is still open."""
+    async def finish(self) -> None:
+        """Ends the block, and releases the leases unless a transaction around it is still open.
+
+        A target may call this early, before callbacks that must run outside the block.
+        """
         if self.in_body and self.outer is not None and self.outer._is_open:
             self._close()
             self.outer._leases += self._leases

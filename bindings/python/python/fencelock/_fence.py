@@ -44,6 +44,8 @@ class Executor:
     """Executes a statement, and returns its first row or None."""
     is_idle: Callable[[], Any] = lambda: False
     """Returns True if the driver isn't in autocommit and reports no open transaction."""
+    can_always_join: bool = False
+    """True if the target knows that an open transaction can't miss the commit of another holder."""
 
 
 class Retry(Exception):
