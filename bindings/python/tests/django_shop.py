@@ -1,134 +1,134 @@
-"""A Django project that sells under a lock. Run by test_django.py with the URL of its database."""
+"""A Django project that sells under a lock. Importing it sets Django up, without a database."""
 
-import sys
-import unittest
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any, TypeVar
 
 import django
 from django.conf import settings
-from sqlalchemy import make_url
+from django.core.management import call_command
+from django.db import connections, models
+from sqlalchemy import URL
 
 import fencelock
+from fencelock.django import atomic
 
-url = make_url(sys.argv[1])
-engine = {"sqlite": "sqlite3", "postgresql+psycopg": "postgresql", "mysql+pymysql": "mysql"}
-if url.drivername == "mysql+pymysql":
-    import pymysql
+Result = TypeVar("Result")
 
-    pymysql.install_as_MySQLdb()
-    pymysql.version_info = (2, 2, 1, "final", 0)
+
+class Router:
+    """Keeps the vouchers in a second database."""
+
+    def db_for_read(self, model: type[models.Model], **_: object) -> str | None:
+        return "other" if model is Voucher else None
+
+    db_for_write = db_for_read
+
+
 settings.configure(
-    INSTALLED_APPS=["fencelock.django"],
+    INSTALLED_APPS=[
+        "fencelock.django",
+        *(f"django.contrib.{app}" for app in ("admin", "auth", "contenttypes")),
+    ],
+    DATABASE_ROUTERS=[Router()],
     DEFAULT_AUTO_FIELD="django.db.models.AutoField",
-    DATABASES={
-        "default": {
-            "ENGINE": f"django.db.backends.{engine[url.drivername]}",
-            "NAME": url.database,
-            "HOST": url.host or "",
-            "PORT": url.port or "",
-            "USER": url.username or "",
-        }
-    },
+    ALLOWED_HOSTS=["testserver"],
+    SECRET_KEY="only for tests",
+    USE_TZ=True,
 )
 django.setup()
-
-from django.core.management import call_command  # noqa: E402 - needs the settings
-from django.db import IntegrityError, ProgrammingError, connection, models, transaction  # noqa: E402
-from django.test import TestCase  # noqa: E402
-
-from fencelock.django import atomic  # noqa: E402
 
 
 class Product(models.Model):
     stock = models.IntegerField()
+    objects: "models.Manager[Product]" = models.Manager()
 
     class Meta:
         app_label = "shop"
 
 
-call_command("migrate", verbosity=0)
-with connection.schema_editor() as editor:
-    editor.create_model(Product)
-Product.objects.create(pk=1, stock=100)
-lock = fencelock.connect("memory:").lock("product/1", timeout=5)
+class Voucher(models.Model):
+    stock = models.IntegerField()
+    objects: "models.Manager[Voucher]" = models.Manager()
+
+    class Meta:
+        app_label = "shop"
 
 
-def sell() -> None:
-    product = Product.objects.get(pk=1)
-    product.stock -= 1
-    product.save()
+def settings_of(url: URL, **more: Any) -> dict[str, Any]:
+    """Returns an entry of DATABASES."""
+    backend = url.get_backend_name()
+    return {
+        "ENGINE": f"django.db.backends.{'sqlite3' if backend == 'sqlite' else backend}",
+        "NAME": url.database,
+        "HOST": url.host or "",
+        "PORT": url.port or "",
+        "USER": url.username or "",
+        **more,
+    }
 
 
-def stock() -> int:
-    return Product.objects.get(pk=1).stock
+@contextmanager
+def using_databases(**databases: dict[str, Any]) -> Iterator[None]:
+    """Sets DATABASES for a while, which ``override_settings`` can't."""
+    forget_connections()
+    connections.settings = connections.configure_settings(databases)
+    try:
+        yield
+    finally:
+        forget_connections()
 
 
-class Committed(unittest.TestCase):
-    """Tests of the committed data."""
-
-    def setUp(self) -> None:
-        Product.objects.update(stock=100)
-
-    def tearDown(self) -> None:
-        lock.acquire(timeout=0).release()
-
-    def test_a_block_holds_the_lock_until_after_the_commit(self) -> None:
-        with atomic(lock):
-            sell()
-            self.assertIsNone(lock.try_acquire())
-        self.assertEqual(stock(), 99)
-
-    def test_a_decorated_function_has_a_transaction_for_each_call(self) -> None:
-        @atomic(lock)
-        def buy() -> None:
-            sell()
-
-        buy()
-        buy()
-        self.assertEqual(stock(), 98)
-
-    def test_a_body_that_raises_writes_nothing(self) -> None:
-        with self.assertRaises(KeyError), atomic(lock):
-            sell()
-            raise KeyError
-        self.assertEqual(stock(), 100)
-
-    def test_inside_another_transaction_it_is_refused(self) -> None:
-        message = "Take the lock where the transaction begins"
-        with transaction.atomic(), self.assertRaisesRegex(fencelock.InvalidArgument, message):
-            atomic(lock).__enter__()
-
-    def test_a_statement_that_failed_is_not_committed_quietly(self) -> None:
-        if connection.vendor != "postgresql":
-            self.skipTest("a failed statement changes nothing for the others")
-        with self.assertRaisesRegex(Exception, "current transaction is aborted"), atomic(lock):
-            sell()
-            with self.assertRaises(ProgrammingError), connection.cursor() as cursor:
-                cursor.execute("SELECT * FROM nowhere")
-        self.assertEqual(stock(), 100)
-
-    def test_an_error_that_was_caught_is_not_committed_quietly(self) -> None:
-        with self.assertRaises(transaction.TransactionManagementError), atomic(lock):
-            sell()
-            with self.assertRaises(IntegrityError):
-                Product.objects.create(pk=1, stock=1)
-        self.assertEqual(stock(), 100)
-
-    def test_the_migration_can_be_undone(self) -> None:
-        call_command("migrate", "fencelock", "zero", verbosity=0)
-        with self.assertRaisesRegex(fencelock.Unsupported, "CREATE TABLE"):
-            atomic(lock).__enter__()
-        call_command("migrate", "fencelock", verbosity=0)
+def forget_connections() -> None:
+    """Closes the connections of this thread, so that the next ones use the current settings."""
+    for connection in connections.all(initialized_only=True):
+        vars(connection)["in_atomic_block"] = False  # a failed test may have left one open
+        connection.close()
+        del connections[connection.alias]
 
 
-class Wrapped(TestCase):
-    """Tests inside the transaction that Django puts around each ``TestCase``."""
-
-    def test_a_test_case_may_be_around(self) -> None:
-        for _ in range(2):
-            with atomic(lock):
-                sell()
-        self.assertEqual(stock(), 98)
+def create_tables(alias: str) -> None:
+    call_command("migrate", "fencelock", database=alias, verbosity=0)
+    with connections[alias].schema_editor() as editor:
+        editor.create_model(Product)
+        editor.create_model(Voucher)
 
 
-if __name__ == "__main__":
-    unittest.main(argv=sys.argv[:1])
+def sell(model: type[Product | Voucher] = Product) -> None:
+    """Sells one unit, in a way that loses an update without a lock."""
+    item = model.objects.get(pk=1)
+    item.stock -= 1
+    item.save()
+
+
+def buy(lock: fencelock.Lock, model: type[Product | Voucher] = Product) -> None:
+    with atomic(lock):
+        sell(model)
+
+
+def stock(model: type[Product | Voucher] = Product) -> int:
+    return model.objects.get(pk=1).stock
+
+
+def execute(sql: str, alias: str = "default") -> None:
+    with connections[alias].cursor() as cursor:
+        cursor.execute(sql)
+
+
+def closing_connections(function: Callable[[], Result]) -> Callable[[], Result]:
+    """Wraps a function for a thread of its own."""
+
+    def run() -> Result:
+        try:
+            return function()
+        finally:
+            connections.close_all()
+
+    return run
+
+
+def elsewhere(function: Callable[[], Result]) -> Result:
+    """Calls a function in another thread, which has its own connections."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(closing_connections(function)).result()

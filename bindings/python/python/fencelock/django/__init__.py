@@ -9,59 +9,57 @@
 Add ``fencelock.django`` to ``INSTALLED_APPS`` and migrate, because it needs its own table.
 """
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Any
+from collections.abc import Iterable
 
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db import DEFAULT_DB_ALIAS
 
-from .._databases import Transaction, check_commit, to_pyformat
+from .._block import LOCK_TIMEOUT, UseLockTimeout
+from .._lease import Lease
 from .._lock import Lock
-from .._transaction import BlockingTransaction, LeaseFromLock
-from .._transaction import transaction as locked_transaction
+from .._rlock import RLock
+from .._transaction import Transaction
+from ._caches import StaleInstanceWarning
+from ._target import DjangoTarget
 
-__all__ = ["atomic"]
+__all__ = ["StaleInstanceWarning", "atomic"]
 
 
-def atomic(lock: Lock, using: str = DEFAULT_DB_ALIAS) -> BlockingTransaction:
-    """Does the same as ``django.db.transaction.atomic``, and holds the lock until after the commit.
+def atomic(
+    lock: Lock | RLock | Lease,
+    using: str | None = None,
+    *,
+    timeout: float | UseLockTimeout | None = LOCK_TIMEOUT,
+    evict_stale: bool = False,
+    unfenced: Iterable[str] = (),
+) -> Transaction[Lease]:
+    """Works like ``django.db.transaction.atomic``, and holds the lock until after the commit.
 
-    Use it as a block or a decorator, and load your objects inside. It must be the outermost
-    ``atomic``: under ``ATOMIC_REQUESTS``, decorate the view with ``non_atomic_requests``. Only a
-    ``TestCase`` may be around it.
+    Use it as a decorator, or as a block that gives you the lease. Load your objects inside. In an
+    async view, put it in a function that you call with ``sync_to_async``.
 
-    Raises the errors of ``Lock.transaction``.
+    The lock is free before the ``on_commit`` callbacks run. Inside another ``atomic``, the block is
+    a savepoint, and the lock stays held until the outermost transaction ends. That needs READ
+    COMMITTED, SQLite, a ``TestCase``, or a transaction that has run no statement.
+
+    The block begins on the alias ``using``. It fences each other alias before the first statement
+    there, and commits the databases one after the other. Keep all queries in the block's thread.
+
+    Args:
+        lock: A lock, a reentrant lock, the result of ``lock_all``, or a lease that you hold.
+        using: The alias of the database, by default ``"default"``.
+        timeout: The limit in seconds for entering the block, by default that of the lock. The wait
+            at the fence of each other alias has the same limit. None waits forever.
+        evict_stale: Ends the database session of an earlier holder that has lost the lock.
+        unfenced: The aliases that the block may use without a fence, such as a replica.
+
+    Raises the errors of ``Lock.transaction``. A query raises Unfenced on a replica, and on a second
+    alias of a fenced database. The block then can't commit, even if you catch that error.
     """
-    lock._native.check_transaction()
-    block: BlockingTransaction = locked_transaction(LeaseFromLock, lock, _Target(using))
-    return block
-
-
-class _Target:
-    is_async = False
-
-    def __init__(self, using: str) -> None:
-        self._using = using
-
-    def is_open(self) -> bool:
-        connection = connections[self._using]
-        blocks: list[Any] = connection.atomic_blocks
-        return not (blocks[-1]._from_testcase if blocks else connection.get_autocommit())
-
-    @asynccontextmanager
-    async def begin(self) -> AsyncIterator[Transaction]:
-        connection = connections[self._using]
-
-        def execute(sql: str, values: dict[str, Any]) -> Any:
-            cursor = connection.cursor()
-            cursor.execute(to_pyformat(sql), values)
-            return cursor
-
-        connection.rollback_exc = None
-        with transaction.atomic(using=self._using, durable=True):
-            begun = Transaction(connection.vendor, None, execute, connection.connection)
-            yield begun
-            if connection.closed_in_transaction or connection.rollback_exc is not None:
-                # Otherwise Django would roll back silently.
-                connection.validate_no_broken_transaction()
-            await check_commit(begun)
+    alias = using or DEFAULT_DB_ALIAS
+    return Transaction(
+        lock,
+        lambda: DjangoTarget(alias),
+        timeout=timeout,
+        evict_stale=evict_stale,
+        unfenced=unfenced,
+    )

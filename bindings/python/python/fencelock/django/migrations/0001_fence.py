@@ -3,19 +3,27 @@ lock."""
 
 from typing import Any
 
-from django.db import migrations
+from django.db import migrations, models
 
-from fencelock import _native
+from fencelock.django._table import create_table, drop_table
+from fencelock.django.models import NameField
 
 
 def create(_: Any, editor: Any) -> None:
-    editor.execute(_native.fence_table(editor.connection.vendor))
+    create_table(editor.connection)
 
 
 def drop(_: Any, editor: Any) -> None:
-    editor.execute("DROP TABLE fencelock_fence")
+    drop_table(editor.connection)
 
 
 class Migration(migrations.Migration):
     atomic = False  # MySQL and MariaDB commit after each statement of this kind
-    operations = (migrations.RunPython(create, drop),)
+    operations = (
+        migrations.CreateModel(
+            name="Fence",
+            fields=[("name", NameField(primary_key=True)), ("token", models.BigIntegerField())],
+            options={"managed": False, "db_table": "fencelock_fence", "default_permissions": ()},
+        ),
+        migrations.RunPython(create, drop, hints={"model_name": "fence"}),
+    )
