@@ -37,7 +37,7 @@ demo: tools-rust ## three flash sales: no lock, a plain lock, a transaction. mak
 		$(foreach feature,redis mongodb zookeeper,$(if $(filter $(feature)%,$(FENCELOCK_URL)),--features fencelock/$(feature)))
 
 clean: ## remove everything that was built
-	rm -rf target .venv bindings/node/node_modules bindings/node/*.node
+	rm -rf target .venv bindings/node/{,tests/orms/}node_modules bindings/node/*.node
 
 # ---- Tools
 

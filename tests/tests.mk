@@ -90,6 +90,13 @@ target/interop/classpath: $(wildcard tests/e2e/interop/java/pom.xml tests/e2e/in
 	mvn -q -B -Dstyle.color=never -f tests/e2e/interop/java package
 	@touch $@
 
+# Prisma generates its clients offline if any file stands in for its engine for migrations.
+NODE_ORMS := bindings/node/tests/orms/node_modules/.package-lock.json
+$(NODE_ORMS): $(wildcard $(addprefix bindings/node/tests/orms/,package*.json *.prisma)) | tools-node
+	cd $(@D)/.. && npm ci --no-audit --no-fund && for schema in *.prisma; do CHECKPOINT_DISABLE=1 \
+		PRISMA_SCHEMA_ENGINE_BINARY=$$(command -v node) node_modules/.bin/prisma generate --no-hints --schema $$schema; done
+	@touch $@
+
 target/tools/bin/bun: | tools-node
 	npm install --global --prefix target/tools --no-audit --no-fund bun@1.5.0
 
@@ -117,7 +124,7 @@ test-deployments: $(call needs,rust-tests) ## core's tests of failovers and clus
 test-python: $(call needs,dev-python $(call tier,,interop .venv/.mysqlclient)) ## the Python tests
 	cd bindings/python && $(WITH_SERVERS) $(PYTEST) --numprocesses=3 --dist=worksteal
 
-test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun) ## the Node tests
+test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun $(NODE_ORMS)) ## the Node tests
 	@mkdir -p $(REPORTS)
 	$(WITH_SERVERS) bindings/node/tests/run.sh --test-concurrency=3 $(if $(K),--test-name-pattern='$(K)') \
 		--test-reporter=spec --test-reporter-destination=stdout \

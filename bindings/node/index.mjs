@@ -5,6 +5,7 @@ export const {
   version,
   connect,
   connectSync,
+  outsideTransaction,
   Client,
   Lock,
   Lease,
@@ -19,6 +20,7 @@ export const {
   UnavailableError,
   AuthFailedError,
   ConflictError,
+  UnfencedError,
   InternalError,
 } = fencelock
 export default fencelock

@@ -28,6 +28,14 @@ function flag(value, what) {
   return typeof value === 'boolean' ? value : wrongType(value, what, 'a boolean')
 }
 
+/** Returns a check that accepts only the given strings. */
+function oneOf(allowed) {
+  return (value, what) => {
+    if (allowed.includes(text(value, what))) return value
+    throw new InvalidArgumentError(`${what} is ${value}; expected ${allowed.join(', ')}`)
+  }
+}
+
 function signal(value, what) {
   const is = typeof value?.aborted === 'boolean' && typeof value.addEventListener === 'function'
   return is ? value : wrongType(value, what, 'an AbortSignal')
@@ -51,4 +59,4 @@ function options(given, known) {
   return read
 }
 
-module.exports = { text, number, count, flag, signal, options, wrongType }
+module.exports = { text, number, count, flag, oneOf, signal, options, wrongType }

@@ -85,7 +85,8 @@ class Client {
 
   #lock(names, options) {
     const given = check.options(options, LOCK_OPTIONS)
-    return new Lock(callSync(() => this.#native.lock(names, given)))
+    const native = callSync(() => this.#native.lock(names, given))
+    return new Lock(native, this, names, given)
   }
 
   async inspect(name) {

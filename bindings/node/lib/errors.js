@@ -22,6 +22,7 @@ const CLASSES = Object.entries({
   UnavailableError: 'UNAVAILABLE',
   AuthFailedError: 'AUTH_FAILED',
   ConflictError: 'CONFLICT',
+  UnfencedError: 'UNFENCED',
   InternalError: 'INTERNAL',
 }).map(([name, code]) => {
   const kind = { [name]: class extends FencelockError {} }[name]

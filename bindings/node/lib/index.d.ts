@@ -1,5 +1,9 @@
 /// <reference lib="esnext.disposable" />
 
+import type { Adapter, Pool } from './targets.js'
+
+export * from './targets.js'
+
 /** The version of this package. */
 export const version: string
 
@@ -96,6 +100,39 @@ export interface AcquireOptions extends WaitOptions {
   /** Ends the wait when it is aborted. The call then rejects with the signal's reason. */
   signal?: AbortSignal
 }
+
+/** Options of {@link Lock.transaction} and {@link Lease.transaction}. */
+export interface TransactionOptions {
+  /**
+   * Milliseconds for all waits before the body: for the lock, for a connection and at the fence
+   * row. A connection always gets a second, and MySQL counts the wait at the row in whole seconds.
+   * The default is the lock's {@link LockOptions.timeout}, or forever on a lease.
+   */
+  timeout?: number
+  /**
+   * Ends those waits when it is aborted. The call then rejects with the signal's reason, and never
+   * runs the body. An abort has no effect once the body has begun.
+   */
+  signal?: AbortSignal
+  /**
+   * `true` = after a second at the fence row, end the database session of a holder whose lock has
+   * expired. That holder's transaction rolls back. No effect on SQLite and MongoDB.
+   */
+  evictStale?: boolean
+  /** The isolation level, for a pool. An adapter chooses the level in its `begin`. */
+  isolation?: 'read committed' | 'repeatable read' | 'serializable'
+}
+
+/** The work of a transaction. `tx` only works until the body returns. */
+export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T>
+
+/**
+ * Runs `work` as if no {@link Lock.transaction} surrounded it, and resolves to its result.
+ *
+ * Use it in a body for work that needs no fence, such as a log entry that must survive a rollback.
+ * That work may use the pool. A transaction that it starts is independent, and waits for the lock.
+ */
+export function outsideTransaction<T>(work: () => T | PromiseLike<T>): Promise<T>
 
 /**
  * Connects to a backend: `redis://…`, `redis+unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
@@ -230,15 +267,35 @@ export class Lock {
    * Other holders wait for your commit in the database, even if the lock expires before. Your
    * database needs a small table for that, which `fencelock fence postgresql` prints.
    *
-   * `pool` is a pool of `pg` or `mysql2/promise`. The lock must be exclusive and have one name.
-   * Rejects with the errors of {@link acquire}, and with your driver's errors at the commit. After
-   * the commit, it doesn't reject any more.
+   * The lock must be exclusive, and may have several names. It is free when the call returns.
+   *
+   * A call inside the body on the same target joins the transaction, and a name that is already
+   * held is re-entered. Such calls run one after another. If the body of one throws, the whole
+   * transaction rolls back.
+   *
+   * Rejects with the errors of {@link acquire}, of `body` and of your driver, and with these:
+   *
+   * - UnfencedError if the body works outside the fenced transaction, or if the target is a replica
+   * - UnsupportedError if the table is missing
+   * - InvalidArgumentError if the transaction could read data that is older than the lock
+   *
+   * fencelock adds no error after the commit, even if the lease was lost.
+   */
+  transaction<T, Tx>(
+    adapter: Adapter<Tx>,
+    body: TransactionBody<Tx, T>,
+    options?: TransactionOptions,
+  ): Promise<T>
+
+  /**
+   * Does the same on a connection from a pool. The body can't begin, commit or roll back on that
+   * connection, but it can use savepoints.
    */
   // biome-ignore lint/suspicious/noExplicitAny: this package doesn't depend on the drivers
   transaction<T, Connection = any>(
-    pool: object,
-    body: (connection: Connection, lease: Lease) => T | PromiseLike<T>,
-    options?: AcquireOptions,
+    pool: Pool,
+    body: TransactionBody<Connection, T>,
+    options?: TransactionOptions,
   ): Promise<T>
 
   /**
@@ -318,10 +375,18 @@ export class Lease implements AsyncDisposable, Disposable {
    * Rejects with LockLostError if another holder has been in the database since the lease began. In
    * that case, this transaction has written nothing.
    */
+  transaction<T, Tx>(
+    adapter: Adapter<Tx>,
+    body: TransactionBody<Tx, T>,
+    options?: TransactionOptions,
+  ): Promise<T>
+
+  /** Does the same on a connection from a pool. */
   // biome-ignore lint/suspicious/noExplicitAny: this package doesn't depend on the drivers
   transaction<T, Connection = any>(
-    pool: object,
-    body: (connection: Connection, lease: Lease) => T | PromiseLike<T>,
+    pool: Pool,
+    body: TransactionBody<Connection, T>,
+    options?: TransactionOptions,
   ): Promise<T>
 
   /**
@@ -479,6 +544,7 @@ export type ErrorCode =
   | 'UNAVAILABLE'
   | 'AUTH_FAILED'
   | 'CONFLICT'
+  | 'UNFENCED'
   | 'INTERNAL'
 
 /**
@@ -556,6 +622,15 @@ export class AuthFailedError extends FencelockError {
 export class ConflictError extends FencelockError {
   /** `CONFLICT`, always. */
   readonly code: 'CONFLICT'
+}
+
+/**
+ * Work under `transaction` has left the fenced transaction, or has tried to. Writes that the body
+ * committed itself stay stored, so don't retry blindly. The message names the cure.
+ */
+export class UnfencedError extends FencelockError {
+  /** `UNFENCED`, always. */
+  readonly code: 'UNFENCED'
 }
 
 /** A bug in fencelock. */

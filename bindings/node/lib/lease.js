@@ -5,13 +5,22 @@ const { bridge, call, callSync, completion, warn } = require('./calls.js')
 const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('./errors.js')
 const { transaction } = require('./transaction.js')
 
+/** Returns a lease as a source of leases. transaction.js describes the members. */
+let leaseSource
+
 /** A held lock. See index.d.ts next to this file. */
 class Lease {
   #native
+  #client
   #loss
 
-  constructor(native) {
+  static {
+    leaseSource = (lease) => lease.#source()
+  }
+
+  constructor(native, client) {
     this.#native = native
+    this.#client = client
   }
 
   get name() {
@@ -57,23 +66,29 @@ class Lease {
     await call(() => this.#native.renew(bridge))
   }
 
-  async transaction(pool, body) {
-    callSync(() => this.#native.checkTransaction())
-    const leaseSource = {
-      name: this.name,
+  async transaction(target, body, options) {
+    return transaction(this.#source(), target, body, options)
+  }
+
+  #source() {
+    const source = {
+      lease: this,
+      native: this.#native,
+      client: this.#client,
+      names: Object.keys(this.tokens),
+      label: `lock ${JSON.stringify(this.name)}`,
+      fence: (timeout, evictStale) => callSync(() => this.#native.fence(timeout, evictStale)),
       acquire: async () => {
         this.check()
-        return this
+        return source
       },
-      release: () => {}, // the owner of the lease does that
-      onRejected: () => {
-        const what = 'another holder has been in the database since this lease began'
-        throw new LockLostError(
-          `lock ${JSON.stringify(this.name)}: ${what}; the transaction was rolled back`,
-        )
+      release: async () => {}, // the owner of the lease does that
+      split: (held) => {
+        const reused = held.filter(({ lease }) => lease === this)
+        return reused.length > 0 ? { reused } : { reused, rest: source }
       },
     }
-    return transaction(leaseSource, pool, body)
+    return source
   }
 
   async release() {
@@ -148,6 +163,12 @@ async function releaseAtEnd(lease) {
   }
 }
 
+/** Releases a lease after its transaction. The core has already warned about a lost lease. */
+async function releaseOrWarn(lease) {
+  const error = await releaseAtEnd(lease)
+  if (error !== undefined && !(error instanceof LockLostError)) warn(error.message)
+}
+
 function releaseErrorToThrow(error) {
   // The lease belongs to another process, or closing the client has released it.
   if (error instanceof ForkedError || error instanceof ClosedError) return undefined
@@ -188,4 +209,4 @@ function attachLoss(thrown, loss) {
   }
 }
 
-module.exports = { Lease, using }
+module.exports = { Lease, leaseSource, releaseOrWarn, using }

@@ -6,7 +6,7 @@ const native = require('./native.js')
 const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
 const { asTask, caller, link } = require('./caller.js')
-const { Lease, using } = require('./lease.js')
+const { Lease, leaseSource, releaseOrWarn, using } = require('./lease.js')
 const { transaction } = require('./transaction.js')
 
 const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
@@ -15,9 +15,15 @@ const ACQUIRE_SYNC_OPTIONS = { timeout: check.number }
 /** A name plus options. See index.d.ts next to this file. */
 class Lock {
   #native
+  #client
+  #names
+  #options
 
-  constructor(native) {
+  constructor(native, client, names, options) {
     this.#native = native
+    this.#client = client
+    this.#names = names
+    this.#options = options
   }
 
   get name() {
@@ -27,7 +33,7 @@ class Lock {
   async acquire(options) {
     const { timeout, signal } = check.options(options, ACQUIRE_OPTIONS)
     if (signal !== undefined) return this.#acquireUnless(timeout, signal)
-    return new Lease(await this.#acquireNative(timeout))
+    return new Lease(await this.#acquireNative(timeout), this.#client)
   }
 
   async #acquireNative(timeout, cancel) {
@@ -56,12 +62,12 @@ class Lock {
       lease.abandon()
       throw signal.reason
     }
-    return new Lease(lease)
+    return new Lease(lease, this.#client)
   }
 
   async tryAcquire() {
     const lease = await call(() => this.#native.tryAcquire(bridge, false, ...caller(false)))
-    return lease === null ? null : new Lease(lease)
+    return lease === null ? null : new Lease(lease, this.#client)
   }
 
   acquireSync(options) {
@@ -71,12 +77,12 @@ class Lock {
       this.#native.acquire(bridge, true, timeout, undefined, taskId, trace),
     )
     link(lease)
-    return new Lease(lease)
+    return new Lease(lease, this.#client)
   }
 
   tryAcquireSync() {
     const lease = callSync(() => this.#native.tryAcquire(bridge, true, ...caller(true)))
-    return lease === null ? null : new Lease(lease)
+    return lease === null ? null : new Lease(lease, this.#client)
   }
 
   async using(body, options) {
@@ -84,20 +90,26 @@ class Lock {
     return asTask(async () => using(await this.acquire(options), body))
   }
 
-  async transaction(pool, body, options) {
-    const { timeout, signal } = check.options(options, ACQUIRE_OPTIONS)
-    callSync(() => this.#native.checkTransaction())
-    const leaseSource = {
-      name: this.name,
-      timeout: timeout ?? this.#native.timeout ?? undefined,
-      signal,
-      acquire: (timeout) => this.acquire({ timeout, signal }),
-      // The release runs in the background. The commit is valid, and an error now would make the
-      // caller repeat the transaction.
-      release: (lease) => lease.release().catch(() => {}),
-      onRejected: () => {}, // the next attempt acquires the lock again
+  async transaction(target, body, options) {
+    return transaction(this.#source(), target, body, options)
+  }
+
+  /** Returns this lock as a source of leases. transaction.js describes the members. */
+  #source() {
+    return {
+      label: `lock ${JSON.stringify(this.name)}`,
+      fence: (timeout, evictStale) => callSync(() => this.#native.fence(timeout, evictStale)),
+      acquire: async (timeout, signal) => leaseSource(await this.acquire({ timeout, signal })),
+      // An error after the commit would make the caller repeat the transaction.
+      release: ({ lease }) => releaseOrWarn(lease),
+      split: (held) => {
+        const ofClient = held.filter(({ client }) => client === this.#client)
+        const reused = ofClient.filter(({ names }) => names.some((n) => this.#names.includes(n)))
+        const others = this.#names.filter((n) => !reused.some(({ names }) => names.includes(n)))
+        if (others.length === 0) return { reused }
+        return { reused, rest: this.#client.lockAll(others, this.#options).#source() }
+      },
     }
-    return transaction(leaseSource, pool, body)
   }
 
   [inspect.custom]() {

@@ -1,173 +1,329 @@
 'use strict'
 
-// Transactions that exclude other holders until the commit. Each transaction begins by writing its
-// token to the lock's fence, a row in the user's database. The fence rejects a holder that was
-// overtaken. It also makes the next holder wait for the commit, even if the lock has expired
-// before.
+// Transactions that exclude other holders until the commit. The core's `Fence` decides on all
+// statements, retries and errors. This module acquires, begins, waits and releases.
+//
+// A call gets its lease from a source, which lock.js or lease.js makes:
+//
+// - `label` names the lock for messages.
+// - `fence(timeout, evictStale)` returns a native `Fence`.
+// - `acquire(timeout, signal)` resolves to the source of a lease, which also has `lease`, `native`,
+//   `client` and `names`.
+// - `release(held)` releases that lease if the source has acquired it. It never rejects.
+// - `split(held)` divides the source's names into `reused`, the leases of enclosing blocks that
+//   have some of them, and `rest`, a source for the others.
 
-const { setTimeout: sleep } = require('node:timers/promises')
-const native = require('./native.js')
+const { addAbortListener } = require('node:events')
 const check = require('./arguments.js')
-const { callSync } = require('./calls.js')
-const { ConflictError, LockLostError, LockTimeoutError, UnsupportedError } = require('./errors.js')
+const { ISOLATION_LEVELS, adapterFor } = require('./adapters.js')
+const blocks = require('./block.js')
+const { asTask } = require('./caller.js')
+const { InvalidArgumentError, UnfencedError, fromNative } = require('./errors.js')
+const { Retry, reportFailure, runProcedure } = require('./statements.js')
 
-/** Milliseconds for which a call without a timeout tries again to begin its transaction. */
-const RETRY_BUDGET_MS = 5000
+const { Block, Transaction } = blocks
 
-/** Error codes of a deadlock or a failed serialisation. The transaction can begin again. */
-const RETRYABLE_CODES = ['40001', '40P01', 'ER_LOCK_DEADLOCK', 'ER_CHECKREAD']
-const BUSY_CODES = ['55P03', 'ER_LOCK_WAIT_TIMEOUT']
-const MISSING_TABLE_CODES = ['42P01', 'ER_NO_SUCH_TABLE']
-
-/** The pool of `pg`. */
-const postgresql = {
-  name: 'postgresql',
-  open: (pool) => pool.connect(),
-  close: (connection, broken) => connection.release(broken),
-  begin: (connection) => connection.query('BEGIN'),
-  setSavepoint: () => {},
-  rollback: (connection) => connection.query('ROLLBACK'),
-  async commit(connection) {
-    const { command } = await connection.query('COMMIT')
-    if (command === 'COMMIT') return
-    const what = 'the transaction was rolled back, because one of its statements had failed'
-    throw Object.assign(new Error(what), { code: '25P02' })
-  },
-  async query(connection, sql, name, token) {
-    const { rows } = await connection.query(
-      sql.replaceAll(':name', '$1').replaceAll(':token', String(token)),
-      [name],
-    )
-    return rows
-  },
-}
-
-/** The pool of `mysql2`, for MariaDB too. */
-const mysql = {
-  name: 'mysql',
-  open: (pool) => pool.getConnection(),
-  // After a deadlock, a transaction begun with BEGIN is over, and each later statement would commit
-  // at once.
-  begin: (connection) => connection.query('SET @fencelock = @@autocommit, autocommit = 0'),
-  close(connection, broken) {
-    if (broken) return connection.destroy()
-    connection.query('SET autocommit = @fencelock').then(
-      () => connection.release(),
-      () => connection.destroy(),
-    )
-  },
-  rollback: (connection) => connection.rollback(),
-  setSavepoint: (connection) => connection.query('SAVEPOINT fencelock'),
-  // A deadlock rolls back everything, including the fence. COMMIT would keep only the later
-  // statements.
-  async commit(connection) {
-    await connection.query('RELEASE SAVEPOINT fencelock').catch((cause) => {
-      if (cause.code !== 'ER_SP_DOES_NOT_EXIST') throw cause
-      const what = 'the transaction has ended before its commit, as after a deadlock'
-      throw new LockLostError(`${what}; what came later was rolled back`, { cause })
-    })
-    await connection.commit()
-  },
-  async query(connection, sql, name, token) {
-    const [rows] = await connection.query(
-      sql.replaceAll(':name', '?').replaceAll(':token', String(token)),
-      // As text, names that differ only in case or accents would count as equal.
-      [Buffer.from(name)],
-    )
-    return rows
-  },
-}
-
-function adapterFor(pool) {
-  if (typeof pool?.getConnection === 'function') return mysql
-  if (typeof pool?.connect === 'function' && 'totalCount' in pool) return postgresql
-  return check.wrongType(pool, 'pool', 'a pool of pg or mysql2/promise')
+const OPTIONS = {
+  timeout: check.number,
+  signal: check.signal,
+  evictStale: check.flag,
+  isolation: check.oneOf(ISOLATION_LEVELS),
 }
 
 /**
- * Runs `body` in a transaction under a lease from `leaseSource`. If an attempt fails before `body`
- * begins, and another one can help, it tries again.
+ * Milliseconds for which a call without a timeout waits to fence an outer block's lease in another
+ * target. If both targets are one database, the call waits for its own outer transaction.
  */
-async function transaction(leaseSource, pool, body) {
-  const database = adapterFor(pool)
+const REUSED_LEASE_TIMEOUT = 5000
+/** The longest delay of a timer in Node, in milliseconds. */
+const LONGEST_TIMER = 2 ** 31 - 1
+
+/** Runs `body` in a fenced transaction, under a lease from `source`. */
+async function transaction(source, target, body, options) {
+  const { timeout, signal, evictStale = false, isolation } = check.options(options, OPTIONS)
+  const adapter = adapterFor(target, isolation)
   if (typeof body !== 'function') check.wrongType(body, 'body', 'a function')
-  pool = pool.promise?.() ?? pool // mysql2 also has pools with callbacks
-  const { name, timeout } = leaseSource
-  const started = performance.now()
-  let rejections = 0
-  const timeLeft = () =>
-    timeout === undefined ? undefined : Math.max(0, started + timeout - performance.now())
-  for (let backoff = 10; ; backoff = Math.min(2 * backoff, 500)) {
-    const lease = await leaseSource.acquire(timeLeft())
-    let inBody = false
-    let released
-    const runBody = (connection) => {
-      leaseSource.signal?.throwIfAborted()
-      inBody = true
-      return body(connection, lease)
-    }
-    try {
-      return await runAttempt(database, pool, name, lease.token, timeLeft(), runBody)
-    } catch (error) {
-      if (inBody) throw error
-      const mayRetry = performance.now() - started < (timeout ?? RETRY_BUDGET_MS)
-      if (String(error?.message).includes(native.fenceConstraint())) {
-        rejections++
-        if (rejections > 1 && lease.held && !mayRetry)
-          throw await conflictError(database, pool, name, lease.token, error)
-        leaseSource.onRejected()
-      } else if (BUSY_CODES.includes(error?.code)) {
-        const what =
-          'not acquired in time; the transaction of an earlier holder is still open in the database'
-        if (timeLeft() === 0) {
-          throw new LockTimeoutError(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
-        }
-      } else if (MISSING_TABLE_CODES.includes(error?.code)) {
-        const what = `its database has no table for the fence. Create it: ${native.fenceTable(database.name)}`
-        throw new UnsupportedError(`lock ${JSON.stringify(name)}: ${what}`, { cause: error })
-      } else if (!RETRYABLE_CODES.includes(error?.code) || !mayRetry) throw error
-    } finally {
-      released = leaseSource.release(lease)
-    }
-    await released // or the next attempt could time out behind this one
-    await sleep(Math.random() * backoff)
-  }
+  const fence = source.fence(timeout, evictStale)
+  signal?.throwIfAborted()
+  blocks.runBeforeCall()
+  const outer = blocks.openBlock()
+  const call = { source, adapter, body, signal, evictStale, fence, outer }
+  if (outer === undefined) return asTask(() => runInNewTransaction(call, source, fence, []))
+  return outer.nest(call, (turn) => runNested(call, turn))
 }
 
-/** Runs one transaction on its own connection. Waiters for the lock don't occupy connections. */
-async function runAttempt(database, pool, name, token, limit, body) {
-  const connection = await database.open(pool)
-  // If the server closes an idle connection, pg emits an event that would end the process. The next
-  // query fails in any case.
-  const ignore = () => {}
-  connection.on('error', ignore)
-  let broken
+async function runNested(call, turn) {
+  const { source, adapter, outer } = call
+  await waitForTurn(call, turn)
+  const { reused, rest } = source.split(outer.transactions.flatMap(({ fenced }) => fenced))
+  const shared = outer.transactions.find((other) => other.adapter.key === adapter.key)
+  if (shared !== undefined) return runJoined(call, shared, reused, rest)
+  const usesPool = (other) => other.adapter.pools.some((pool) => adapter.pools.includes(pool))
+  const samePool = outer.transactions.find(usesPool)
+  if (samePool !== undefined) {
+    throw samePool.refuse(
+      'a nested call uses the same pool through another target. Pass the same object to both calls',
+    )
+  }
+  if (rest !== undefined) return runInNewTransaction(call, rest, newFence(call, rest), reused)
+  const [first, ...others] = reused
+  return runInNewTransaction(call, first, newFence(call, first, REUSED_LEASE_TIMEOUT), others)
+}
+
+async function waitForTurn({ source, fence, signal }, turn) {
+  const what = 'not acquired in time; an earlier nested call of the same block is still running'
+  const wait = new Wait(signal)
+  wait.limit(fence.timeLeft(), () =>
+    fromNative({ code: 'TIMEOUT', message: `${source.label}: ${what}` }),
+  )
+  await wait.until(turn)
+}
+
+/** Returns a fence for a part of the call's names, with the time that the call has left. */
+function newFence({ fence, evictStale }, source, defaultTimeout) {
+  return source.fence(fence.timeLeft() ?? defaultTimeout, evictStale)
+}
+
+/** Runs the body in the transaction of an enclosing block. */
+async function runJoined(call, transaction, reused, rest) {
+  const { source, adapter, body, signal, outer } = call
+  transaction.throwIfFailed()
+  if (adapter.isolation !== undefined && adapter.isolation !== transaction.adapter.isolation) {
+    const what = "a nested call can't change the isolation level. Choose it in the outer call"
+    throw new InvalidArgumentError(`${source.label}: ${what}`)
+  }
+  const unfenced = reused.filter((held) => !transaction.fenced.includes(held))
+  let held = reused[0]
+  if (rest !== undefined || unfenced.length > 0) await checkJoin(call, transaction)
+  if (rest !== undefined) {
+    const fence = newFence(call, rest)
+    held = await rest.acquire(fence.timeLeft(), signal)
+    transaction.releases.push(() => rest.release(held))
+    await raise(call, fence, held, transaction, 'joined')
+  }
+  await raiseReused(call, unfenced, transaction, 'joined')
   try {
-    await database.begin(connection)
-    const fenceSql = callSync(() => native.fenceSql(database.name, limit))
-    await database.query(connection, fenceSql, name, token)
-    await database.setSavepoint(connection)
-    const result = await body(connection)
-    await database.commit(connection)
+    const result = await new Block(outer, transaction).run(body, held.lease)
+    transaction.throwIfFailed()
     return result
-  } catch (error) {
-    await database.rollback(connection).catch((failed) => {
-      broken = failed
-    })
-    throw error
-  } finally {
-    connection.off('error', ignore)
-    database.close(connection, broken)
+  } catch (cause) {
+    const what =
+      "a nested call failed, and its writes can't be undone alone. Let its error end the outer body"
+    transaction.fail(new UnfencedError(`${source.label}: ${what}`, { cause }))
+    throw cause
   }
 }
 
-async function conflictError(database, pool, name, token, cause) {
-  const select = 'SELECT token FROM fencelock_fence WHERE name = :name'
-  const [row] = await database.query(pool, select, name)
-  const what =
-    `the database has seen the token ${row?.token}, and a new lease has only ${token}. If the locks or ` +
-    'the database were moved, stop all holders and delete the rows of fencelock_fence'
-  return new ConflictError(`lock ${JSON.stringify(name)}: ${what}`, { cause })
+/** Throws unless the transaction will see the writes of a further name's earlier holders. */
+async function checkJoin(call, transaction) {
+  const { dialect, isolation } = transaction.adapter
+  if (isolation === 'read committed') return // MySQL only reports the level of the session
+  const fence = newFence(call, call.source)
+  try {
+    await runProcedure(fence, () => fence.checkJoin(dialect), transaction)
+  } catch (error) {
+    if (!(error instanceof InvalidArgumentError)) throw error
+    throw new InvalidArgumentError(`${error.message}. Or take all names at once, with lockAll`)
+  }
+}
+
+/** Fences the transaction with one lease. After a failure, the transaction can't commit. */
+async function raise({ signal }, fence, held, transaction, start) {
+  const { adapter, fenced } = transaction
+  const checkStop = () => {
+    signal?.throwIfAborted()
+    transaction.throwIfFailed()
+  }
+  try {
+    const first = () => fence.raise(held.native, adapter.dialect, start, fenced.length)
+    await runProcedure(fence, first, transaction, checkStop)
+    checkStop()
+  } catch (error) {
+    throw transaction.fail(error)
+  }
+  fenced.push(held)
+}
+
+async function raiseReused(call, reused, transaction, start) {
+  for (const held of reused) {
+    await raise(call, newFence(call, held, REUSED_LEASE_TIMEOUT), held, transaction, start)
+  }
+}
+
+/** Acquires a lease and runs the body in its own transaction. Begins again if the core says so. */
+async function runInNewTransaction(call, source, fence, reused) {
+  let held
+  let released
+  const release = () => {
+    if (held !== undefined) released = source.release(held)
+    held = undefined
+    return released
+  }
+  try {
+    for (;;) {
+      held ??= await source.acquire(fence.timeLeft(), call.signal)
+      try {
+        return await new Attempt(call, fence, held, reused, release).run()
+      } catch (error) {
+        if (!(error instanceof Retry)) throw error
+        if (error.release) await release()
+        await new Wait(call.signal).sleep(error.delay)
+      }
+    }
+  } finally {
+    await release()
+  }
+}
+
+/** One call of an adapter's `begin`. */
+class Attempt {
+  #call
+  #fence
+  #held
+  #reused
+  #release
+  #wait
+  /** The latest transaction. Some libraries run `work` again after a transient error. */
+  #transaction
+  /** The outcome of the work in that transaction. The adapter may wrap or drop it. */
+  #outcome
+  /** True once the caller no longer waits for `begin`. */
+  #isOver = false
+
+  constructor(call, fence, held, reused, release) {
+    this.#call = call
+    this.#fence = fence
+    this.#held = held
+    this.#reused = reused
+    this.#release = release
+    this.#wait = new Wait(call.signal)
+  }
+
+  /** Resolves to the body's result after the commit. Rejects with `Retry` to begin again. */
+  async run() {
+    const { adapter, outer, signal } = this.#call
+    signal?.throwIfAborted()
+    const fence = this.#fence
+    this.#wait.limit(fence.poolTimeout(), () => blocks.standardError(fence, 'poolTimeout'))
+    const begin = () => adapter.begin((tx) => this.#work(tx))
+    const begun = blocks.runBegin(outer, () => this.#releaseForHook(), begin)
+    try {
+      const [end] = await this.#wait.until(Promise.allSettled([begun]))
+      return await this.#result(end)
+    } catch (error) {
+      throw this.#transaction?.fail(error) ?? error
+    } finally {
+      this.#isOver = true
+      await this.#transaction?.releaseNested()
+    }
+  }
+
+  async #result({ status, reason }) {
+    const hasFailed = status === 'rejected'
+    this.#isOver = true
+    if (this.#transaction === undefined) {
+      if (hasFailed) {
+        reportFailure(this.#fence, reason)
+        throw reason
+      }
+      const what = "the adapter's begin must call work, and return the promise of the transaction"
+      throw new InvalidArgumentError(`${this.#call.source.label}: ${what}`)
+    }
+    if (!this.#transaction.hasEnded) this.#transaction.failAsEnded()
+    const result = await this.#outcome
+    if (hasFailed) throw reason
+    return result
+  }
+
+  /** Runs inside the adapter's transaction. A rejection makes the adapter roll back. */
+  async #work(tx) {
+    if (this.#isOver) throw new Error('fencelock no longer waits for this transaction')
+    this.#wait.limit(undefined)
+    const { adapter, source } = this.#call
+    const earlier = this.#transaction
+    const transaction = new Transaction(adapter, tx, this.#fence, source.label)
+    this.#transaction = transaction
+    this.#outcome = this.#runFenced(transaction, earlier)
+    try {
+      return await this.#outcome
+    } catch (error) {
+      if (error !== transaction.failure) throw error
+      // The library must not see an error of the fence, or it might retry without a limit.
+      throw new Error('fencelock rolls this transaction back')
+    }
+  }
+
+  async #runFenced(transaction, earlier) {
+    const { adapter, body, outer } = this.#call
+    const fence = this.#fence
+    try {
+      await earlier?.releaseNested()
+      transaction.checkSession('new')
+      await raise(this.#call, fence, this.#held, transaction, adapter.start)
+      transaction.checkSession('open')
+      await raiseReused(this.#call, this.#reused, transaction, 'late')
+      transaction.throwIfFailed()
+      this.#wait.stop()
+      const result = await new Block(outer, transaction).run(body, this.#held.lease)
+      transaction.throwIfFailed()
+      await runProcedure(fence, () => fence.verify(), transaction).catch((error) =>
+        transaction.fail(error),
+      )
+      transaction.throwIfFailed()
+      return result
+    } finally {
+      transaction.hasEnded = true
+    }
+  }
+
+  /** Frees the locks for an after-commit hook that needs them, because `begin` awaits the hook. */
+  #releaseForHook() {
+    if (this.#isOver || !this.#transaction?.hasEnded) return
+    this.#release()
+    this.#transaction.releaseNested()
+  }
+}
+
+/** A wait that a signal or a time limit can end. */
+class Wait {
+  #signal
+  #listener
+  #timer
+  #reject
+
+  constructor(signal) {
+    this.#signal = signal
+  }
+
+  /** Sets or removes the time limit, in milliseconds. */
+  limit(timeout, makeError) {
+    clearTimeout(this.#timer)
+    if (typeof timeout !== 'number' || timeout > LONGEST_TIMER) return
+    this.#timer = setTimeout(() => this.#reject(makeError()), timeout)
+  }
+
+  /** Resolves like the promise, unless the signal or the limit comes first. */
+  until(promise) {
+    return new Promise((resolve, reject) => {
+      this.#reject = reject
+      const signal = this.#signal
+      if (signal) this.#listener = addAbortListener(signal, () => reject(signal.reason))
+      promise.then(resolve, reject)
+    }).finally(() => this.stop())
+  }
+
+  sleep(delay) {
+    const over = new Promise((resolve) => {
+      this.#timer = setTimeout(resolve, delay)
+    })
+    return this.until(over)
+  }
+
+  /** Makes the signal and the limit ineffective. */
+  stop() {
+    clearTimeout(this.#timer)
+    this.#listener?.[Symbol.dispose]()
+  }
 }
 
 module.exports = { transaction }

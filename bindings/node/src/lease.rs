@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use fencelock::{Error, ErrorKind};
+use fencelock::{Error, ErrorKind, fence};
 use fencelock_shared::operation::wait_for_loss;
 use fencelock_shared::{operation, panic};
 use napi::Env;
@@ -12,6 +12,7 @@ use napi_derive::napi;
 
 use crate::bridge::{Bridge, Call};
 use crate::errors::{NativeError, to_native_error};
+use crate::fence::Fence;
 use crate::value::CallResult;
 
 /// The native part of JavaScript's `Lease`.
@@ -26,6 +27,10 @@ pub struct Lease {
 impl Lease {
     pub(crate) fn new(lease: operation::Lease) -> Self {
         Lease { lease, released: Cell::new(false) }
+    }
+
+    pub(crate) fn core(&self) -> &fencelock::Lease {
+        &self.lease
     }
 
     fn is_held(&self) -> bool {
@@ -66,10 +71,10 @@ impl Lease {
         self.lease.tokens().map(pair).collect()
     }
 
-    /// Throws unless a transaction can run under the lease.
+    /// Starts a transaction under this lease.
     #[napi(catch_unwind)]
-    pub fn check_transaction(&self) -> Result<(), NativeError> {
-        self.lease.check_transaction().map_err(|e| to_native_error(&e))
+    pub fn fence(&self, timeout: Option<f64>, evict_stale: bool) -> Result<Fence, NativeError> {
+        Fence::new(timeout, evict_stale, |options| fence::Fence::for_lease(&self.lease, options))
     }
 
     /// Returns true while the lock is yours.

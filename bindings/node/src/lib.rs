@@ -15,15 +15,14 @@ mod bridge;
 mod client;
 mod convert;
 mod errors;
+mod fence;
 mod lease;
 mod lock;
 mod poll;
 mod value;
 mod warnings;
 
-use std::time::Duration;
-
-use fencelock::fence::{self, Dialect};
+use fencelock::fence::Dialect;
 use fencelock::{ErrorKind, Histogram};
 use fencelock_shared::{log, panic, runtime};
 use napi::Env;
@@ -64,27 +63,10 @@ pub fn buckets() -> Vec<f64> {
     Histogram::bounds().map(|bound| bound.as_secs_f64()).collect()
 }
 
-/// Returns a part of the message with which the database rejects a late holder.
-#[napi]
-pub fn fence_constraint() -> &'static str {
-    fence::CONSTRAINT_NAME
-}
-
-/// Returns the statement that creates the table of the fences.
+/// Returns the statement that creates the fence table.
 #[napi(catch_unwind)]
-pub fn fence_table(database: String) -> Result<&'static str, NativeError> {
-    database.parse::<Dialect>().map(Dialect::create_table).map_err(|e| to_native_error(&e))
-}
-
-/// Returns the first statement of a transaction under a lock. It waits for at most `limit`
-/// milliseconds.
-#[napi(catch_unwind)]
-pub fn fence_sql(database: String, limit: Option<f64>) -> Result<String, NativeError> {
-    let limit = limit.map(|millis| Duration::try_from_secs_f64(millis / 1e3).unwrap_or_default());
-    database
-        .parse::<Dialect>()
-        .map(|database| database.fence_sql(limit))
-        .map_err(|e| to_native_error(&e))
+pub fn fence_table(dialect: String) -> Result<&'static str, NativeError> {
+    dialect.parse().map(Dialect::create_table).map_err(|e| to_native_error(&e))
 }
 
 /// Panics in a call, so that a test can check the resulting error.

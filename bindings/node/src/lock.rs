@@ -1,5 +1,6 @@
 //! The native part of a lock.
 
+use fencelock::fence;
 use fencelock_shared::operation;
 use napi::Env;
 use napi_derive::napi;
@@ -7,6 +8,7 @@ use napi_derive::napi;
 use crate::bridge::{Bridge, Call, Cancel};
 use crate::convert;
 use crate::errors::{NativeError, to_native_error};
+use crate::fence::Fence;
 use crate::value::CallResult;
 
 /// The native part of JavaScript's `Lock`.
@@ -21,16 +23,13 @@ impl Lock {
         self.0.name()
     }
 
-    /// Returns the lock's own timeout in milliseconds, if it has one.
-    #[napi(getter)]
-    pub fn timeout(&self) -> Option<f64> {
-        self.0.timeout().map(|timeout| timeout.as_secs_f64() * 1e3)
-    }
-
-    /// Throws unless a transaction can run under the lock.
+    /// Starts a transaction that acquires this lock. `timeout` overrides the lock's own.
     #[napi(catch_unwind)]
-    pub fn check_transaction(&self) -> Result<(), NativeError> {
-        self.0.check_transaction().map_err(|e| to_native_error(&e))
+    pub fn fence(&self, timeout: Option<f64>, evict_stale: bool) -> Result<Fence, NativeError> {
+        Fence::new(timeout, evict_stale, |options| {
+            let timeout = options.timeout.or(self.0.timeout());
+            fence::Fence::for_lock(&self.0, fence::Options { timeout, ..options })
+        })
     }
 
     /// Waits for the lock. `timeout` overrides the lock's own. `task_id` and `trace` describe the

@@ -56,9 +56,11 @@ test('import and require export the same objects', () => {
   assert.deepEqual({ ...imported }, required)
 })
 
-test('the lock file names no addresses', () => {
-  const lock = readFileSync(join(HERE, 'package-lock.json'), 'utf8')
-  assert.ok(!lock.includes('"resolved"'))
+test('the lock files name no addresses', () => {
+  for (const folder of ['.', 'tests/orms']) {
+    const lock = readFileSync(join(HERE, folder, 'package-lock.json'), 'utf8')
+    assert.ok(!lock.includes('"resolved"'), folder)
+  }
 })
 
 test('the types are those of the code', { timeout: 300_000 }, () => {
@@ -71,7 +73,7 @@ test('the types are those of the code', { timeout: 300_000 }, () => {
     const members = [...body.matchAll(/^ {2}(?:readonly )?(\w+)[(:<]/gm)].map(([, n]) => n)
     const kind = Object.entries(fencelock).find(([key]) => key === name)[1]
     const found = Object.getOwnPropertyNames(kind.prototype).filter((key) => key !== 'constructor')
-    assert.deepEqual(members.sort(), found.sort(), name)
+    assert.deepEqual([...new Set(members)].sort(), found.sort(), name)
   }
   execFileSync(process.execPath, [TSC, '-p', 'tests/types'], { cwd: HERE, stdio: 'inherit' })
 })

@@ -7,6 +7,6 @@ shopt -s extglob
 
 slow=
 if [[ ${FENCELOCK_TEST_TIER-} == quick ]]; then
-    slow='bun|busy|exit|interop|memory|migrate|nestjs|package|workers'
+    slow='bun|busy|exit|interop|memory|migrate|nestjs|orms|package|workers'
 fi
 exec node --test "$@" "$(dirname "$0")"/!($slow).test.mjs

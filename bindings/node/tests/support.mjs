@@ -20,7 +20,7 @@ export const HANG_TIMEOUT = 20_000
 export const MAX_LATENESS = 1900
 
 /** True if only the quick tier runs. Its tests must pass even if a process stalls for seconds. */
-const QUICK = process.env.FENCELOCK_TEST_TIER === 'quick'
+export const QUICK = process.env.FENCELOCK_TEST_TIER === 'quick'
 /** Declares a test that the quick tier leaves out. `run.sh` lists the slow files. */
 export const slow = QUICK ? () => {} : test
 
@@ -51,7 +51,7 @@ export const SHARED = QUICK ? ['redis'] : ['file', 'redis', 'mongodb', 'zookeepe
 export const BACKENDS = ['memory', ...SHARED]
 /** The backends of a slow test. The quick tier has none. */
 export const SLOW = QUICK ? [] : BACKENDS
-export const DATABASE_KINDS = QUICK ? ['postgresql'] : ['postgresql', 'mariadb']
+export const DATABASE_KINDS = QUICK ? ['postgresql'] : ['postgresql', 'mariadb', 'mysql']
 
 /** Declares one test for each backend. `run` gets the context, the URL, and a unique name. */
 export function onEach(backends, name, run) {

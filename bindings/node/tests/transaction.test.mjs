@@ -2,77 +2,30 @@
 // commit.
 
 import assert from 'node:assert/strict'
-import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import callbacks from 'mysql2'
-import mysql from 'mysql2/promise'
 import pg from 'pg'
+import { ConflictError, LockLostError, outsideTransaction, UnsupportedError } from '../index.mjs'
 import {
-  ConflictError,
-  connect,
-  LockLostError,
-  LockTimeoutError,
-  UnsupportedError,
-} from '../index.mjs'
-import native from '../lib/native.js'
-import { DATABASE_KINDS, HANG_TIMEOUT, serverUrl, slow, uniqueName } from './support.mjs'
+  hookedPool,
+  onEachDatabase,
+  openPool,
+  plainAdapter,
+  rows,
+  SELL,
+  shop,
+} from './databases.mjs'
+import { serverUrl, slow, waitUntil } from './support.mjs'
 
-const SELL = 'UPDATE product SET stock = stock - 1'
+const notEntered = () => assert.fail('the body must not run')
 
-/** The databases. Each entry opens a pool, and offers the same functions for queries. */
-const DATABASES = {
-  postgresql: {
-    // Dropping the database ends connections that the pool is still closing.
-    open: (url) => new pg.Pool({ connectionString: url }).on('error', () => {}),
-    drop: (name) => `DROP DATABASE ${name} WITH (FORCE)`,
-    rows: async (pool, sql) => (await pool.query(sql)).rows,
-  },
-  mariadb: {
-    open: (url) => mysql.createPool(url),
-    drop: (name) => `DROP DATABASE ${name}`,
-    rows: async (pool, sql) => (await pool.query(sql))[0],
-  },
-}
-
-async function shop(t, kind) {
-  const database = DATABASES[kind]
-  const url = new URL(serverUrl(kind))
-  const name = `t_${randomUUID().replaceAll('-', '')}`
-  const admin = database.open(url.href)
-  await admin.query(`CREATE DATABASE ${name}`)
-  url.pathname = name
-  const pool = database.open(url.href)
-  const client = await connect(`memory:${name}`)
-  t.after(async () => {
-    await client.close()
-    await pool.end()
-    await admin.query(database.drop(name))
-    await admin.end()
-  })
-  await pool.query('CREATE TABLE product (id int PRIMARY KEY, stock int)')
-  await pool.query('INSERT INTO product (id, stock) VALUES (1, 100)')
-  const stock = async () => (await database.rows(pool, 'SELECT stock FROM product'))[0].stock
-  const fence = () => pool.query(native.fenceTable(kind))
-  return { pool, client, stock, fence, url: url.href, lock: client.lock(uniqueName()) }
-}
-
-function onEachDatabase(name, run) {
-  for (const kind of DATABASE_KINDS) {
-    test(`${name} [${kind}]`, { timeout: 60_000 }, async (t) => {
-      const found = await shop(t, kind)
-      await found.fence()
-      await run(found, kind)
-    })
-  }
-}
-
-/** Waits for the release, which runs in the background. The limit is shorter than the ttl. */
+/** Checks that the lock is free at once. */
 async function assertReleased(lock) {
-  await (await lock.acquire({ timeout: HANG_TIMEOUT })).release()
+  await (await lock.tryAcquire()).release()
 }
 
-onEachDatabase('the lock is held until after the commit', async ({ pool, lock, stock }) => {
+onEachDatabase('the lock is held until after the commit', async ({ pool, lock, sold }) => {
   const given = await lock.transaction(pool, async (connection, lease) => {
     assert.equal(lease.held, true)
     await connection.query(SELL)
@@ -80,150 +33,118 @@ onEachDatabase('the lock is held until after the commit', async ({ pool, lock, s
     return 'sold'
   })
   assert.equal(given, 'sold')
-  assert.equal(await stock(), 99)
+  assert.equal(await sold(), 1)
   await assertReleased(lock)
 })
 
-onEachDatabase('a body that throws writes nothing', async ({ pool, lock, stock }) => {
+onEachDatabase('a body that throws writes nothing', async ({ pool, lock, sold }) => {
   const body = async (connection) => {
     await connection.query(SELL)
     throw new RangeError('no')
   }
   await assert.rejects(lock.transaction(pool, body), RangeError)
-  assert.equal(await stock(), 100)
+  assert.equal(await sold(), 0)
   await assertReleased(lock)
 })
 
-onEachDatabase('several transactions under one lease', async ({ pool, lock, stock }) => {
+onEachDatabase('several transactions under one lease', async ({ pool, lock, sold }) => {
   await lock.using(async (lease) => {
     for (let n = 0; n < 3; n++) await lease.transaction(pool, (c) => c.query(SELL))
   })
-  assert.equal(await stock(), 97)
+  assert.equal(await sold(), 3)
 })
 
-onEachDatabase(
-  'g4: a holder that was overtaken writes nothing',
-  async ({ pool, client, lock, stock }) => {
-    const late = await lock.acquire()
-    await late.transaction(pool, () => {})
+onEachDatabase('g4: a holder that was overtaken writes nothing', async (found) => {
+  const { pool, client, lock, sold } = found
+  const late = await lock.acquire()
+  await late.transaction(pool, () => {})
+  // A lease that hasn't noticed its loss is only stopped by the higher token.
+  await pool.query('UPDATE fencelock_fence SET token = token + 1')
+  const overtaken = { name: 'LockLostError', message: /another holder has been/ }
+  await assert.rejects(late.transaction(pool, notEntered), overtaken)
+  await client.forceRelease(lock.name)
+  await assert.rejects(late.transaction(pool, notEntered), LockLostError)
+  assert.equal(await sold(), 0)
+})
+
+onEachDatabase("the lock's own timeout ends the wait at the fence", async (found) => {
+  const { pool, client, lock } = found
+  const limited = client.lock(lock.name, { timeout: 100 })
+  await lock.transaction(pool, async () => {
     await client.forceRelease(lock.name)
-    await lock.transaction(pool, (connection) => connection.query(SELL))
-    // This simulates a holder that was overtaken right after its check and hasn't noticed the loss.
-    late.check = () => {}
+    const blocked = { name: 'LockTimeoutError', message: /still open in database session \d+/ }
     await assert.rejects(
-      late.transaction(pool, (connection) => connection.query(SELL)),
-      (error) => error instanceof LockLostError && /another holder has been/.test(error.message),
+      outsideTransaction(() => limited.transaction(pool, notEntered)),
+      blocked,
     )
-    assert.equal(await stock(), 99)
-  },
-)
+  })
+})
 
-onEachDatabase(
-  'a lock that was overtaken before its first statement begins again',
-  async ({ pool, client, lock, stock }, kind) => {
-    const open = kind === 'mariadb' ? 'getConnection' : 'connect'
-    const original = pool[open].bind(pool)
-    pool[open] = async () => {
-      pool[open] = original
-      await client.forceRelease(lock.name)
-      await lock.transaction(pool, (connection) => connection.query(SELL))
-      return original()
-    }
-    let times = 0
-    await lock.transaction(pool, async (connection) => {
-      times++
-      await connection.query(SELL)
-    })
-    assert.equal(times, 1)
-    assert.equal(await stock(), 98)
-  },
-)
-
-onEachDatabase(
-  'an earlier transaction that is still open is a timeout',
-  async ({ pool, client, lock }) => {
-    await lock.transaction(pool, async () => {
-      await client.forceRelease(lock.name)
-      await assert.rejects(
-        lock.transaction(pool, () => assert.fail('it is not in'), { timeout: 500 }),
-        (error) => error instanceof LockTimeoutError && error.cause !== undefined,
-      )
-      const limited = client.lock(lock.name, { timeout: 500 })
-      await assert.rejects(limited.transaction(pool, assert.fail), LockTimeoutError)
-    })
-  },
-)
-
-onEachDatabase(
-  'a database that knows higher tokens is a conflict',
-  async ({ pool, lock }, kind) => {
-    const name = kind === 'mariadb' ? `CAST('${lock.name}' AS binary)` : `'${lock.name}'`
-    await pool.query(
-      `INSERT INTO fencelock_fence (name, token) VALUES (${name}, 9000000000000000000)`,
+onEachDatabase('a database that knows higher tokens is a conflict', async ({ pool, lock }) => {
+  await lock.transaction(pool, () => {})
+  await pool.query('UPDATE fencelock_fence SET token = 9000000000000000000')
+  for (const timeout of [0, 200]) {
+    await assert.rejects(
+      lock.transaction(pool, notEntered, { timeout }),
+      (error) => error instanceof ConflictError && /seen the token 9\d{18}/.test(error.message),
     )
-    // A late release must not turn the next attempt into a timeout.
-    const acquire = lock.acquire.bind(lock)
-    lock.acquire = async (options) => {
-      const lease = await acquire(options)
-      const release = lease.release.bind(lease)
-      return Object.assign(lease, { release: () => sleep(100).then(release) })
-    }
-    for (const timeout of [0, 200]) {
-      await assert.rejects(
-        lock.transaction(pool, () => assert.fail('it is not in'), { timeout }),
-        (error) => error instanceof ConflictError && /seen the token 9\d{18}/.test(error.message),
-      )
-      await assertReleased(lock)
-    }
-  },
-)
+    await assertReleased(lock)
+  }
+})
 
-onEachDatabase('nothing is thrown after the commit', async ({ pool, client, lock, stock }) => {
+onEachDatabase('nothing is thrown after the commit', async ({ pool, client, lock, sold }) => {
   await lock.transaction(pool, async (connection) => {
     await connection.query(SELL)
     await client.forceRelease(lock.name)
     await client.close()
   })
-  assert.equal(await stock(), 99)
+  assert.equal(await sold(), 1)
 })
 
-for (const kind of DATABASE_KINDS) {
-  test(`a missing table is named with its statement [${kind}]`, async (t) => {
-    const { pool, lock } = await shop(t, kind)
-    await assert.rejects(
-      lock.transaction(pool, () => assert.fail('it is not in')),
-      (error) =>
-        error instanceof UnsupportedError && /CREATE TABLE fencelock_fence/.test(error.message),
-    )
+onEachDatabase('a missing table is named with its statement', async ({ pool, lock }) => {
+  await pool.query('DROP TABLE fencelock_fence')
+  await assert.rejects(lock.transaction(pool, notEntered), (error) => {
+    assert.ok(error instanceof UnsupportedError)
+    assert.match(error.message, /CREATE TABLE fencelock_fence/)
+    assert.match(error.cause.message, /fencelock_fence.* exist/)
+    return true
   })
-}
-
-test('a commit that PostgreSQL turns into a silent rollback throws', async (t) => {
-  const { pool, lock, fence, stock } = await shop(t, 'postgresql')
-  await fence()
-  const body = async (connection) => {
-    await connection.query(SELL)
-    await assert.rejects(connection.query('SELECT * FROM nowhere'))
-  }
-  await assert.rejects(lock.transaction(pool, body), /one of its statements had failed/)
-  assert.equal(await stock(), 100)
 })
 
-slow('statements after a deadlock are not committed', async (t) => {
-  const { pool, lock, stock, fence } = await shop(t, 'mariadb')
-  await fence()
+onEachDatabase('the isolation level of a call can be chosen', async ({ pool, lock }) => {
+  // Only READ COMMITTED sees a commit from between two reads.
   const body = async (connection) => {
-    await connection.query(SELL)
-    await connection.query('ROLLBACK') // MariaDB does the same after a deadlock
-    await connection.query(SELL)
+    const read = async () => (await rows(connection, 'SELECT sold FROM product'))[0].sold
+    const before = await read()
+    await outsideTransaction(() => pool.query(SELL))
+    return (await read()) - before
   }
-  await assert.rejects(lock.transaction(pool, body), LockLostError)
-  assert.equal(await stock(), 100)
+  assert.equal(await lock.transaction(pool, body, { isolation: 'read committed' }), 1)
+  assert.equal(await lock.transaction(pool, body, { isolation: 'repeatable read' }), 0)
+})
+
+test('wrong options and adapters are rejected before the acquire', async (t) => {
+  const found = await shop(t, 'postgresql')
+  const { pool, client, lock } = found
+  const adapter = plainAdapter(found)
+  await lock.acquire()
+  for (const [target, options, message] of [
+    [pool, { isolation: 'serializable; DROP TABLE product' }, /expected read committed/],
+    [pool, { timeout: -1 }, /timeout/],
+    [adapter, { isolation: 'serializable' }, /in the adapter's begin/],
+    [{ ...adapter, dialect: 'oracle' }, {}, /expected postgresql/],
+    [{ ...adapter, execute: undefined }, {}, /execute must be a function/],
+    [{ ...adapter, pools: [undefined] }, {}, /each of pools/],
+  ]) {
+    const invalid = { code: 'INVALID_ARGUMENT', message }
+    await assert.rejects(lock.transaction(target, notEntered, options), invalid)
+  }
+  const shared = client.lock(lock.name, { shared: true })
+  await assert.rejects(shared.transaction(pool, notEntered), /needs an exclusive lock/)
 })
 
 test('a connection that the server closes fails the transaction, not the process', async (t) => {
-  const { pool, lock, fence, stock } = await shop(t, 'postgresql')
-  await fence()
+  const { pool, lock, sold } = await shop(t, 'postgresql')
   const body = async (connection) => {
     await connection.query(SELL)
     const ended = new Promise((resolve) => connection.once('end', resolve))
@@ -231,15 +152,14 @@ test('a connection that the server closes fails the transaction, not the process
     await ended
   }
   await assert.rejects(lock.transaction(pool, body))
-  assert.equal(await stock(), 100)
+  assert.equal(await sold(), 0)
 })
 
 test('g7: an aborted wait begins no transaction', async (t) => {
-  const { pool, lock, fence } = await shop(t, 'postgresql')
-  await fence()
+  const { pool, lock } = await shop(t, 'postgresql')
   const lease = await lock.acquire()
   const abort = new AbortController()
-  const waiting = lock.transaction(pool, () => assert.fail('it is not in'), {
+  const waiting = lock.transaction(pool, notEntered, {
     signal: abort.signal,
   })
   await sleep(10)
@@ -248,12 +168,73 @@ test('g7: an aborted wait begins no transaction', async (t) => {
   await lease.release()
 })
 
+for (const kind of ['pool', 'adapter']) {
+  test(`timeout and signal end the wait for a connection [${kind}]`, async (t) => {
+    const { url, dialect, lock } = await shop(t, 'postgresql')
+    const pool = openPool(url, 1)
+    const target = kind === 'pool' ? pool : plainAdapter({ pool, dialect })
+    const occupied = await pool.connect()
+    let runs = 0
+    const body = () => runs++
+
+    const late = { name: 'LockTimeoutError', message: /the pool gave no connection/ }
+    await assert.rejects(lock.transaction(target, body, { timeout: 0 }), late)
+    await assertReleased(lock)
+
+    const abort = new AbortController()
+    const waiting = lock.transaction(target, body, { signal: abort.signal })
+    await waitUntil(() => pool.waitingCount === 2)
+    abort.abort(new Error('enough'))
+    await assert.rejects(waiting, /enough/)
+    await assertReleased(lock)
+
+    // Both transactions begin now, and must roll back.
+    occupied.release()
+    assert.deepEqual(await rows(pool, 'SELECT name FROM fencelock_fence'), [])
+    assert.equal(runs, 0)
+    await pool.end()
+  })
+}
+
+onEachDatabase('an abort ends the wait at the fence', async ({ pool, client, lock }) => {
+  await lock.transaction(pool, async () => {
+    await client.forceRelease(lock.name)
+    const abort = new AbortController()
+    let attempts = 0
+    const target = hookedPool(pool, () => ++attempts === 2 && abort.abort(new Error('enough')))
+    const options = { signal: abort.signal, timeout: 100_000 }
+    const waiting = outsideTransaction(() => lock.transaction(target, notEntered, options))
+    await assert.rejects(waiting, /enough/)
+    await assertReleased(lock)
+  })
+})
+
+test('an abort has no effect once the body has begun', async (t) => {
+  const { pool, lock, sold } = await shop(t, 'postgresql')
+  const abort = new AbortController()
+  const body = async (connection) => {
+    abort.abort()
+    await connection.query(SELL)
+  }
+  await lock.transaction(pool, body, { signal: abort.signal })
+  assert.equal(await sold(), 1)
+})
+
+slow('g11: a replica is rejected', async (t) => {
+  const { lock, url } = await shop(t, 'postgresql')
+  const replica = new URL(serverUrl('postgresql_replica'))
+  replica.pathname = new URL(url).pathname
+  const pool = openPool(replica.href)
+  await waitUntil(() => pool.query('SELECT 1 FROM product').catch(() => false))
+  await assert.rejects(lock.transaction(pool, notEntered), { code: 'UNFENCED', message: /replica/ })
+  await pool.end()
+})
+
 slow('a callback pool works too, and other objects are rejected before the acquire', async (t) => {
-  const { lock, fence, stock, url } = await shop(t, 'mariadb')
-  await fence()
+  const { lock, sold, url } = await shop(t, 'mariadb')
   const pool = callbacks.createPool(url)
   await lock.transaction(pool, (connection) => connection.query(SELL))
-  assert.equal(await stock(), 99)
+  assert.equal(await sold(), 1)
   await pool.promise().end()
   for (const wrong of [undefined, null, {}, new pg.Client()]) {
     await assert.rejects(

@@ -1,6 +1,7 @@
 // Code that users may and may not write. It is compiled and never run.
 
 import fencelock, {
+  type Adapter,
   type Client,
   connect,
   connectSync,
@@ -11,6 +12,7 @@ import fencelock, {
   type LockInfo,
   LockLostError,
   LockTimeoutError,
+  outsideTransaction,
 } from 'fencelock'
 
 const client: Client = await connect('redis://127.0.0.1/', { requestTimeout: 500, prefix: 'a:' })
@@ -29,13 +31,35 @@ const given: number = await lock.using(
   { timeout: 5000, signal: AbortSignal.timeout(1000) },
 )
 const sold: boolean = await lock.transaction(
-  {},
+  { connect() {}, totalCount: 0 },
   async (connection: { query(sql: string): Promise<{ rowCount: number }> }, lease) => {
     lease.check()
     return (await connection.query('SELECT 1')).rowCount === 1
   },
   { timeout: 5000 },
 )
+
+interface Tx {
+  query(text: string, values?: string[]): Promise<{ stock: number }[]>
+}
+declare const orm: { transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T> }
+const shop: Adapter<Tx> = {
+  dialect: 'postgresql',
+  begin: (work) => orm.transaction(work),
+  execute: (tx, { text, values }) => tx.query(text, values),
+  pools: [orm],
+}
+const rows: { stock: number }[] = await both.transaction(shop, (tx) => tx.query('SELECT 1'), {
+  evictStale: true,
+})
+await outsideTransaction(() => rows.length)
+// @ts-expect-error: an ORM needs an adapter
+lock.transaction(orm, () => {})
+// @ts-expect-error: the body gets the adapter's transaction
+lock.transaction(shop, (tx) => tx.update())
+// @ts-expect-error: MongoDB has commands, not SQL
+lock.transaction<void, Tx>({ ...shop, dialect: 'mongodb', execute: (_, { sql }) => sql }, () => {})
+
 const plain: string = await lock.using(() => 'a')
 
 async function block(): Promise<bigint> {

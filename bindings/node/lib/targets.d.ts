@@ -1,0 +1,68 @@
+// The types of a transaction's target. index.d.ts exports them.
+
+/** A statement of the fence, in the forms that libraries take. Bind `values` as parameters. */
+export interface Statement {
+  /** The text with the database's own placeholders: `$1` in PostgreSQL, and otherwise `?`. */
+  text: string
+  /** The text with `?` for each value. */
+  sql: string
+  /** The text around the values, as a tagged template gets it: `tag(strings, ...values)`. */
+  strings: TemplateStringsArray
+  /** One value for each placeholder. */
+  values: string[]
+}
+
+/** A statement of the fence for MongoDB. */
+export interface MongoStatement {
+  /** The argument for `db.command`. */
+  command: Record<string, unknown>
+}
+
+/** The members that all adapters have. `Tx` is your library's object for one transaction. */
+export interface AdapterBase<Tx> {
+  /**
+   * Runs `work` in a new transaction. Commits if `work` resolves, and rolls back if it rejects.
+   * Returns a promise for the end of the transaction.
+   *
+   * fencelock calls `begin` again if it has to retry before the body.
+   */
+  begin(work: (tx: Tx) => Promise<unknown>): PromiseLike<unknown>
+  /**
+   * The pools of your library. A query that the body sends to one of them, instead of `tx`, fails
+   * with UnfencedError. Without `pools`, fencelock can't see such a query.
+   *
+   * fencelock wraps the method with which each pool hands out connections: `connect`,
+   * `getConnection`, `acquireConnection` or `startSession`. It also wraps `query` and `execute`.
+   */
+  pools?: readonly object[]
+}
+
+/** Connects fencelock to the transactions of a SQL library. */
+export interface SqlAdapter<Tx> extends AdapterBase<Tx> {
+  /** The kind of database. */
+  dialect: 'postgresql' | 'mysql' | 'mariadb' | 'sqlite'
+  /**
+   * Runs a statement in `tx`. Returns the rows as objects: an array, `{ rows }` or `[rows, …]`.
+   * Rejects with the library's error.
+   */
+  execute(tx: Tx, statement: Statement): unknown
+}
+
+/** Connects fencelock to the transactions of MongoDB. `Tx` is the driver's `ClientSession`. */
+export interface MongoAdapter<Tx> extends AdapterBase<Tx> {
+  /** `mongodb`, always. */
+  dialect: 'mongodb'
+  /** Runs a command in the session, and returns the reply. Rejects with the driver's error. */
+  execute(tx: Tx, statement: MongoStatement): unknown
+}
+
+/**
+ * Connects fencelock to the transactions of your library. The page `recipes/node-orms.md` has
+ * adapters for Prisma, Drizzle, TypeORM, Sequelize, Knex, Kysely and Mongoose.
+ */
+export type Adapter<Tx> = SqlAdapter<Tx> | MongoAdapter<Tx>
+
+/** A pool of `pg` or `mysql2`. */
+export type Pool =
+  | { connect(): unknown; totalCount: number }
+  | { getConnection(...args: never[]): unknown }

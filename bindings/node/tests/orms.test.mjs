@@ -1,0 +1,271 @@
+// Tests of recipes/node-orms.md. Each adapter comes from the page's own text.
+
+import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import { connect, outsideTransaction } from '../index.mjs'
+import native from '../lib/native.js'
+import { databaseName, event, FIRST_PRODUCT, PRODUCT_TABLE, sqlDatabase } from './databases.mjs'
+import * as libraries from './orms/libraries.mjs'
+import { expectations, runScenarios } from './scenarios.mjs'
+import { directory, ROOT, serverUrl } from './support.mjs'
+
+const { LIBRARIES } = libraries
+const UNFENCED = { code: 'UNFENCED' }
+const FORGOTTEN = 'Queries that forget `tx`'
+
+const PAGE = readFileSync(join(ROOT, 'core/docs/recipes/node-orms.md'), 'utf8')
+const BLOCKS = PAGE.split('\n## ').flatMap((section) =>
+  [...section.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => [section.split('\n')[0], code]),
+)
+
+/** Runs the block under a heading with the given variables. Returns its `shop`, if it has one. */
+function runBlock(heading, names, dialect) {
+  const code = new Map(BLOCKS)
+    .get(heading)
+    .replace("'postgresql'", `'${dialect}'`)
+    .replace(/^import (\w+) from/gm, 'import { default: $1 } from')
+    .replace(/^import (.*) from (.*)/gm, 'const $1 = await load($2)')
+  const variables = { ...names, load: libraries.load }
+  const AsyncFunction = (async () => {}).constructor
+  const body = `${code}\nreturn typeof shop === 'object' ? shop : undefined`
+  return new AsyncFunction(...Object.keys(variables), body)(...Object.values(variables))
+}
+
+async function sqliteDatabase(t) {
+  const url = `file:${directory(t)}/shop.db`
+  const db = libraries.createClient({ url })
+  await db.execute('PRAGMA journal_mode = WAL')
+  await db.batch([native.fenceTable('sqlite'), PRODUCT_TABLE, FIRST_PRODUCT])
+  return {
+    dialect: 'sqlite',
+    url,
+    restock: () => db.execute('UPDATE product SET stock = 1, sold = 0'),
+    product: async () => (await db.execute('SELECT stock, sold FROM product')).rows[0],
+    drop: () => db.close(),
+  }
+}
+
+async function mongoDatabase() {
+  const [, hosts, options] = serverUrl('mongodb').match(/^(mongodb:\/\/[^/]*)\/[^?]*\??(.*)/)
+  const ofDriver = options.split('&').filter((option) => !option.startsWith('fl.'))
+  const url = `${hosts}/${databaseName()}?${ofDriver.join('&')}`
+  const mongo = await libraries.MongoClient.connect(url)
+  const products = mongo.db().collection('product')
+  await products.insertOne({ _id: 123, stock: 1, sold: 0 })
+  await mongo.db().createCollection('fencelock_fence')
+  return {
+    dialect: 'mongodb',
+    url,
+    restock: () => products.updateOne({}, { $set: { stock: 1, sold: 0 } }),
+    product: () => products.findOne(),
+    drop: () =>
+      mongo
+        .db()
+        .dropDatabase()
+        .finally(() => mongo.close()),
+  }
+}
+
+/** Runs a recipe, which sells one unit. Returns a shop for scenarios.mjs, with its adapter. */
+async function openShop(t, recipe, server) {
+  const open = { SQLite: sqliteDatabase, MongoDB: mongoDatabase }[server]
+  const database = await (open?.(t) ?? sqlDatabase(server))
+  const library = await LIBRARIES[recipe](database)
+  const client = await connect(`memory:${randomUUID()}`)
+  t.after(async () => {
+    await client.close()
+    await library.close()
+    await database.drop()
+  })
+  // Each library must pass this name on unchanged.
+  const lock = client.lock(`product/'?$1:x\\é"%`)
+  const target = await runBlock(recipe, { ...library.names, lock }, database.dialect)
+  assert.equal((await database.product()).stock, 0)
+  await database.restock()
+  const hooked = (hook) => ({
+    ...target,
+    begin: async (work) => {
+      await hook()
+      return target.begin(work)
+    },
+  })
+  const inOpenTransaction = (work) =>
+    target.begin((tx) => work(tx, { ...target, begin: (inner) => inner(tx) }))
+  return {
+    ...database,
+    ...library,
+    client,
+    lock,
+    target,
+    hooked,
+    // In SQLite, an open transaction keeps every other buyer out.
+    inOpenTransaction: server === 'SQLite' ? undefined : inOpenTransaction,
+    sold: async () => (await database.product()).sold,
+  }
+}
+
+/** The mistakes of a body. Each one must leave the unit unsold. */
+const MISTAKES = {
+  async 'a body that throws writes nothing'({ lock, target, sell }) {
+    const body = async (tx) => {
+      await sell(tx)
+      throw new RangeError('declined')
+    }
+    await assert.rejects(lock.transaction(target, body), RangeError)
+  },
+
+  async 'g11: a query that forgets tx is rejected'({ lock, target, read, sell, outside }) {
+    for (const query of [read, sell]) {
+      const body = () => query(outside)
+      await assert.rejects(lock.transaction(target, body), /a second connection/)
+    }
+    await lock.transaction(target, () => outsideTransaction(() => read(outside)))
+  },
+
+  async 'g11: tx is useless after the block'({ lock, target, sell }) {
+    const kept = []
+    await lock.transaction(target, (tx) => kept.push(tx))
+    await assert.rejects(async () => sell(kept[0]))
+  },
+
+  async 'g11: a returned list of queries is rejected'({ lock, target, read }) {
+    let query
+    const body = (tx) => {
+      query = Promise.allSettled([read(tx)])
+      return [query]
+    }
+    await assert.rejects(lock.transaction(target, body), UNFENCED)
+    await query
+  },
+
+  async 'g11: an adapter that begins nothing is rejected'({ lock, target, sell, outside }) {
+    const careless = { ...target, begin: (work) => work(outside) }
+    // libsql runs each statement on any connection, so the check itself fails.
+    const expected = target.dialect === 'sqlite' ? /ROLLBACK/ : { code: 'INVALID_ARGUMENT' }
+    await assert.rejects(lock.transaction(careless, sell), expected)
+  },
+
+  async 'a nested call rolls back with the outer one'({ lock, target, sell }) {
+    const body = async () => {
+      await lock.transaction(target, sell)
+      throw new RangeError('declined')
+    }
+    await assert.rejects(lock.transaction(target, body), RangeError)
+  },
+}
+
+test('each block of the page has its test', () => {
+  const headings = BLOCKS.map(([heading]) => heading)
+  assert.deepEqual(headings, [...Object.keys(LIBRARIES), FORGOTTEN])
+})
+
+describe('the recipes', { concurrency: 4 }, () => {
+  for (const recipe of Object.keys(LIBRARIES)) {
+    for (const [server, outcomes] of expectations(recipe.replace(' on SQLite', ''))) {
+      if ((server === 'SQLite') !== recipe.endsWith('SQLite')) continue
+      test(`${recipe} [${server}]`, { timeout: 300_000, concurrency: 1 }, async (t) => {
+        const shop = await openShop(t, recipe, server)
+        for (const [name, run] of Object.entries(MISTAKES)) {
+          await t.test(name, async () => {
+            await run(shop)
+            assert.equal(await shop.sold(), 0)
+          })
+        }
+        await runScenarios(t, shop, outcomes)
+      })
+    }
+  }
+})
+
+test('g11: Drizzle on a lent connection cannot begin an inner transaction', async (t) => {
+  const { lock, pool, sell, sold } = await openShop(t, 'Drizzle', 'PostgreSQL')
+  const { drizzle } = await libraries.load('drizzle-orm/node-postgres')
+  const body = async (connection) => {
+    await sell(drizzle(connection))
+    await assert.rejects(drizzle(connection).transaction(() => {}))
+  }
+  await assert.rejects(lock.transaction(pool, body), /can't begin or end a transaction/)
+  assert.equal(await sold(), 0)
+})
+
+test("Drizzle's inner transaction is a savepoint under its adapter", async (t) => {
+  const { lock, target, sell, fail, sold } = await openShop(t, 'Drizzle', 'PostgreSQL')
+  await lock.transaction(target, async (tx) => {
+    await sell(tx)
+    await assert.rejects(tx.transaction(fail))
+  })
+  assert.equal(await sold(), 1)
+})
+
+test('g11: an adapter that begins a savepoint is rejected', async (t) => {
+  const { lock, target, sell } = await openShop(t, 'Knex', 'PostgreSQL')
+  await target.begin(async (trx) => {
+    const inner = { ...target, begin: (work) => trx.transaction(work) }
+    await assert.rejects(lock.transaction(inner, sell), /began a savepoint/)
+  })
+})
+
+test("g11: a query of Kysely that isn't executed is rejected", async (t) => {
+  const { lock, target } = await openShop(t, 'Kysely', 'PostgreSQL')
+  const body = (trx) => trx.updateTable('product').set({ stock: 0 })
+  await assert.rejects(lock.transaction(target, body), /hasn't awaited/)
+})
+
+test("Sequelize's afterCommit hook can take the same lock", async (t) => {
+  const { lock, target, sell, sold } = await openShop(t, 'Sequelize', 'PostgreSQL')
+  const again = () => lock.transaction(target, sell, { timeout: 20_000 })
+  await lock.transaction(target, (transaction) => transaction.afterCommit(again))
+  assert.equal(await sold(), 1)
+})
+
+test("g11: an adapter that forgets MongoDB's session is rejected", async (t) => {
+  const { lock, target, names, sell } = await openShop(t, "MongoDB's driver", 'MongoDB')
+  const careless = { ...target, execute: (_, { command }) => names.db.command(command) }
+  await assert.rejects(lock.transaction(careless, sell), { code: 'INVALID_ARGUMENT' })
+})
+
+test("g11: a body that MongoDB's driver runs again is fenced again", async (t) => {
+  const shop = await openShop(t, "MongoDB's driver", 'MongoDB')
+  const { client, lock, target, read, sell, sold } = shop
+  const [isRunningAgain, resumed] = [event(), event()]
+  let runs = 0
+  const first = lock.transaction(target, async (session) => {
+    await read(session)
+    if (++runs === 1)
+      await outsideTransaction(() => sell()) // a write conflict
+    else await (isRunningAgain.resolve() ?? resumed)
+    await sell(session)
+  })
+  await Promise.race([isRunningAgain, first])
+  await client.forceRelease(lock.name)
+  const second = lock.transaction(target, sell, { timeout: 0 })
+  await assert.rejects(second, { code: 'TIMEOUT' }).finally(resumed.resolve)
+  await first
+  assert.deepEqual([runs, await sold()], [2, 2])
+})
+
+test('a pool of the package mariadb is rejected with the cure', async (t) => {
+  const { lock, names } = await openShop(t, 'Prisma', 'MariaDB')
+  await assert.rejects(lock.transaction(names.pool, assert.fail), /or an adapter/)
+})
+
+// These settings are global, so this test comes last.
+test('Sequelize and Mongoose can put a query without tx into the transaction', async (t) => {
+  await runBlock(FORGOTTEN, libraries)
+  for (const [recipe, server] of [
+    ['Sequelize', 'PostgreSQL'],
+    ['Mongoose', 'MongoDB'],
+  ]) {
+    const { lock, target, sell, sold } = await openShop(t, recipe, server)
+    const body = async () => {
+      await sell()
+      throw new RangeError('declined')
+    }
+    await assert.rejects(lock.transaction(target, body), RangeError)
+    await lock.transaction(target, () => sell())
+    assert.equal(await sold(), 1)
+  }
+})

@@ -1,0 +1,42 @@
+// The scenarios of core/docs/databases.md on the built-in pools. orms.test.mjs has the adapters.
+
+import { describe, test } from 'node:test'
+import { hookedPool, READ, rows, SELL, sqlDatabase } from './databases.mjs'
+import { expectations, runScenarios } from './scenarios.mjs'
+import { QUICK } from './support.mjs'
+
+function poolShop(database) {
+  const { pool, dialect } = database
+  return {
+    ...database,
+    target: pool,
+    hooked: (hook) => hookedPool(pool, hook),
+    read: async (connection) => (await rows(connection, READ))[0].stock,
+    sell: (connection) => connection.query(SELL),
+    commit: (connection) => connection.query('COMMIT'),
+    fail: (connection) => connection.query('SELECT * FROM nowhere'),
+    async inOpenTransaction(work) {
+      const connection = await (dialect === 'mysql' ? pool.getConnection() : pool.connect())
+      try {
+        await connection.query('BEGIN')
+        await work(connection, connection)
+      } finally {
+        await connection.query('ROLLBACK')
+        connection.release()
+      }
+    },
+  }
+}
+
+describe('the scenario table', { concurrency: true }, () => {
+  for (const driver of ['pg', 'mysql2']) {
+    for (const [server, outcomes] of expectations(driver)) {
+      if (QUICK && server !== 'PostgreSQL') continue
+      test(`${driver} [${server}]`, { timeout: 300_000, concurrency: 1 }, async (t) => {
+        const database = await sqlDatabase(server)
+        t.after(database.drop)
+        await runScenarios(t, poolShop(database), outcomes)
+      })
+    }
+  }
+})
