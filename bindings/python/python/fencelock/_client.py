@@ -11,6 +11,7 @@ from ._aio import no_op, run, run_uncancellable
 from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lock import Lock
 from ._rlock import OwnedLeases, RLock
+from ._targets import watch_sqlalchemy
 from ._wait import wait
 
 
@@ -122,6 +123,7 @@ class Client:
     def __init__(self, native: _native.Client) -> None:
         self._native = native
         self._owned_leases = OwnedLeases()
+        watch_sqlalchemy()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock. No I/O. ``options``: see ``LockOptions``.

@@ -52,6 +52,10 @@ class Target:
             kind, cure = ("asynchronous", "async with") if self.is_async else ("blocking", "with")
             raise TypeError(f'lock "{name}": the target of its transaction is {kind}; use `{cure}`')
 
+    def joins(self, outer: Entry) -> bool:
+        """Returns True if this target stands for the transaction of an enclosing block."""
+        return self.identity in (outer.target.identity, outer.value)
+
     async def prepare(self, entry: Entry) -> None:
         """Checks an open transaction, before the lock is acquired."""
 
@@ -174,6 +178,13 @@ class Entry:
             if limit is not None and time.monotonic() - started > limit - 0.005:
                 raise self.error("pool_timeout") from error
             raise
+
+    def limit_timeout(self) -> None:
+        """Sets a timeout if there is none, because the lock's holder may wait for this caller."""
+        if self._timeout is None and self._acquires:
+            self._timeout = SECOND_TARGET_TIMEOUT
+            native = self._source._native_for_fence()
+            self._fence = _native.Fence(native, self._timeout, self._evict_stale)
 
     def error(self, failure: Failure) -> FencelockError:
         """Returns one of the core's errors."""
@@ -317,7 +328,7 @@ class Entry:
         names = self.names
         enclosing = [entry for entry in open_entries() if entry.is_mine]
         for entry in enclosing:
-            if self.target.identity in (entry.target.identity, entry.value):
+            if self.target.joins(entry):
                 self.outer = entry.outer or entry
         if self.outer is not None:
             fenced = (entry.lease.tokens for entry in (self.outer, *self.outer._nested))

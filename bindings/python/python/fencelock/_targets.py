@@ -1,5 +1,6 @@
 """Chooses the target for an object of the user, by its behaviour."""
 
+import importlib
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -29,9 +30,9 @@ def target_for(target: Any, has_unfenced: bool) -> Target:
     # A proxy reports the class of the object behind it.
     libraries = [base.__module__.partition(".")[0] for base in target.__class__.__mro__]
     if "sqlalchemy" in libraries or "flask_sqlalchemy" in libraries:
-        from .sqlalchemy import _target_for
+        from .sqlalchemy._target import sqlalchemy_target
 
-        return _target_for(target)
+        return sqlalchemy_target(target)
     if has_unfenced:
         raise TypeError("unfenced only applies to SQLAlchemy and Django, which choose connections")
     cure = next((REFUSALS[library] for library in libraries if library in REFUSALS), None)
@@ -40,6 +41,15 @@ def target_for(target: Any, has_unfenced: bool) -> Target:
         name = f"{libraries[0]}.{target.__class__.__name__}"
         raise TypeError(f"no fenced transaction can begin on {name}; {cure or OTHER_REFUSAL}")
     return found
+
+
+def watch_sqlalchemy() -> None:
+    """Starts to record SQLAlchemy's transactions if the program uses it.
+
+    The first block must know if the open transaction of its session has only read.
+    """
+    if getattr(sys.modules.get("sqlalchemy"), "__version__", "").startswith("2."):
+        importlib.import_module(".sqlalchemy", __package__)
 
 
 def _by_behaviour(target: Any, libraries: list[str]) -> Target | None:

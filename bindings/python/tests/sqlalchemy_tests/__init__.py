@@ -1,0 +1,1 @@
+"""Tests of ``lock.transaction`` on SQLAlchemy."""

@@ -1,0 +1,202 @@
+"""Tests of blocks that use several connections or databases."""
+
+import os
+from contextlib import closing
+from typing import Any
+
+import flask
+import pytest
+from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy import Engine, NullPool, Select, create_engine, make_url
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+from fencelock import Client, Lock, LockLost, Unfenced
+from support import wait_until
+
+from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql
+
+
+@pytest.mark.parametrize("has_default", [True, False])
+def test_g11_each_bind_of_a_session_is_fenced(
+    client: Client, lock: Lock, db: Database, second_db: Database, has_default: bool
+) -> None:
+    first, second = db.engine(), second_db.engine()
+    sessions = sessionmaker(first if has_default else None, binds={Sale: first, Product: second})
+    with lock.transaction(sessions) as session:
+        session.get_one(Product, 1).stock -= 1
+        second_db.assert_fenced(client, lock.name)
+        session.add(Sale())
+    assert (db.sales(), second_db.stock()) == (1, 99)
+
+
+@on_postgresql
+def test_g4_a_bind_that_rejects_the_holder_stops_all_binds(
+    client: Client, lock: Lock, db: Database, second_db: Database
+) -> None:
+    sessions = sessionmaker(db.engine(), binds={Product: second_db.engine()})
+    with pytest.raises(LockLost), lock.transaction(sessions) as session:
+        session.add(Sale())
+        session.flush()
+        second_db.overtake(client, lock.name)
+        with pytest.raises(LockLost):
+            session.get(Product, 1)
+        session.commit()
+    assert db.sales() == 0
+
+
+@on_postgresql
+@pytest.mark.parametrize("broken", [0, 1])
+def test_g11_no_bind_commits_if_another_has_lost_its_fence(
+    lock: Lock, db: Database, second_db: Database, broken: int
+) -> None:
+    engines = db.engine(), second_db.engine()
+    for _ in range(5):  # the session commits its binds in no fixed order
+        with pytest.raises(Unfenced), lock.transaction(Session()) as session:
+            connections = [session.connection({"bind": engine}) for engine in engines]
+            for connection in connections:
+                connection.execute(SELL)
+            connections[broken].connection.rollback()
+    assert (db.stock(), second_db.stock()) == (100, 100)
+
+
+@on_postgresql
+def test_g11_flask_sqlalchemy_fences_the_database_of_a_bind_key(
+    client: Client, lock: Lock, db: Database, second_db: Database
+) -> None:
+    app = flask.Flask(__name__)
+    app.config.update(SQLALCHEMY_DATABASE_URI=db.url, SQLALCHEMY_BINDS={"stock": second_db.url})
+    extension: Any = SQLAlchemy(app, engine_options={"poolclass": NullPool})
+
+    class Item(extension.Model):  # type: ignore[misc]
+        __bind_key__ = "stock"
+        __tablename__ = "product"
+        id = extension.Column(extension.Integer, primary_key=True)
+        stock = extension.Column(extension.Integer)
+
+    def sell() -> str:
+        Item.query.one().stock -= 1
+        second_db.assert_fenced(client, lock.name)
+        return "sold"
+
+    app.post("/session", endpoint="session")(lock.transaction(extension.session)(sell))
+    app.post("/extension", endpoint="extension")(lock.transaction(extension)(sell))
+    for path in ("/session", "/extension"):
+        assert app.test_client().post(path).text == "sold"
+    assert second_db.stock() == 98
+    with app.app_context(), pytest.raises(Unfenced, match="another connection"):
+        lock.transaction(extension.engines["stock"])(sell)()
+
+
+@pytest.mark.slow
+@on_postgresql
+@pytest.mark.parametrize("default", ["primary", "replica"])
+def test_g11_a_replica_is_rejected_unless_it_is_listed(
+    client: Client, lock: Lock, db: Database, engine: Engine, default: str
+) -> None:
+    port = make_url(os.environ["FENCELOCK_TEST_POSTGRESQL_REPLICA_URL"]).port
+    replica = create_engine(db.url.set(port=port), poolclass=NullPool)
+
+    def has_caught_up() -> bool:
+        try:
+            with replica.connect() as connection:
+                return connection.scalar(Select(Buyer.id)) == 1
+        except Exception:
+            return False
+
+    class Routing(Session):
+        def get_bind(self, mapper: Any = None, *, clause: Any = None, **_: Any) -> Engine:
+            is_read = isinstance(clause, Select) or (mapper is None and default == "replica")
+            return replica if is_read else engine
+
+    wait_until(has_caught_up)
+    sessions = sessionmaker(class_=Routing)
+    with pytest.raises(Unfenced, match="replica"), lock.transaction(sessions) as session:
+        session.get(Product, 1)
+    with sessions() as session:
+        buyer = session.get_one(Buyer, 1)
+        with lock.transaction(session, unfenced=[replica]):
+            session.add(Sale(buyer_id=buyer.id))
+            session.flush()
+            db.assert_fenced(client, lock.name)
+    assert db.sales() == 1
+
+
+def test_g11_two_binds_for_one_database_are_rejected(lock: Lock, db: Database) -> None:
+    sessions = sessionmaker(db.engine(), binds={Product: db.engine()})
+    with (
+        pytest.raises(Unfenced, match="one engine for each"),
+        lock.transaction(sessions) as session,
+    ):
+        session.get(Product, 1)
+
+
+@on_postgresql
+@pytest.mark.parametrize("make", [lambda engine: engine, sessionmaker])
+def test_g11_connections_that_the_block_did_not_give_are_rejected(
+    lock: Lock, db: Database, engine: Engine, make: Any
+) -> None:
+    scoped = scoped_session(sessionmaker(engine))
+    with lock.transaction(make(engine)) as handle:
+        for other in (engine.connect(), db.engine().connect(), Session(engine), scoped()):
+            with other, pytest.raises(Unfenced, match="Use the session or connection that the"):
+                other.execute(READ)
+        with pytest.raises(Unfenced, match="a raw connection"):
+            engine.raw_connection()
+        handle.execute(SELL)
+    assert db.stock() == 99
+
+
+@on_postgresql
+def test_listing_the_targets_engine_only_allows_further_connections(
+    client: Client, lock: Lock, db: Database, engine: Engine
+) -> None:
+    for listed in (engine, engine.url.render_as_string(hide_password=False)):
+        with lock.transaction(sessionmaker(engine), unfenced=[listed]):
+            with Session(engine) as audit, audit.begin():
+                audit.add(Sale())
+            db.assert_fenced(client, lock.name)
+    with lock.transaction(engine, unfenced=[engine]), closing(engine.raw_connection()):
+        pass
+    assert db.sales() == 2
+    with pytest.raises(TypeError, match="must list engines"):
+        lock.transaction(engine, unfenced=["replica"]).__enter__()
+
+
+@on_postgresql
+def test_g11_a_change_that_is_left_in_another_session_is_rejected(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with Session(engine) as request:
+        product = request.get_one(Product, 1)
+        with pytest.raises(Unfenced, match="changed Product"), lock.transaction(engine) as own:
+            product.stock -= 1
+            own.execute(SELL)
+    assert db.stock() == 100
+
+
+@on_postgresql
+def test_a_session_on_the_blocks_connection_is_fenced_with_it(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with lock.transaction(engine) as connection, Session(connection) as session:
+        session.get_one(Product, 1).stock -= 1
+        session.commit()
+    assert db.stock() == 99
+
+
+def test_g11_a_nested_block_on_a_second_connection_is_rejected(
+    client: Client, lock: Lock, engine: Engine
+) -> None:
+    with lock.transaction(sessionmaker(engine)):
+        for inner in (lock, client.lock(f"{lock.name}/other")):
+            with pytest.raises(Unfenced, match="pass the block's own"), inner.transaction(engine):
+                pass
+
+
+def test_nested_blocks_may_fence_two_databases(
+    lock: Lock, db: Database, second_db: Database
+) -> None:
+    with lock.transaction(db.engine()) as one, lock.transaction(second_db.engine()) as other:
+        one.execute(SELL)
+        other.execute(SELL)
+    assert (db.stock(), second_db.stock()) == (99, 99)
