@@ -180,7 +180,7 @@ def test_g7_a_cancelled_block_rolls_back_and_releases(lock: Lock, db: Database, 
 @on_postgresql
 def test_the_timeout_covers_the_wait_for_the_pool(lock: Lock, db: Database) -> None:
     async def main() -> None:
-        pool = {"pool_size": 1, "max_overflow": 0, "pool_timeout": HANG_TIMEOUT}
+        pool: Any = {"pool_size": 1, "max_overflow": 0, "pool_timeout": HANG_TIMEOUT}
         engine = db.async_engine(poolclass=AsyncAdaptedQueuePool, **pool)
         async with engine.connect():
             with pytest.raises(LockTimeout, match="the pool gave no connection"):
