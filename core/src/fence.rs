@@ -4,7 +4,7 @@
 //! has been there. It also keeps the row locked until the commit, so a newer holder waits. Your
 //! data is then safe even if a lease expires while its holder is still working.
 //!
-//! Create the table once, with [`Dialect::create_table`].
+//! Create the table once, with [`Dialect::create_table`]. Then call [`Lock::transaction`].
 //!
 //! [`Fence`] is the protocol without any I/O, on which all bindings build their `transaction`.
 

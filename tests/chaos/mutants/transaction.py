@@ -66,7 +66,10 @@ MUTANTS = [
     # The checks before a join and before the commit.
     ("transaction: a snapshot is joined", VERIFY,
            'Ok(level.to_ascii_lowercase().ends_with("committed"))', "Ok(!level.is_empty())"),
-    ("transaction: an earlier fence counts after a failed one", MACHINE, "self.entry.raised = None;", ""),
+    ("transaction: an earlier fence counts after a failed one", MACHINE,
+           "fn raise(&mut self, attempt: Attempt, moment: Moment) -> Result<Action> {\n"
+           "        self.entry.raised = None;",
+           "fn raise(&mut self, attempt: Attempt, moment: Moment) -> Result<Action> {"),
     ("transaction: an aborted transaction commits", VERIFY,
            "Ok(true) => Ok(Action::Done),\n        Ok(false) | Err",
            "Ok(true) | Err(Cause::Aborted) => Ok(Action::Done),\n        Ok(false) | Err"),
@@ -79,7 +82,8 @@ MUTANTS = [
            "is_idle && status == postgresql::COMMITTED", "is_idle && !status.is_empty()"),
     ("transaction: a rollback passes on SQLite", VERIFY, "is_idle && receipt.changed_token", "is_idle"),
     ("transaction: another holder after a commit goes unnoticed", VERIFY,
-           "may_be_committed && was_last_writer(port, attempt).await?", "may_be_committed"),
+           " && was_last_writer(port, attempt).await?", ""),
+    ("transaction: a watched transaction may end early", VERIFY, " && !attempt.rows.is_empty()", ""),
     ("transaction: only the first name is checked after a commit", VERIFY,
            "for (name, token) in &attempt.rows {", "for (name, token) in &attempt.rows[..1] {"),
 ]

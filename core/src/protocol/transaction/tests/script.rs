@@ -135,6 +135,13 @@ impl Script {
         }
     }
 
+    pub(super) fn watch(&mut self) -> Result<Action> {
+        let (dialect, depth) = (self.dialect, self.depth);
+        let attempt = Attempt { rows: Vec::new(), dialect, start: Start::Late, depth, id: ID };
+        let action = self.machine.watch(attempt, self.moment());
+        self.run(action)
+    }
+
     pub(super) fn check_join(&mut self) -> Result<Action> {
         let action = self.machine.check_join(self.dialect, self.moment());
         self.run(action)

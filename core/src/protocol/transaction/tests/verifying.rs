@@ -143,3 +143,15 @@ fn a_nested_block_keeps_the_savepoint_of_the_outer_block() {
         assert!(script.ran("fencelock_0").is_empty());
     }
 }
+
+#[test]
+fn g11_a_watched_transaction_writes_no_row_and_must_stay_open() {
+    for dialect in SQL_DIALECTS {
+        let mut script = Script::new(dialect);
+        assert_eq!(script.on("txid_current", value("700")).watch().unwrap(), Action::Done);
+        assert_eq!(script.verify(false).unwrap(), Action::Done);
+        assert!(script.ran(UPSERT).is_empty());
+        assert_ended(script.end("committed").verify(true));
+    }
+    assert_fails(Script::new(Mongodb).watch(), ErrorKind::Unsupported, "no fence of its own");
+}
