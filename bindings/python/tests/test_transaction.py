@@ -415,20 +415,20 @@ def test_g7_a_cancelled_block_rolls_back_and_releases(
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_g7_a_signal_handler_may_raise_at_any_moment(client: Client, name: str) -> None:
     class Limit(BaseException):
         pass
 
-    def interrupt(_number: int, frame: Any) -> None:
-        # Python only prints an exception from a finalizer, so the signal has to come again.
-        while frame is not None and frame.f_code.co_name not in ("__del__", "__call__", "work"):
-            frame = frame.f_back
-        if frame is not None and frame.f_code.co_name == "work" and is_armed:
-            is_armed.clear()
-            raise Limit
+    def interrupt(*_: object) -> None:
+        is_armed.clear()
+        raise Limit
 
-    def work() -> None:
-        while True:
+    def work(seconds: float) -> None:
+        is_armed.append(True)
+        signal.setitimer(signal.ITIMER_REAL, seconds)
+        # Python only prints an exception from a finalizer, so the loop needs its own end.
+        while is_armed:
             with lock.transaction(db):
                 db.execute("UPDATE pair SET a = a + 1")
                 db.execute("UPDATE pair SET b = b + 1")
@@ -440,10 +440,8 @@ def test_g7_a_signal_handler_may_raise_at_any_moment(client: Client, name: str) 
         with sqlite() as db:
             db.executescript("CREATE TABLE pair (a, b); INSERT INTO pair VALUES (0, 0)")
             for number in range(1500):
-                is_armed.append(True)
-                signal.setitimer(signal.ITIMER_REAL, 0.0001 + number / 1e6, 0.001)
                 with suppress(Limit):
-                    work()
+                    work(0.0001 + number / 1e6)
                 assert not db.in_transaction
                 assert db.execute("SELECT a = b FROM pair").fetchone() == (1,)
                 wait_until(lambda: not lock.locked(), 5)
