@@ -25,7 +25,17 @@ if TYPE_CHECKING:
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 SLOW_FILES = [
-    *("busy", "cancel", "django", "django_databases", "exit", "fork", "gevent", "memory", "migration_docs"),
+    *(
+        "busy",
+        "cancel",
+        "django",
+        "django_databases",
+        "exit",
+        "fork",
+        "gevent",
+        "memory",
+        "migration_docs",
+    ),
     *("redis_interop", "app_servers", "shutdown", "signals", "zookeeper_interop"),
 ]
 SLOW_PARAMETERS = ["file", "mongodb", "zookeeper", "mariadb", "mysql", "pgbouncer"]

@@ -6,7 +6,7 @@ import sqlite3
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -130,6 +130,23 @@ def test_an_implicit_transaction_is_joined_and_loses_no_write(
         with client.lock(name).transaction(connection):
             run(connection, SELL)
         assert (store.sales(), store.run(STOCK)) == (1, 0)
+
+
+@pytest.mark.parametrize(("kind", "shop"), [pair for pair in BLOCKING if pair[0] != "postgresql"])
+def test_the_snapshot_of_a_failed_statement_is_refused(
+    client: Client, name: str, store: Store, shop: type[Shop]
+) -> None:
+    with connect(shop, store) as connection:
+        with pytest.raises(Exception, match="Duplicate"):
+            run(connection, "INSERT INTO product SELECT * FROM product")
+        with pytest.raises(InvalidArgument, match="snapshot"):
+            client.lock(name).transaction(connection).__enter__()
+
+
+def test_a_read_only_connection_is_unfenced(client: Client, name: str, dsn: str) -> None:
+    with psycopg.connect(dsn) as connection, pytest.raises(Unfenced, match="read-only"):
+        connection.read_only = True
+        client.lock(name).transaction(connection).__enter__()
 
 
 def test_a_snapshot_is_refused_and_stays_open(
@@ -343,6 +360,32 @@ def test_equal_adapters_share_a_transaction(client: Client, name: str, store: St
         with suppress(KeyError), lock.transaction(inner):
             outer.database.execute_sql(SELL)
             raise KeyError
+    assert store.run(STOCK) == 0
+
+
+def test_an_async_adapter_must_begin_a_transaction(
+    client: Client, name: str, store: Store, dsn: str
+) -> None:
+    class Adapter:
+        dialect = "postgresql"
+
+        def __init__(self, transaction: Any) -> None:
+            self.transaction = transaction
+
+        async def execute(self, _: object, sql: str, values: Any) -> Any:
+            return await (await connection.execute(sql.replace("?", "%s"), values)).fetchone()
+
+    async def main() -> None:
+        nonlocal connection
+        async with await psycopg.AsyncConnection.connect(dsn, autocommit=True) as connection:
+            async with client.lock(name).transaction(Adapter(connection.transaction)):
+                await connection.execute(SELL)
+                assert store.run(STOCK) == 1
+            with pytest.raises(InvalidArgument, match="Turn autocommit off"):
+                await client.lock(name).transaction(Adapter(nullcontext)).__aenter__()
+
+    connection: Any = None
+    asyncio.run(main())
     assert store.run(STOCK) == 0
 
 

@@ -61,6 +61,8 @@ class AdapterTarget(Target):
     is_pool = True
 
     def __init__(self, adapter: Any) -> None:
+        if adapter.dialect == "mongodb":
+            raise TypeError("an adapter only runs SQL; for MongoDB, pass a database of pymongo")
         self.identity = self._adapter = adapter
         self.is_async = inspect.iscoroutinefunction(adapter.execute)
 

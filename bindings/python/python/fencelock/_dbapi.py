@@ -253,13 +253,12 @@ class MysqlTarget(ConnectionTarget):
 
     async def is_open(self) -> bool:
         connection = self._connection
+        if not hasattr(connection, "in_transaction") and not hasattr(connection, "server_status"):
+            return await self._ask_if_open()
+        await self._execute(Statement("DO 0"))  # a SELECT or an error leaves the status outdated
         if hasattr(connection, "in_transaction"):
             return bool(connection.in_transaction)
-        if hasattr(connection, "server_status"):
-            if not connection.server_status & MYSQL_IN_TRANSACTION:
-                await self._execute(Statement("DO 0"))  # a SELECT doesn't update the status
-            return bool(connection.server_status & MYSQL_IN_TRANSACTION)
-        return await self._ask_if_open()
+        return bool(connection.server_status & MYSQL_IN_TRANSACTION)
 
     async def _ask_if_open(self) -> bool:
         """Asks the server, because mysqlclient hides the status."""

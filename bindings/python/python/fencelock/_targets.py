@@ -13,6 +13,7 @@ from ._mongodb import MongoTarget
 
 REFUSALS = {
     "django": "use `fencelock.django.atomic(lock)`",
+    "motor": "pass a database of pymongo's AsyncMongoClient",
     "redis": "Redis has no such transactions. Check `lease.token` in a Lua script instead, as the "
     "page on fencing shows",
 }
