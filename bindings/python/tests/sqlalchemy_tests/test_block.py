@@ -258,6 +258,38 @@ def test_g11_a_close_that_drops_writes_is_no_success(
 
 
 @on_postgresql
+@pytest.mark.parametrize("cause", ["close", "failed flush"])
+def test_g11_a_rollback_that_the_body_did_not_ask_for_is_no_success(
+    lock: Lock, engine: Engine, cause: str
+) -> None:
+    with pytest.raises(Unfenced), lock.transaction(engine) as connection:
+        connection.execute(SELL)
+        if cause == "close":
+            connection.close()
+        else:
+            with Session(connection) as session, pytest.raises(exc.IntegrityError):
+                session.add(Product(id=1, stock=1))
+                session.flush()
+
+
+@on_postgresql
+def test_g7_an_interrupted_rollback_is_repeated(
+    lock: Lock, db: Database, engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt() -> None:
+        monkeypatch.undo()
+        raise KeyboardInterrupt
+
+    with Session(engine) as session:
+        with pytest.raises(KeyboardInterrupt), lock.transaction(session):
+            session.execute(SELL)
+            monkeypatch.setattr(session, "rollback", interrupt)
+            raise KeyError
+        session.commit()
+    assert db.stock() == 100
+
+
+@on_postgresql
 def test_the_body_may_close_after_a_commit_or_roll_back(
     lock: Lock, db: Database, engine: Engine
 ) -> None:

@@ -155,6 +155,21 @@ def test_g11_a_joined_transaction_stays_fenced_until_its_end(
     assert db.stock() == 98
 
 
+@on_postgresql
+def test_a_joined_transaction_never_waits_for_its_own_lock(
+    client: Client, name: str, db: Database, engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencelock._entry.SECOND_TARGET_TIMEOUT", 0.05)
+    lock = client.lock(name)
+    with Session(engine) as session, session.begin():
+        for target in (session, session.connection()):
+            with lock.transaction(target) as handle:
+                handle.execute(SELL)
+        with pytest.raises(LockTimeout), lock.transaction(engine):
+            pass
+    assert (db.stock(), lock.locked()) == (98, False)
+
+
 @on_servers
 @pytest.mark.parametrize("write", WRITES)
 def test_g11_a_snapshot_that_has_written_is_rejected_and_keeps_its_write(
@@ -305,7 +320,6 @@ def test_a_rollback_fixture_works_at_the_default_level_if_the_block_comes_first(
     assert db.stock() == 100
 
 
-@on_servers
 @pytest.mark.parametrize("inner", ["same target", "its value", "its connection", "a session on it"])
 def test_g11_a_nested_block_joins_the_transaction(
     client: Client, lock: Lock, db: Database, joinable: Engine, inner: str
@@ -314,8 +328,8 @@ def test_g11_a_nested_block_joins_the_transaction(
     other = client.lock(f"{lock.name}/other")
     with lock.transaction(sessions) as session:
         product = session.get_one(Product, 1)
-        db.ask(SELL)
         connection = session.connection()
+        connection.execute(SELL)  # the loaded product doesn't know of it
         targets: dict[str, Any] = {
             "same target": sessions,
             "its value": session,

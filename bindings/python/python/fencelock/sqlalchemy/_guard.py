@@ -10,6 +10,7 @@ from typing import Any
 
 from sqlalchemy import URL, Connection, Engine, NestedTransaction, event, make_url, text
 from sqlalchemy.exc import ArgumentError
+from sqlalchemy.orm import Session
 from sqlalchemy.pool import Pool
 from sqlalchemy.util import await_only, concurrency
 
@@ -30,6 +31,7 @@ class Guard:
         self.connections: dict[Connection, GuardedConnection] = {}
         self.only_bind: Engine | None = None
         """The target's single engine. Listing it as unfenced only allows other connections."""
+        self.has_session = False
         self.start: Start = "late"
         """The way to raise the next fence. Only the first one of an attempt can be retried."""
         self._unfenced = [_as_bind(bind, entry.name) for bind in entry.unfenced]
@@ -107,6 +109,7 @@ class GuardedConnection:
         start: Start = "joined" if self.savepoint else self.guard.start
         self.guard.start = "late"
         executor = executor_for(connection, self._is_idle)
+        executor.can_always_join = connection.dialect.name == "sqlite"  # it is the only writer
         self.fenced = run_blocking(entry.fence(executor, start))
         self.fenced_transaction = connection.get_transaction()
 
@@ -272,8 +275,14 @@ def _roll_back_driver(connection: Connection) -> None:
 
 @event.listens_for(Engine, "rollback")
 def _before_rollback(connection: Connection) -> None:
-    if (guarded := guarded_connection(connection)) is not None:
-        guarded.forget_fence()
+    if (guarded := guarded_connection(connection)) is None:
+        return
+    guard = guarded.guard
+    # A connection forgets a rollback that the body didn't ask for. A session reports it later.
+    has_writes = guarded.fenced is not None and history_of(connection).possible_writes
+    if has_writes and not guard.has_session and is_called_from(Connection.close, Session._flush):
+        guard.entry.fail(guard.entry.error("ended"))
+    guarded.forget_fence()
 
 
 @event.listens_for(Engine, "savepoint")

@@ -8,9 +8,9 @@ import enum
 import functools
 import re
 import sys
-import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
+from types import FrameType
 from typing import Any
 
 from sqlalchemy import Connection, Engine, event, text
@@ -124,18 +124,20 @@ def may_have_written(connection: Connection) -> bool:
     return history.possible_writes > 0
 
 
-def is_called_from(*functions: Callable[..., Any]) -> bool:
+def is_called_from(*functions: Callable[..., Any], depth: int = 24) -> bool:
     """Returns True if one of these functions of SQLAlchemy has caused the current event."""
-    codes = [function.__code__ for function in functions]
-    frames = zip(traceback.walk_stack(sys._getframe()), range(16), strict=False)
-    return any(frame.f_code in codes for (frame, _), _ in frames)
+    codes = {id(function.__code__) for function in functions}
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and depth > 0 and id(frame.f_code) not in codes:
+        frame, depth = frame.f_back, depth - 1
+    return frame is not None and depth > 0
 
 
 @event.listens_for(Engine, "begin", insert=True)
 def _on_begin(connection: Connection) -> None:
     history = vars(connection)["_fencelock_history"] = History(
         # Unlike a session, a connection doesn't tell if it began by itself.
-        is_autobegun=is_called_from(Connection._autobegin),
+        is_autobegun=is_called_from(Connection._autobegin, depth=12),
         has_used_tables=False,
         has_settings=False,
         possible_writes=0,

@@ -5,16 +5,20 @@ the one connection and for the one transaction.
 """
 
 import sys
+import weakref
 from collections.abc import Callable
 
 from sqlalchemy import Connection
 
 from .._entry import Entry
 from .._errors import InvalidArgument
+from .._lease import Lease
 from ._guard import release
 from ._history import history_of
 
 WRAPPED = ("_commit_impl", "_rollback_impl", "close")
+
+_kept: weakref.WeakValueDictionary[int, Entry] = weakref.WeakValueDictionary()
 
 
 class JoinedTransaction:
@@ -40,6 +44,7 @@ class JoinedTransaction:
             for entry, connections in self._waiting:
                 connections.remove(self._connection)
                 if not connections:
+                    del _kept[id(entry)]
                     release(entry)
 
     def _close_and_report(self) -> None:
@@ -52,17 +57,23 @@ class JoinedTransaction:
 def keep_lease(entry: Entry, connections: set[Connection]) -> None:
     """Keeps the entry's lease until the transactions of all these connections have ended."""
     entry.keep()
+    _kept[id(entry)] = entry
     for connection in connections:
         joined = vars(connection).get("_fencelock_joined") or JoinedTransaction(connection)
         joined._waiting.append((entry, connections))
 
 
-def names_fenced_in(connection: Connection) -> set[str]:
-    """Returns the names that earlier blocks have fenced in the connection's open transaction."""
+def earlier_lease(entry: Entry, connection: Connection) -> Lease | None:
+    """Returns the lease of an earlier block that has fenced the same names in this transaction."""
     joined: JoinedTransaction | None = vars(connection).get("_fencelock_joined")
-    return (
-        {name for entry, _ in joined._waiting for name in entry.lease.tokens} if joined else set()
-    )
+    earlier = () if joined is None else (kept for kept, _ in reversed(joined._waiting))
+    return next((kept.lease for kept in earlier if entry.names <= kept.names), None)
+
+
+def is_kept_by_caller(entry: Entry) -> bool:
+    """Returns True if an open transaction of this task or thread keeps one of the entry's names."""
+    entries = (reference() for reference in _kept.valuerefs())
+    return any(kept and kept.is_mine and kept.names & entry.names for kept in entries)
 
 
 def missing_commit(name: str, what: str) -> str:

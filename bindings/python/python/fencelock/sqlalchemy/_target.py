@@ -26,7 +26,7 @@ from .._fence import run_blocking
 from ._guard import Guard, executor_for, guarded_connection
 from ._handles import ConnectionHandle, SessionHandle, is_guarded
 from ._history import driver_of, history_of, may_have_written
-from ._joined import keep_lease, names_fenced_in
+from ._joined import earlier_lease, is_kept_by_caller, keep_lease
 from ._objects import unflushed_changes
 
 _pool_limit: ContextVar[float | None] = ContextVar("fencelock_pool_limit", default=None)
@@ -72,6 +72,7 @@ class SqlalchemyTarget(Target):
         self._joined: object = None
         """The user's transaction, which the block must not commit."""
         self._savepoint: Any = None
+        self._was_open = self._must_undo = False
         self.identity = factory or blocking
         self.is_pool = self._closes
         if isinstance(blocking, Connection):
@@ -95,6 +96,8 @@ class SqlalchemyTarget(Target):
             function(*arguments)
 
     async def prepare(self, entry: Entry) -> None:
+        if is_kept_by_caller(entry):
+            entry.limit_timeout()
         if self._handle is not None:
             await self._call(self._prepare, entry)
 
@@ -114,19 +117,30 @@ class SqlalchemyTarget(Target):
     @asynccontextmanager
     async def begin(self, entry: Entry) -> AsyncIterator[Any]:
         self.guard = guard = Guard(entry)
-        was_open = self._handle is not None and self._handle.transaction() is not None
+        guard.has_session = isinstance(self._handle, SessionHandle)
+        self._was_open = self._handle is not None and self._handle.transaction() is not None
+        self._must_undo = True
         changes_before = unflushed_changes()
         try:
             await self._call(self._begin, guard)
             yield self._value
             _check_other_sessions(guard, changes_before)
             await self._call(self._end, guard)
-        except BaseException:
-            with suppress(Exception):  # the user must see the first error
-                await self._call(self._undo, guard, was_open)
-            raise
+            self._must_undo = False
+        finally:
+            await self.finish()
+
+    async def finish(self) -> None:
+        if (guard := self.guard) is None:
+            return
+        try:
+            if self._must_undo:
+                with suppress(Exception):  # the user must see the first error
+                    await self._call(self._undo, guard)
+                self._must_undo = False
         finally:
             await self._call(self._close, guard)
+        self.guard = None
 
     def _begin(self, guard: Guard) -> None:
         entry = guard.entry
@@ -182,14 +196,14 @@ class SqlalchemyTarget(Target):
         if is_joined:
             handle.expect_commit(guard.entry.name)
 
-    def _undo(self, guard: Guard, was_open: bool) -> None:
+    def _undo(self, guard: Guard) -> None:
         """Rolls back the work of the block. The user's earlier work stays, if that is possible."""
         handle = self._handle
         if handle is None:
             return
         savepoint, self._savepoint = self._savepoint, None
         if (savepoint is not None and _roll_back_to(handle, savepoint)) or not guard.entry.in_body:
-            if not was_open:
+            if not self._was_open:
                 handle.discard()
             return
         try:
@@ -256,7 +270,9 @@ class SqlalchemyTarget(Target):
 def _check_join(entry: Entry, connection: Connection) -> None:
     """Rejects an open transaction whose snapshot may be older than the lock."""
     is_sqlite = connection.dialect.name == "sqlite"
-    if not history_of(connection).has_used_tables or entry.names <= names_fenced_in(connection):
+    earlier = earlier_lease(entry, connection)
+    entry.earlier_lease = entry.earlier_lease or earlier
+    if earlier is not None or not history_of(connection).has_used_tables:
         return
     if is_sqlite and not driver_of(connection).in_transaction:
         return
