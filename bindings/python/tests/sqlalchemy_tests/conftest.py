@@ -52,7 +52,9 @@ def _use(found: Database) -> Iterator[Database]:
     assert not any(in_use)
 
 
-@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql"])
+@pytest.fixture(
+    params=[pytest.param("sqlite", marks=pytest.mark.slow), "postgresql", "mariadb", "mysql"]
+)
 def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

@@ -19,6 +19,8 @@ from support import HANG_TIMEOUT
 
 from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql, record_statements
 
+pytestmark = pytest.mark.slow
+
 DRIVERS = [
     *(("postgresql", "asyncpg"), ("postgresql", "psycopg"), ("sqlite", "aiosqlite")),
     *(("mysql", "asyncmy"), ("mariadb", "aiomysql")),
@@ -201,7 +203,6 @@ async def serve_200_buyers(app: FastAPI) -> dict[int, int]:
     return collections.Counter(reply.status_code for reply in replies)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["postgresql", "mysql"])
 def test_a_fastapi_shop_serves_200_buyers_with_the_default_pool(lock: Lock, db: Database) -> None:
     engine = db.async_engine(poolclass=AsyncAdaptedQueuePool)
@@ -237,7 +238,6 @@ def test_a_fastapi_shop_serves_200_buyers_with_the_default_pool(lock: Lock, db: 
     assert (db.stock(), db.sales()) == (0, 100)
 
 
-@pytest.mark.slow
 @on_postgresql
 @pytest.mark.parametrize("place", ["endpoint", "dependency"])
 def test_a_blocking_fastapi_shop_serves_200_buyers_with_the_default_pool(

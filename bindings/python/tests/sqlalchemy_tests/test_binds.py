@@ -15,6 +15,8 @@ from support import wait_until
 
 from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("has_default", [True, False])
 def test_g11_each_bind_of_a_session_is_fenced(
@@ -87,7 +89,6 @@ def test_g11_flask_sqlalchemy_fences_the_database_of_a_bind_key(
         lock.transaction(extension.engines["stock"])(sell)()
 
 
-@pytest.mark.slow
 @on_postgresql
 @pytest.mark.parametrize("default", ["primary", "replica"])
 def test_g11_a_replica_is_rejected_unless_it_is_listed(

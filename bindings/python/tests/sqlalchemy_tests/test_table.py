@@ -11,6 +11,8 @@ from databases import database
 from fencelock import Conflict, Lock, Unsupported, _native
 from fencelock.sqlalchemy import fence_table
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("maker", ["create_all", "migration"])
 def test_the_table_fences_and_alembic_leaves_it_alone(
