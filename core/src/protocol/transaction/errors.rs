@@ -42,6 +42,8 @@ pub(super) enum Cause {
     /// The user may not end another session.
     NotPermitted,
     NoSuchSession,
+    /// The driver has prepared a statement that MySQL can't prepare.
+    NotPreparable,
     /// The MongoDB server doesn't support transactions.
     Standalone,
     /// The statement succeeded, but the adapter didn't report its value.
@@ -62,6 +64,7 @@ impl Cause {
                 1020 | 1213 => Cause::Transient,
                 1054 | 1146 => Cause::TableMissing,
                 1290 | 1792 | 1836 => Cause::ReadOnly,
+                1295 => Cause::NotPreparable,
                 1305 => Cause::NoTransaction,
                 1568 => Cause::InTransaction,
                 1095 => Cause::NotPermitted,
@@ -170,6 +173,11 @@ impl Entry {
                 let text = "its database has no table for the fence. Create it";
                 self.fail(ErrorKind::Unsupported, format!("{text}: {}", create.join(" ")))
             }
+            Cause::NotPreparable => self.fail(
+                ErrorKind::Unsupported,
+                "MySQL can't prepare a savepoint. Let the adapter send statements without values \
+                 as text; in Prisma, set `useTextProtocol`",
+            ),
             Cause::Standalone => self.fail(
                 ErrorKind::Unsupported,
                 "a standalone MongoDB server has no transactions. Use a replica set",

@@ -382,7 +382,7 @@ impl Raising<'_> {
         port.execute(sql::savepoint(dialect, depth)).await?;
         if start != Start::Own {
             // In autocommit, the savepoint is already gone.
-            port.execute(sql::rollback_to(dialect, depth)).await?;
+            self.probe_savepoint().await?;
         }
         // Short slices cost two round trips. Without them, the server's own limit ends each wait.
         let options = self.entry.options;
@@ -396,10 +396,23 @@ impl Raising<'_> {
         }
         // With `innodb_rollback_on_timeout`, a timeout has rolled back the user's earlier writes.
         if result == Err(Cause::Busy) && !start.can_restart() && !self.is_empty {
-            let probe = port.execute(sql::rollback_to(dialect, depth)).await;
+            let probe = self.probe_savepoint().await;
             probe.map_err(|_| Stop::Error(self.entry.error(Failure::Ended)))?;
         }
         Ok(result?)
+    }
+
+    /// Fails unless this attempt's savepoint still exists.
+    async fn probe_savepoint(&self) -> Result<(), Cause> {
+        let Attempt { dialect, start, depth, .. } = *self.attempt;
+        if start == Start::Joined {
+            // Another task may have written on this connection, and a rollback would undo that.
+            self.port.execute(sql::release(dialect, depth)).await?;
+            self.port.execute(sql::savepoint(dialect, depth)).await?;
+        } else {
+            self.port.execute(sql::rollback_to(dialect, depth)).await?;
+        }
+        Ok(())
     }
 
     async fn upsert_mysql(&mut self) -> Result<(), Cause> {

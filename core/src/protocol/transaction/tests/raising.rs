@@ -157,9 +157,23 @@ fn g11_autocommit_is_rejected() {
         check(Postgresql, start, "SAVEPOINT", state("25P01"));
     }
     for start in CHECKED {
-        check(Mysql, start, "ROLLBACK TO", code(1305));
+        let probe = if start == Start::Joined { "RELEASE" } else { "ROLLBACK TO" };
+        check(Mysql, start, probe, code(1305));
         check(Sqlite, start, "BEGIN", Ok(None));
     }
+}
+
+#[test]
+fn a_join_on_mysql_undoes_no_concurrent_write() {
+    let mut script = Script::new(Mysql);
+    assert_eq!(script.block(1_000).raise(Start::Joined).unwrap(), Action::Done);
+    assert!(script.ran("ROLLBACK").is_empty());
+}
+
+#[test]
+fn a_prepared_savepoint_is_named_with_its_cure() {
+    let result = Script::new(Mysql).on("SAVEPOINT", code(1295)).raise(Start::Foreign);
+    assert_fails(result, ErrorKind::Unsupported, "as text");
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn g11_a_joined_transaction_waits_in_place_and_is_never_rolled_back() {
 #[test]
 fn g11_a_timeout_that_rolled_back_a_joined_transaction_is_reported() {
     let mut script = Script::new(Mysql);
-    script.block(1_000).on("ROLLBACK TO", Ok(None)).on("ROLLBACK TO", code(1305));
+    script.block(1_000).on("RELEASE", Ok(None)).on("RELEASE", code(1305));
     assert_fails(script.raise(Start::Joined), ErrorKind::Unfenced, "ended the fenced transaction");
 }
 
