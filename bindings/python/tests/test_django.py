@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from typing import Any, assert_type
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
@@ -173,6 +173,20 @@ def test_g11_a_close_inside_the_block_is_no_success(lock: Lock) -> None:
     assert stock() == 100
 
 
+@only_on("postgresql")
+def test_a_signal_before_the_commit_leaves_no_transaction_open(lock: Lock) -> None:
+    interrupted = patch("fencelock.django._target.Work.end")
+
+    def handler(error: object) -> None:
+        interrupted.stop()
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt), atomic(lock):
+        sell()
+        interrupted.start().side_effect = handler
+    assert (connection.in_atomic_block, stock()) == (False, 100)
+
+
 def test_manual_transactions_are_refused(lock: Lock) -> None:
     transaction.set_autocommit(False)
     with pytest.raises(InvalidArgument, match="Turn autocommit on"):
@@ -230,6 +244,18 @@ def test_one_transaction_holds_more_locks_than_the_stack_has_frames(
         for number in range(sys.getrecursionlimit()):
             with atomic(locks.lock(f"{lock.name}/{number}")):
                 pass
+
+
+@only_on("postgresql")
+def test_a_second_block_does_not_wait_for_a_holder_that_waits_for_it(
+    lock: Lock, locks: Client
+) -> None:
+    with transaction.atomic():
+        buy(lock)
+        locks.force_release(lock.name)
+        with lock.acquire():  # this holder would wait at the fence
+            buy(locks.lock(lock.name, timeout=0))
+    assert stock() == 98
 
 
 @pytest.mark.parametrize("end", ["commit", "rollback", "close", "lost connection"])

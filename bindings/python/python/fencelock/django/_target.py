@@ -10,6 +10,7 @@ from django.utils.asyncio import async_unsafe
 from .._entry import Entry, Fenced, Start, Target
 from .._errors import FencelockError, InvalidArgument, LockTimeout, Unfenced, Unsupported
 from .._fence import run_blocking
+from .._lease import Lease
 from ._caches import bypass_cachalot, warn_of_stale_instances
 from ._connection import (
     VENDORS,
@@ -41,10 +42,10 @@ class JoinedEntries:
         self._entries.setdefault(connection, []).append(entry)
         entry.keep()
 
-    def has_lease_of(self, connection: Connection, entry: Entry) -> bool:
-        """Returns True if the entry uses a lease that has joined this transaction before."""
-        lease = getattr(entry, "lease", None)
-        return any(joined.lease is lease for joined in self._entries.get(connection, ()))
+    def find_lease(self, connection: Connection, names: set[str]) -> Lease | None:
+        """Returns the latest lease that has fenced one of the names in the open transaction."""
+        leases = (entry.lease for entry in reversed(self._entries.get(connection, [])))
+        return next((lease for lease in leases if names & lease.tokens.keys()), None)
 
     def _release(self, connection: Connection) -> None:
         entries = self._entries.pop(connection)
@@ -58,7 +59,7 @@ class DjangoTarget(Target):
     """The connections of one thread. All aliases share an identity, so nested blocks join."""
 
     identity: JoinedEntries
-    _work: "Work"
+    _work: "Work | None" = None
 
     def __init__(self, using: str) -> None:
         self.using = using
@@ -79,7 +80,9 @@ class DjangoTarget(Target):
 
     async def prepare(self, entry: Entry) -> None:
         _check_aliases(entry, self.using)
-        await _check_connection(entry, connections[self.using], self.identity)
+        connection = connections[self.using]
+        await _check_connection(entry, connection, self.identity)
+        entry.earlier_lease = self.identity.find_lease(connection, entry.names)
 
     @asynccontextmanager
     async def begin(self, entry: Entry) -> AsyncIterator[object]:
@@ -100,11 +103,15 @@ class DjangoTarget(Target):
         else:
             work.end(None)
 
+    async def finish(self) -> None:
+        if self._work is not None and self._work.root.atomics:
+            self._work.end(RollbackRequested())
+
     @asynccontextmanager
     async def nest(self, entry: Entry) -> AsyncIterator[object]:
-        assert isinstance(entry.target, DjangoTarget)
-        _check_aliases(entry, entry.target.using)
         work = self._work
+        assert work is not None and isinstance(entry.target, DjangoTarget)
+        _check_aliases(entry, entry.target.using)
         level = Level(entry, connections[entry.target.using])
         with work.observer.paused():
             work.before_statement(level.connection)
@@ -344,7 +351,9 @@ async def _check_connection(entry: Entry, connection: Connection, joined: Joined
     if not connection.in_atomic_block:
         return
     connection.validate_no_broken_transaction()
-    if has_no_transaction(connection) or joined.has_lease_of(connection, entry):
+    earlier = joined.find_lease(connection, entry.names)
+    is_reentry = earlier is not None and earlier is getattr(entry, "lease", None)
+    if is_reentry or has_no_transaction(connection):
         return
     try:
         await entry.check_join(executor(connection))
