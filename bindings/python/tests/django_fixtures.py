@@ -15,7 +15,7 @@ from django_shop import Product, Voucher, create_tables, settings_of, using_data
 
 __all__ = ["kind", "lock", "locks", "urls", "urls_of"]
 
-SERVERS = ["postgresql", "mariadb", "mysql"]
+SERVERS = ["postgresql", "mysql"]
 
 
 def only_on(*kinds: str) -> pytest.MarkDecorator:

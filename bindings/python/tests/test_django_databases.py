@@ -193,7 +193,7 @@ def test_g11_calls_that_bypass_execute_are_fenced(lock: Lock) -> None:
         assert is_fenced()
 
 
-@only_on("mariadb")
+@only_on("mysql")
 def test_a_feature_check_does_not_close_the_fenced_connection(lock: Lock) -> None:
     with atomic(lock):
         with connections["other"].temporary_connection() as cursor:
@@ -285,28 +285,33 @@ def test_g11_a_database_of_another_vendor_is_refused(lock: Lock) -> None:
         buy(lock, Voucher)
 
 
-CACHALOT = """
+CACHED_SHOP = """
 import json, sys, django, fencelock
 from django.conf import settings
+app, databases, redis, name = sys.argv[1:]
 settings.configure(
-    INSTALLED_APPS=["fencelock.django", "cachalot"], DATABASES={"default": json.loads(sys.argv[1])}
+    INSTALLED_APPS=["fencelock.django", app],
+    DATABASES=json.loads(databases),
+    CACHEOPS={"fencelock.*": {"ops": "all", "timeout": 600}},
+    CACHEOPS_PREFIX=lambda query: name,
+    CACHEOPS_REDIS=redis,
 )
 django.setup()
-from django.db import connection, models
+from django.db import connections, models
 from fencelock.django import atomic
 
-class Product(models.Model):
+class Voucher(models.Model):
     stock = models.IntegerField()
     class Meta:
-        app_label, db_table = "shop", "shop_product"
+        app_label, db_table = "fencelock", "shop_voucher"  # a cached model needs an installed app
 
 def show():
-    print(Product.objects.get(pk=1).stock)
+    print(Voucher.objects.using("other").get(pk=1).stock)
 
 show()
-connection.connection.execute("UPDATE shop_product SET stock = 0")  # the cache misses this
+connections["other"].connection.execute("UPDATE shop_voucher SET stock = 0")  # no cache sees this
 try:
-    with atomic(fencelock.connect("memory:").lock(sys.argv[2])):
+    with atomic(fencelock.connect("memory:").lock(name)):
         show()
         raise KeyError
 except KeyError:
@@ -315,8 +320,12 @@ except KeyError:
 
 
 @only_on("sqlite")
-def test_g11_a_block_bypasses_cachalot(lock: Lock, urls: list[URL]) -> None:
-    with Program(CACHALOT, json.dumps(settings_of(urls[0])), lock.name) as program:
+@pytest.mark.parametrize("app", ["cachalot", "cacheops"])
+def test_g11_a_block_bypasses_a_query_cache(
+    lock: Lock, urls: list[URL], redis_url: str, app: str
+) -> None:
+    databases = json.dumps({"default": settings_of(urls[0]), "other": settings_of(urls[1])})
+    with Program(CACHED_SHOP, app, databases, redis_url, lock.name) as program:
         assert program.end().split() == ["100", "0", "100"]
 
 

@@ -43,6 +43,7 @@ def atomic(
 
     The block begins on the alias ``using``. It fences each other alias before the first statement
     there, and commits the databases one after the other. Keep all queries in the block's thread.
+    They bypass django-cachalot and django-cacheops.
 
     Args:
         lock: A lock, a reentrant lock, the result of ``lock_all``, or a lease that you hold.

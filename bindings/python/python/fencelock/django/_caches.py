@@ -1,16 +1,19 @@
-"""Data that may be older than the lock: the cache of django-cachalot, and model instances."""
+"""Data that may be older than the lock: cached queries, and model instances."""
 
 import importlib
 import sys
 import threading
 import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from django.apps import apps
+from django.db import connections
 from django.db.models import Model
 from django.db.models.signals import post_init, pre_save
+
+from ._hooks import Override
 
 
 class StaleInstanceWarning(RuntimeWarning):
@@ -25,17 +28,19 @@ class StaleInstanceWarning(RuntimeWarning):
 
 
 @contextmanager
-def bypass_cachalot() -> Iterator[None]:
-    """Sends all queries to the database. django-cachalot only clears its cache after a commit."""
-    if not apps.is_installed("cachalot"):
+def bypass_query_caches() -> Iterator[None]:
+    """Sends this thread's queries to the database. The caches are only cleared after a commit."""
+    with ExitStack() as stack:
+        if apps.is_installed("cachalot"):
+            disabled = importlib.import_module("cachalot.api").cachalot_disabled()
+            disabled.__enter__()
+            stack.callback(disabled.__exit__, None, None, None)  # an error would leave it disabled
+        if apps.is_installed("cacheops"):
+            # It has no switch, but skips its cache in a transaction that has written.
+            states = importlib.import_module("cacheops.transaction").transaction_states
+            for alias in connections:
+                stack.callback(Override(states[alias], "is_dirty", lambda _: True).remove)
         yield
-        return
-    disabled = importlib.import_module("cachalot.api").cachalot_disabled()
-    disabled.__enter__()
-    try:
-        yield
-    finally:
-        disabled.__exit__(None, None, None)  # an exception would leave the cache disabled
 
 
 @contextmanager

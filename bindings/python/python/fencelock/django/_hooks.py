@@ -18,13 +18,13 @@ Connection = Any
 
 
 class Override:
-    """Replaces a method of one connection. The hook gets the original as its first argument."""
+    """Replaces a method of one object. The hook gets the original as its first argument."""
 
-    def __init__(self, connection: Connection, name: str, hook: Callable[..., Any]) -> None:
-        self._attributes: dict[str, Any] = connection.__dict__
+    def __init__(self, owner: object, name: str, hook: Callable[..., Any]) -> None:
+        self._attributes: dict[str, Any] = owner.__dict__
         self._name = name
         self._hook: Callable[..., Any] | None = hook
-        self._original = getattr(connection, name)
+        self._original = getattr(owner, name)
         self._shadowed = self._attributes.get(name)
         self._attributes[name] = self
 

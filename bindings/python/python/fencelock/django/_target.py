@@ -11,7 +11,7 @@ from .._entry import Entry, Fenced, Start, Target
 from .._errors import FencelockError, InvalidArgument, LockTimeout, Unfenced, Unsupported
 from .._fence import run_blocking
 from .._lease import Lease
-from ._caches import bypass_cachalot, warn_of_stale_instances
+from ._caches import bypass_query_caches, warn_of_stale_instances
 from ._connection import (
     VENDORS,
     executor,
@@ -91,7 +91,7 @@ class DjangoTarget(Target):
         work = self._work = Work(Level(entry, connection), self.identity)
         work.enlist(connection, "own")
         try:
-            with work.observer.observing(), bypass_cachalot(), warn_of_stale_instances():
+            with work.observer.observing(), bypass_query_caches(), warn_of_stale_instances():
                 yield entry.lease
             work.check_rollback(work.root)
             await work.verify()
