@@ -14,7 +14,7 @@ pub const CONSTRAINT_NAME: &str = "fencelock_lock_lost";
 pub struct DatabaseError {
     /// The five characters of the SQLSTATE. PostgreSQL needs them.
     pub sqlstate: Option<String>,
-    /// The database's own error number. MySQL, MariaDB and MongoDB need it.
+    /// The database's own error number. MySQL, MariaDB, H2 and MongoDB need it.
     pub code: Option<i64>,
     /// The message, with those of its causes. SQLite needs it.
     pub message: String,
@@ -27,7 +27,7 @@ pub(super) enum Cause {
     Rejected,
     /// Another transaction still holds the row.
     Busy,
-    /// The row has changed since the transaction's snapshot (MySQL).
+    /// The row has changed since the transaction's snapshot (MySQL and H2).
     StaleSnapshot,
     /// A deadlock or a serialization failure. Another transaction can succeed.
     Transient,
@@ -69,6 +69,14 @@ impl Cause {
                 1568 => Cause::InTransaction,
                 1095 => Cause::NotPermitted,
                 1094 => Cause::NoSuchSession,
+                _ => Cause::Other,
+            },
+            (Some(Dialect::H2), Some(code), _) => match code {
+                50200 => Cause::Busy,
+                23505 => Cause::StaleSnapshot,
+                40001 | 90131 | 90143 => Cause::Transient,
+                42102..=42104 => Cause::TableMissing,
+                90097 => Cause::ReadOnly,
                 _ => Cause::Other,
             },
             (Some(Dialect::Mongodb), Some(code), _) => match code {

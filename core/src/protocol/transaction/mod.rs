@@ -4,6 +4,7 @@
 //! no runtime. Each `await` hands one statement to the caller, and the reply resumes the procedure.
 
 mod errors;
+mod h2;
 mod raise;
 mod sql;
 #[cfg(test)]
@@ -118,7 +119,7 @@ struct Entry {
 /// The facts by which `verify` finds out later if the fenced transaction was committed.
 #[derive(Clone, Debug, Default)]
 struct Receipt {
-    /// PostgreSQL's id of the transaction.
+    /// The id of the transaction in PostgreSQL and H2.
     transaction_id: String,
     /// True if the transaction has changed the token in SQLite's row.
     changed_token: bool,

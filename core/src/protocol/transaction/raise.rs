@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql, sqlite};
-use super::{Action, Attempt, Dialect, Entry, Failure, Moment, Port, Receipt, Start};
+use super::{Action, Attempt, Dialect, Entry, Failure, Moment, Port, Receipt, Start, h2};
 use crate::diagnostics::describe::HumanDuration;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::instant::Instant;
@@ -334,6 +334,7 @@ impl Raising<'_> {
             Dialect::Postgresql => self.write_postgresql().await,
             Dialect::Mysql => self.write_mysql().await.map(|()| Receipt::default()),
             Dialect::Sqlite => self.write_sqlite().await,
+            Dialect::H2 => self.write_h2().await,
             Dialect::Mongodb => self.write_mongodb().await.map(|()| Receipt::default()),
         }
     }
@@ -458,6 +459,16 @@ impl Raising<'_> {
         }
         port.execute(sql::savepoint(dialect, depth)).await?;
         Ok(Receipt { changed_token, ..Receipt::default() })
+    }
+
+    async fn write_h2(&mut self) -> Result<Receipt, Stop> {
+        let mut receipt = Receipt::default();
+        for row in 0..self.attempt.rows.len() {
+            self.row = row;
+            let slice = self.port.moment().now.until(self.entry.deadline).clamp(MIN_SLICE, SLICE);
+            receipt.transaction_id = h2::raise(self.port, self.attempt, row, slice).await?;
+        }
+        Ok(receipt)
     }
 
     async fn write_mongodb(&mut self) -> Result<(), Stop> {

@@ -19,6 +19,8 @@ pub enum Dialect {
     Mysql,
     /// SQLite 3.24 or later.
     Sqlite,
+    /// H2 2.1 or later, also in its compatibility modes.
+    H2,
     /// A replica set of MongoDB 4.4 or later. Its statements are commands in JSON.
     ///
     /// The server doesn't tell if a command ran in a transaction. So check that your session is in
@@ -29,16 +31,17 @@ pub enum Dialect {
 impl FromStr for Dialect {
     type Err = Error;
 
-    /// Parses `postgresql`, `mysql`, `mariadb`, `sqlite` or `mongodb`. Any other name is
+    /// Parses `postgresql`, `mysql`, `mariadb`, `sqlite`, `h2` or `mongodb`. Any other name is
     /// `Unsupported`.
     fn from_str(name: &str) -> Result<Self> {
         match name {
             "postgresql" => Ok(Dialect::Postgresql),
             "mysql" | "mariadb" => Ok(Dialect::Mysql),
             "sqlite" => Ok(Dialect::Sqlite),
+            "h2" => Ok(Dialect::H2),
             "mongodb" => Ok(Dialect::Mongodb),
             _ => {
-                let expected = "postgresql, mysql (also for MariaDB), sqlite or mongodb";
+                let expected = "postgresql, mysql (also for MariaDB), sqlite, h2 or mongodb";
                 let text = format!("the database is {name:?}; expected {expected}");
                 Err(Error::new(ErrorKind::Unsupported, text))
             }
@@ -71,12 +74,20 @@ impl Dialect {
   CONSTRAINT fencelock_lock_lost CHECK (token > 0) /*!50700 ENFORCED */
 ) ENGINE=InnoDB"
             }
+            // With the setting IGNORECASE, a plain `varchar` would give two locks one row.
+            Dialect::H2 => {
+                "CREATE TABLE fencelock_fence (
+  name varchar_casesensitive(1024) PRIMARY KEY,
+  token bigint NOT NULL,
+  CONSTRAINT fencelock_lock_lost CHECK (token > 0)
+)"
+            }
             Dialect::Mongodb => "db.createCollection(\"fencelock_fence\")",
         }
     }
 
     /// Returns the SQL statement for fencing by hand. Run it first in each transaction under a
-    /// lock. MongoDB has none.
+    /// lock. H2 and MongoDB have none.
     ///
     /// Its parameters are `:name` and `:token`. On MySQL and MariaDB, pass the name as bytes.
     ///
@@ -95,7 +106,7 @@ impl Dialect {
                  ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token), \
                  transaction_id = NULL",
             ),
-            Dialect::Mongodb => None,
+            Dialect::H2 | Dialect::Mongodb => None,
         }
     }
 }
@@ -138,11 +149,11 @@ impl Statement {
         self.column
     }
 
-    const fn command(dialect: Dialect, sql: &'static str) -> Self {
+    pub(super) const fn command(dialect: Dialect, sql: &'static str) -> Self {
         Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column: None }
     }
 
-    const fn query(dialect: Dialect, sql: &'static str) -> Self {
+    pub(super) const fn query(dialect: Dialect, sql: &'static str) -> Self {
         let column = Some("fencelock");
         Statement { dialect, sql: Cow::Borrowed(sql), values: Vec::new(), column }
     }
@@ -151,7 +162,7 @@ impl Statement {
         Statement { dialect, sql: sql.into(), values: Vec::new(), column }
     }
 
-    fn with<const N: usize>(self, values: [String; N]) -> Self {
+    pub(super) fn with<const N: usize>(self, values: [String; N]) -> Self {
         Statement { values: values.into(), ..self }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql};
-use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt};
+use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt, h2};
 use crate::error::{ErrorKind, Result};
 
 /// Succeeds if an open transaction will see all commits that happen before its fence.
@@ -19,6 +19,7 @@ async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
         Dialect::Postgresql => port.query(postgresql::ISOLATION).await?,
         Dialect::Mysql if !mysql::is_in_transaction(port).await? => return Ok(true),
         Dialect::Mysql => port.query(mysql::ISOLATION).await?,
+        Dialect::H2 => port.query(h2::ISOLATION).await?,
         Dialect::Sqlite | Dialect::Mongodb => return Ok(false),
     };
     // This also accepts READ UNCOMMITTED.
@@ -33,6 +34,7 @@ pub(super) async fn watch(entry: &mut Entry, port: &Port, attempt: Attempt) -> R
             .execute(sql::savepoint(attempt.dialect, attempt.depth))
             .await
             .map(|_| String::new()),
+        Dialect::H2 => h2::mark(port, attempt.id).await,
         Dialect::Mongodb => {
             let text = "MongoDB can't verify a transaction that has no fence of its own";
             return Err(entry.fail(ErrorKind::Unsupported, text));
@@ -90,6 +92,11 @@ async fn is_safe(
                 Err(Cause::NoTransaction) => is_idle || mysql::is_idle(port).await?,
                 Err(cause) => return Err(cause),
             }
+        }
+        // H2 can't tell how an earlier transaction has ended.
+        Dialect::H2 => {
+            let current = port.execute(h2::TRANSACTION_ID).await?;
+            return Ok(current.as_ref() == Some(&receipt.transaction_id));
         }
         Dialect::Mongodb => {
             let (name, token) = &attempt.rows[0];
