@@ -70,7 +70,7 @@ pub(super) fn begin_failed(entry: &mut Entry, cause: Cause, moment: Moment) -> R
         Cause::Busy => {
             entry.check_unknown_blocker(moment.now)?;
             let seed = OwnerId::from_bits(moment.now.as_nanos().into());
-            Ok(entry.retry(seed, moment.now, false))
+            Ok(entry.retry(seed, moment.now, entry.owns_lease))
         }
         _ => Ok(Action::Rethrow),
     }
@@ -217,7 +217,9 @@ impl Raising<'_> {
         // MongoDB never waits for another transaction, however long its reply takes.
         let has_waited = self.attempt.dialect != Dialect::Mongodb && began.until(now) >= MIN_SLICE;
         if can_restart {
-            let release = self.entry.owns_lease && !is_held && now < self.entry.deadline;
+            // SQLite's writer may hold another name, and wait for this lock in a nested block.
+            let gives_way = !is_held || self.attempt.dialect == Dialect::Sqlite;
+            let release = self.entry.owns_lease && gives_way && now < self.entry.deadline;
             return Ok(Some(match has_waited {
                 true => Action::Retry { delay: Duration::ZERO, release },
                 false => self.entry.retry(self.attempt.id, now, release),

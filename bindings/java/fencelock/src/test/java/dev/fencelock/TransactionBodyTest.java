@@ -18,10 +18,15 @@ import java.util.UUID;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.sqlite.SQLiteDataSource;
 
 /** Tests bodies that end their transaction, and bodies with nested calls. */
+@Execution(ExecutionMode.CONCURRENT)
 class TransactionBodyTest {
     private static final String DATABASES = "dev.fencelock.Support#databases";
 
@@ -251,6 +256,26 @@ class TransactionBodyTest {
                     });
         }
         assertEquals(99, shop.stock());
+    }
+
+    /** The outer transaction locks the whole database, for which the inner lock's holder waits. */
+    @ParameterizedTest
+    @ValueSource(strings = {"DEFERRED", "IMMEDIATE"})
+    void aNestedCallOnSqliteDoesNotDeadlockWithTheHolderOfItsLock(String mode) throws Exception {
+        open("sqlite");
+        SQLiteDataSource rivals = new SQLiteDataSource();
+        rivals.setUrl(((SQLiteDataSource) source).getUrl());
+        rivals.setTransactionMode(mode);
+        rivals.setBusyTimeout(100);
+        Support.Threads threads = new Support.Threads();
+        run(
+                connection -> {
+                    threads.start(() -> other.lock("inner").runInTransaction(rivals, Shop::sell));
+                    Support.awaitTrue(() -> !isFree("inner"));
+                    inner.runInTransaction(source, Support.HANG_TIMEOUT, Shop::sell);
+                });
+        threads.join(Support.HANG_TIMEOUT);
+        assertEquals(98, shop.stock());
     }
 
     @Test
