@@ -21,6 +21,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.MethodSource;
@@ -29,8 +31,9 @@ import org.junit.jupiter.params.provider.MethodSource;
  * Runs the JDBC rows of the scenario table in {@code databases.md}. Two buyers want the last unit.
  * The first buyer is the subject of each scenario, and the rival runs on another thread.
  */
+@Execution(ExecutionMode.CONCURRENT)
 class ScenarioTest {
-    private static final String TARGET = "JDBC `DataSource`";
+    private static final String TARGET = "Java: JDBC `DataSource`";
     private static final String NAME = "product/1";
     private static final String SOLD_ONCE = "sold once";
     private static final Duration SHORT_TIME = Duration.ofMillis(50);

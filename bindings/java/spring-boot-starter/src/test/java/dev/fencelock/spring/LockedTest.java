@@ -415,6 +415,7 @@ class LockedTest {
         start(kind);
         Callable<Integer> body =
                 () -> {
+                    shop.sell();
                     DataSourceUtils.getConnection(context.getBean(DataSource.class)).rollback();
                     return shop.sell();
                 };
