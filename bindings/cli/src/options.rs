@@ -83,7 +83,7 @@ pub(crate) enum Command {
     /// transaction under the lock writes that row first. Other holders then wait for the commit.
     /// For MongoDB, the statement is for mongosh, and creates a collection.
     Fence {
-        /// postgresql, mysql (also for MariaDB), sqlite or mongodb
+        /// postgresql, mysql (also for MariaDB), sqlite, h2 or mongodb
         database: String,
     },
     /// Print a completion script for a shell
