@@ -36,7 +36,7 @@ pub struct Options {
     /// row. It doesn't limit your work.
     ///
     /// `None` waits forever, except where fencelock can't see whether you block yourself. So a wait
-    /// at the row ends after 30 s on SQLite, and in a joined transaction of MySQL.
+    /// at the row ends after 30 s on SQLite and H2, and in a joined transaction of MySQL.
     pub timeout: Option<Duration>,
     /// Ends the database session of a holder with a lower token, once this holder has waited a
     /// second at the fence row. Only PostgreSQL, MySQL and MariaDB support this.

@@ -281,7 +281,7 @@ impl Raising<'_> {
             Dialect::Postgresql => true,
             // A dirty read needs a transaction of its own, so a joined transaction can't do it.
             Dialect::Mysql => self.attempt.start.can_restart() || self.is_empty,
-            Dialect::Sqlite | Dialect::Mongodb => false,
+            Dialect::Sqlite | Dialect::H2 | Dialect::Mongodb => false,
         }
     }
 

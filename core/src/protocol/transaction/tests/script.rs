@@ -1,6 +1,6 @@
 //! A database that replies like a healthy one, unless a test has scripted another reply.
 
-use super::super::Dialect::{Mongodb, Mysql, Postgresql, Sqlite};
+use super::super::Dialect::{H2, Mongodb, Mysql, Postgresql, Sqlite};
 use super::super::*;
 
 pub(super) const DIALECTS: [Dialect; 4] = [Postgresql, Mysql, Sqlite, Mongodb];
@@ -112,6 +112,7 @@ impl Script {
             Postgresql => state("55P03"),
             Mysql => code(1205),
             Sqlite => message("database is locked"),
+            H2 => code(50200),
             Mongodb => code(112),
         };
         self.on_write(millis, reply)
@@ -144,6 +145,13 @@ impl Script {
 
     pub(super) fn check_join(&mut self) -> Result<Action> {
         let action = self.machine.check_join(self.dialect, self.moment());
+        self.run(action)
+    }
+
+    pub(super) fn watch(&mut self) -> Result<Action> {
+        let (dialect, depth) = (self.dialect, self.depth);
+        let attempt = Attempt { rows: Vec::new(), dialect, start: Start::Late, depth, id: ID };
+        let action = self.machine.watch(attempt, self.moment());
         self.run(action)
     }
 

@@ -54,10 +54,10 @@ fn mysql_only_shortens_its_wait_if_a_slice_matters() {
 }
 
 #[test]
-fn a_waiter_returns_its_connection_after_a_slice_and_keeps_a_valid_lease() {
+fn a_waiter_returns_its_connection_after_a_slice_and_keeps_a_valid_lease_except_on_sqlite() {
     for dialect in [Postgresql, Mysql, Sqlite] {
         let mut script = Script::new(dialect);
-        assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, false));
+        assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, dialect == Sqlite));
         script.is_held = false;
         assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, true));
     }
@@ -66,7 +66,10 @@ fn a_waiter_returns_its_connection_after_a_slice_and_keeps_a_valid_lease() {
 #[test]
 fn a_database_that_does_not_wait_is_never_polled_without_a_delay() {
     for (dialect, millis) in [(Sqlite, 0), (Mongodb, 0), (Mongodb, 80)] {
-        assert_eq!(Script::new(dialect).block(millis).raise(Start::Own).unwrap(), retry(10, false));
+        assert_eq!(
+            Script::new(dialect).block(millis).raise(Start::Own).unwrap(),
+            retry(10, dialect == Sqlite)
+        );
         let in_place = Script::new(dialect).block(millis).raise(Start::Late);
         assert_fails(in_place, ErrorKind::Timeout, "can't wait inside an open transaction");
     }
@@ -144,7 +147,7 @@ fn a_begin_that_finds_sqlite_busy_is_retried_until_the_timeout() {
             script.now = now;
             script.machine.reply(message("database is locked"), script.moment())
         };
-        assert!(matches!(begin(0), Ok(Action::Retry { release: false, .. })));
+        assert!(matches!(begin(0), Ok(Action::Retry { release: true, .. })));
         assert_fails(begin(end), ErrorKind::Timeout, "not acquired");
     }
 }
