@@ -6,6 +6,7 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLTransientException;
+import java.sql.Statement;
 import java.time.Duration;
 import java.util.Locale;
 
@@ -150,16 +151,23 @@ public final class FencedTransaction implements AutoCloseable {
 
     /** Runs the action's statement with its values. Returns the first value of the result, or null. */
     private String execute(String[] action) throws SQLException {
+        // MySQL can't prepare a savepoint.
+        if (action.length == 2) {
+            try (Statement statement = connection.createStatement()) {
+                return statement.execute(action[1]) ? firstValue(statement) : null;
+            }
+        }
         try (PreparedStatement statement = connection.prepareStatement(action[1])) {
             for (int i = 2; i < action.length; i++) {
                 statement.setString(i - 1, action[i]);
             }
-            if (!statement.execute()) {
-                return null;
-            }
-            try (ResultSet rows = statement.getResultSet()) {
-                return rows.next() ? rows.getString(1) : null;
-            }
+            return statement.execute() ? firstValue(statement) : null;
+        }
+    }
+
+    private static String firstValue(Statement statement) throws SQLException {
+        try (ResultSet rows = statement.getResultSet()) {
+            return rows.next() ? rows.getString(1) : null;
         }
     }
 }
