@@ -42,7 +42,7 @@ MUTANTS = [
 
     # The wait at the row.
     ("transaction: a slice can be zero, which is no limit", RAISE,
-           ".clamp(MIN_SLICE, SLICE);", ".min(SLICE);"),
+           ".clamp(MIN_SLICE, SLICE)", ".min(SLICE)"),
     ("transaction: MySQL's setting isn't restored", RAISE,
            "port.execute(mysql::RESTORE_WAIT).await?;", ""),
     ("transaction: the lookup rolls back a joined transaction", RAISE,

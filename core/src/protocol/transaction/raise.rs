@@ -330,6 +330,11 @@ impl Raising<'_> {
         }
     }
 
+    /// Returns the limit for the next wait at a row.
+    fn slice(&self) -> Duration {
+        self.port.moment().now.until(self.entry.deadline).clamp(MIN_SLICE, SLICE)
+    }
+
     /// Writes the tokens to all rows, and waits one slice at most for each.
     async fn write_rows(&mut self) -> Result<Receipt, Stop> {
         match self.attempt.dialect {
@@ -351,8 +356,7 @@ impl Raising<'_> {
         let mut result = Err(Cause::NoResult);
         for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
             self.row = index;
-            let slice = port.moment().now.until(self.entry.deadline).clamp(MIN_SLICE, SLICE);
-            result = port.query(postgresql::raise(name, *token, id, slice)).await;
+            result = port.query(postgresql::raise(name, *token, id, self.slice())).await;
             if result.is_err() {
                 break;
             }
@@ -467,8 +471,7 @@ impl Raising<'_> {
         let mut receipt = Receipt::default();
         for row in 0..self.attempt.rows.len() {
             self.row = row;
-            let slice = self.port.moment().now.until(self.entry.deadline).clamp(MIN_SLICE, SLICE);
-            receipt.transaction_id = h2::raise(self.port, self.attempt, row, slice).await?;
+            receipt.transaction_id = h2::raise(self.port, self.attempt, row, self.slice()).await?;
         }
         Ok(receipt)
     }
