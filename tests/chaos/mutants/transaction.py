@@ -19,7 +19,7 @@ MUTANTS = [
     ("transaction: a conflict is retried forever", RAISE,
            "None => since.until(now) < RETRY_BUDGET,", "None => since <= now,"),
     ("transaction: a later name hides a rejection on PostgreSQL", RAISE,
-           "id, slice)).await;\n            if result.is_err() {", "id, slice)).await;\n            if false {"),
+           "id, self.slice())).await;\n            if result.is_err() {", "id, self.slice())).await;\n            if false {"),
     ("transaction: a later name hides a rejection on SQLite", RAISE,
            "*token)).await;\n            if result.is_err() {", "*token)).await;\n            if false {"),
     ("transaction: MongoDB's higher token is ignored", RAISE,

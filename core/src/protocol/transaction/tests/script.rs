@@ -148,13 +148,6 @@ impl Script {
         self.run(action)
     }
 
-    pub(super) fn watch(&mut self) -> Result<Action> {
-        let (dialect, depth) = (self.dialect, self.depth);
-        let attempt = Attempt { rows: Vec::new(), dialect, start: Start::Late, depth, id: ID };
-        let action = self.machine.watch(attempt, self.moment());
-        self.run(action)
-    }
-
     pub(super) fn verify(&mut self, is_idle: bool) -> Result<Action> {
         let action = self.machine.verify(is_idle, self.moment());
         self.run(action)

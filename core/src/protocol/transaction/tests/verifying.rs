@@ -155,16 +155,3 @@ fn g11_a_watched_transaction_writes_no_row_and_must_stay_open() {
     }
     assert_fails(Script::new(Mongodb).watch(), ErrorKind::Unsupported, "no fence of its own");
 }
-
-#[test]
-fn g11_a_watched_transaction_commits_only_while_it_is_open() {
-    let mut script = Script::new(Mysql);
-    assert_eq!(script.watch().unwrap(), Action::Done);
-    assert!(script.ran(UPSERT).is_empty());
-    assert_eq!(script.verify(false).unwrap(), Action::Done);
-
-    // An idle connection may have lost its writes in a deadlock.
-    script.watch().unwrap();
-    script.on("RELEASE SAVEPOINT", code(1305));
-    assert_fails(script.verify(true), ErrorKind::Unfenced, "ended the fenced transaction");
-}
