@@ -10,6 +10,7 @@ import redis
 import sqlalchemy
 from shop import read, sell
 from sqlalchemy import Connection, Engine, event, text
+from sqlalchemy.exc import OperationalError
 
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 locks, database = sys.argv[1:3]
@@ -69,6 +70,15 @@ def buy(engine: Engine, product: str, way: str, ttl: float) -> int:
                 at("read")
                 with lease.transaction(engine) as connection:
                     sell(connection, product, stock)
+        case "evicting":
+            with lock.transaction(engine, evict_stale=True) as connection:
+                stock = in_one(connection, product)
+        case "evicting in a second transaction":
+            with lock as lease:
+                with lease.transaction(engine, evict_stale=True):
+                    pass
+                with lease.transaction(engine, evict_stale=True) as connection:
+                    stock = in_one(connection, product)
         case "for update":
             with engine.begin() as connection:
                 stock = in_one(connection, product, "FOR UPDATE")
@@ -99,7 +109,9 @@ def buy(engine: Engine, product: str, way: str, ttl: float) -> int:
 
 
 server = redis.Redis.from_url(locks.partition("?")[0])
-engine = sqlalchemy.create_engine(database)
+# PgBouncer can't keep prepared statements before its version 1.21.
+settings = {"prepare_threshold": None} if database.startswith("postgresql") else {}
+engine = sqlalchemy.create_engine(database, connect_args=settings)
 with engine.connect():
     pass  # the first connection also asks for the version
 event.listen(engine, "checkout", lambda *_: at("locked"))
@@ -117,6 +129,8 @@ with fencelock.connect(locks) as client:
                     print("error", type(error).__name__, flush=True)
                 elif isinstance(error, fencelock.LockLost):
                     at("lost")
+                elif way.startswith("evicting") and isinstance(error, OperationalError):
+                    at("disconnected")
                 else:
                     raise
         print("done", flush=True)

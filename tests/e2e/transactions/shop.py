@@ -4,6 +4,7 @@ A buyer is called with LOCKS DATABASE ATTEMPTS. For each input line PRODUCT,WAY,
 "ready", waits for a line, buys, and prints "done".
 
 - With 0 attempts it buys once, step by step. It also waits after "locked", "read" and "lost".
+  A buyer that evicts also waits after "disconnected".
 - Otherwise it's in a crowd, and buys until the stock is empty. It prints "error KIND" for each
   attempt that raises.
 """
@@ -25,7 +26,7 @@ ROOT = HERE.parents[2]
 LANGUAGES = ("python", "node", "java")
 # The default timeouts are too short while many buyers start on a busy machine.
 LONG_TIMEOUTS = "?fl.connect_timeout_ms=60000&fl.request_timeout_ms=60000"
-DRIVERS = {"postgresql": "postgresql+psycopg", "mariadb": "mysql+pymysql"}
+DRIVERS = {"postgresql": "postgresql+psycopg", "mysql": "mysql+pymysql"}
 
 
 def program(language: str, database: URL, locks: str, attempts: int = 0) -> list[str]:
@@ -50,11 +51,15 @@ def java_buyer() -> str:
     return f"{folder}:{path}"
 
 
+def server_url(kind: str) -> URL:
+    url = make_url(os.environ[f"FENCELOCK_TEST_{kind.upper()}_URL"])
+    return url.set(drivername=DRIVERS[url.drivername])
+
+
 @contextmanager
 def new_shop(kind: str) -> Iterator[Engine]:
     """Creates a database on the shared server, with the table of the fences."""
-    server = make_url(os.environ[f"FENCELOCK_TEST_{kind.upper()}_URL"])
-    server = server.set(drivername=DRIVERS[kind])
+    server = server_url(kind)
     name = f"t_{uuid.uuid4().hex}"
     admin = create_engine(server, isolation_level="AUTOCOMMIT")
     with admin.connect() as connection:
@@ -66,7 +71,9 @@ def new_shop(kind: str) -> Iterator[Engine]:
             tables.execute(text("CREATE TABLE orders (product varchar(99))"))
         yield engine
         engine.dispose()
-        connection.execute(text(f"DROP DATABASE {name}"))
+        # PgBouncer keeps its connections.
+        force = "WITH (FORCE)" if kind == "postgresql" else ""
+        connection.execute(text(f"DROP DATABASE {name} {force}"))
     admin.dispose()
 
 

@@ -5,7 +5,6 @@ The last tests leave out a part of the protocol and must sell a unit twice, so t
 
 import os
 import signal
-import subprocess
 import time
 import uuid
 from collections.abc import Iterator
@@ -14,43 +13,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import fencelock
 import pytest
 import redis
-from shop import LONG_TIMEOUTS, new_shop, offer, orders_and_stock, program
-from sqlalchemy import URL, Engine, text
-
-LIMIT = 60.0
-
-
-class Buyer:
-    """A process that prints each point it reaches, and continues when told."""
-
-    def __init__(
-        self, language: str, database: URL, product: str, way: str, ttl: float = 1
-    ) -> None:
-        locks = os.environ["FENCELOCK_TEST_REDIS_URL"]
-        self.process = subprocess.Popen(
-            program(language, database, locks),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        self.say(f"{product},{way},{ttl}")
-        self.reach("locked")
-
-    def say(self, line: str) -> None:
-        assert self.process.stdin is not None and self.process.stdout is not None
-        self.process.stdin.write(line + "\n")
-        self.process.stdin.flush()
-        self.point = self.process.stdout.readline().strip()
-        assert self.point, f"it ended with {self.process.wait(LIMIT)}"
-
-    def reach(self, *points: str) -> None:
-        while self.point not in points:
-            self.say("")
-
-    def end(self) -> None:
-        self.reach("done")
-        self.process.communicate(timeout=LIMIT)
-        assert self.process.returncode == 0
+from shop import LONG_TIMEOUTS, new_shop, offer, orders_and_stock
+from sqlalchemy import Engine, text
+from steps import LIMIT, Buyer
 
 
 @pytest.fixture(params=["postgresql", "mariadb"])
