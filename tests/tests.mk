@@ -153,9 +153,10 @@ test-sales: $(call needs,dev-python dev-node dev-java interop) ## buyers of each
 	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions \
 		$(call tier,-k '(fenced_sale or is_lost_oversells) and postgresql $(AVAILABLE)')
 
-test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java $(call tier,,dev-node dev-c dev-cli)) ## the code blocks and links of the pages
-	$(WITH_SERVERS) $(PYTEST) tests/e2e/docs \
-		$(call tier,-k 'not (test_runs or test_fencing or test_operating) or test_runs[README.md $(AVAILABLE)')
+test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java $(call tier,,dev-node dev-c dev-cli interop)) ## the code blocks and links of the pages
+	$(WITH_POSTGRESQL)$(call tier,,$(comma)mariadb$(comma)mysql) $(PYTEST) tests/e2e/docs \
+		$(call tier,-k 'not (test_runs or test_fencing or test_operating or test_pruning or test_recipes) \
+			or test_runs[README.md $(AVAILABLE)')
 
 test-languages: $(call needs,dev-python dev-node dev-java dev-c dev-cli interop) ## all languages, and other libraries, contend for one lock
 	cargo build $(CRATES) --bin peer

@@ -68,6 +68,8 @@ def python(code: str, folder: Path) -> str:
     program = folder / "page.py"
     database = "from database import *  # noqa\n" if "engine" in code else ""
     program.write_text(f"from stubs import *  # noqa\n{database}{code}")
+    if re.search(r"^def test_", code, re.MULTILINE):
+        return run(folder, INTERPRETER, "-m", "pytest", program)
     return run(folder, INTERPRETER, program)
 
 
@@ -100,6 +102,8 @@ def java(code: str, folder: Path) -> str:
     lines += ["public static void main(String[] arguments) throws Exception {", body, "}", "}"]
     program.write_text("\n".join(lines))
     path = f"{JAR}:{folder}"
+    if "org.h2" in code:
+        path += ":" + (ROOT / "target" / "interop" / "classpath").read_text()
     run(folder, "javac", "-proc:none", "-cp", path, "-d", folder, "Stubs.java", program)
     return run(folder, "java", "-cp", path, "Page")
 

@@ -13,6 +13,10 @@ def code(file: str) -> str:
     return (pages.ROOT / file).read_text()
 
 
+def without_transactions() -> str:
+    return re.sub(r"## Options of a transaction\n.*?\n##", "", pages.text(PAGE), flags=re.DOTALL)
+
+
 def test_options_in_urls() -> None:
     arms = re.findall(r'^            "(\w+)" => ', code("core/src/options.rs"), re.MULTILINE)
     known = {f"fl.{name}" for name in arms if name not in {"curator", "kazoo", "plain"}}
@@ -22,7 +26,7 @@ def test_options_in_urls() -> None:
 
 def test_options_in_code() -> None:
     setters = set(re.findall(r"pub fn (\w+)\(mut self", code("core/src/options.rs")))
-    rows = re.findall(r"^\| (`[^|]*`)[^|`]*\|", pages.text(PAGE), re.MULTILINE)
+    rows = re.findall(r"^\| (`[^|]*`)[^|`]*\|", without_transactions(), re.MULTILINE)
     named = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
     assert setters - HIDDEN == named - {"name"}
 

@@ -1,7 +1,7 @@
 """The reader's own database, in Python."""
 
 from fencelock import _native
-from sqlalchemy import Connection, create_engine, text
+from sqlalchemy import Connection, Engine, create_engine, text
 
 engine = create_engine("sqlite:///shop.db")
 with engine.begin() as shop:
@@ -16,7 +16,16 @@ def sell_one_unit(connection: Connection) -> int:
 
 
 def print_invoice(connection: Connection, order: int) -> None:
-    assert connection.execute(text("SELECT stock FROM product")).scalar_one() == 98 and order
+    assert connection.execute(text("SELECT stock FROM product")).scalar_one() == 97 and order
 
 
-__all__ = ["engine", "print_invoice", "sell_one_unit"]
+def reserve_one_unit(connection: Connection) -> None:
+    assert connection.execute(text("SELECT stock FROM product")).scalar_one()
+
+
+def read_stock(engine: Engine) -> int:
+    with engine.connect() as connection:
+        return int(connection.execute(text("SELECT stock FROM product")).scalar_one())
+
+
+__all__ = ["engine", "print_invoice", "read_stock", "reserve_one_unit", "sell_one_unit"]
