@@ -17,6 +17,9 @@ from shop import LONG_TIMEOUTS, new_shop, offer, orders_and_stock
 from sqlalchemy import Engine, text
 from steps import LIMIT, Buyer
 
+# With this ttl, no renewal tells a buyer that its lock is lost.
+NO_RENEWAL = 3600.0
+
 
 @pytest.fixture(params=["postgresql", "mariadb"])
 def shop(request: pytest.FixtureRequest) -> Iterator[Engine]:
@@ -64,11 +67,11 @@ def sold_after_force_release(shop: Engine, language: str, way: str) -> tuple[int
     """
     product = f"{language}/{uuid.uuid4()}"
     offer(shop, product, 1)
-    first = Buyer(language, shop.url, product, way, ttl=LIMIT)
+    first = Buyer(language, shop.url, product, way, ttl=NO_RENEWAL)
     first.reach("read")
     with fencelock.connect(os.environ["FENCELOCK_TEST_REDIS_URL"] + LONG_TIMEOUTS) as client:
         assert client.force_release(product)
-    second = Buyer(language, shop.url, product, way, ttl=LIMIT)
+    second = Buyer(language, shop.url, product, way, ttl=NO_RENEWAL)
     with ThreadPoolExecutor() as threads:
         ending = threads.submit(second.end)
         while wait([ending], timeout=0.02).not_done:
@@ -100,6 +103,11 @@ def test_a_buyer_that_is_overtaken_between_two_transactions(shop: Engine, langua
     assert sold(shop, language, "two transactions", "read", "locked") == 1
 
 
+@LANGUAGES
+def test_the_database_rejects_a_lease_that_seems_valid(shop: Engine, language: str) -> None:
+    assert sold_after_force_release(shop, language, "two transactions") == (1, 0)
+
+
 def test_redisson_competes_with_its_watchdog_on() -> None:
     product = f"java/{uuid.uuid4()}"
     server = redis.Redis.from_url(os.environ["FENCELOCK_TEST_REDIS_URL"])
@@ -121,7 +129,7 @@ def test_without_its_constraint_the_fence_lets_everybody_in(shop: Engine, langua
     drop = "ALTER TABLE fencelock_fence DROP CONSTRAINT fencelock_lock_lost"
     with shop.begin() as connection:
         connection.execute(text(drop))
-    assert sold(shop, language, "two transactions", "read", "locked") == 2
+    assert sold_after_force_release(shop, language, "two transactions") == (2, 0)
 
 
 def test_a_plain_lock_that_is_lost_oversells(shop: Engine) -> None:
