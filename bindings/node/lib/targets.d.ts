@@ -62,7 +62,19 @@ export interface MongoAdapter<Tx> extends AdapterBase<Tx> {
  */
 export type Adapter<Tx> = SqlAdapter<Tx> | MongoAdapter<Tx>
 
-/** A pool of `pg` or `mysql2`. */
-export type Pool =
-  | { connect(): unknown; totalCount: number }
-  | { getConnection(...args: never[]): unknown }
+/** The members by which fencelock recognises a pool of `pg`. */
+export interface PgPool {
+  /** Hands out a connection. */
+  connect(): unknown
+  /** The number of connections. */
+  readonly totalCount: number
+}
+
+/** The member by which fencelock recognises a pool of `mysql2`, with promises or callbacks. */
+export interface MysqlPool {
+  /** Hands out a connection. */
+  getConnection(...args: never[]): unknown
+}
+
+/** A pool that needs no adapter. */
+export type Pool = PgPool | MysqlPool
