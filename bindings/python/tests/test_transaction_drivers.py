@@ -366,6 +366,8 @@ def test_equal_adapters_share_a_transaction(client: Client, name: str, store: St
 def test_an_async_adapter_must_begin_a_transaction(
     client: Client, name: str, store: Store, dsn: str
 ) -> None:
+    connection: Any = None
+
     class Adapter:
         dialect = "postgresql"
 
@@ -384,7 +386,6 @@ def test_an_async_adapter_must_begin_a_transaction(
             with pytest.raises(InvalidArgument, match="Turn autocommit off"):
                 await client.lock(name).transaction(Adapter(nullcontext)).__aenter__()
 
-    connection: Any = None
     asyncio.run(main())
     assert store.run(STOCK) == 0
 

@@ -41,6 +41,7 @@ from ._lock import Lock
 from ._native import __version__
 from ._rlock import RLock
 from ._transaction import Transaction, current_lease
+from ._transactional import Transactional
 
 __all__ = [
     "Adapter",
@@ -70,6 +71,7 @@ __all__ = [
     "RLock",
     "Stats",
     "Transaction",
+    "Transactional",
     "Unavailable",
     "Unfenced",
     "Unsupported",

@@ -53,7 +53,7 @@ AnyConnection = TypeVar("AnyConnection", bound=Connection)
 
 
 class Transactional:
-    """A lock or a lease, under which a database transaction can run."""
+    """The base of ``Lock``, ``RLock`` and ``Lease``, under which database transactions run."""
 
     __slots__ = ()
 
