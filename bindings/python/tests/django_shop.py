@@ -42,6 +42,7 @@ django.setup()
 
 class Product(models.Model):
     stock = models.IntegerField()
+    seats = models.JSONField(default=list, editable=False)
     objects: "models.Manager[Product]" = models.Manager()
 
     class Meta:

@@ -1,9 +1,10 @@
 """Tests of ``fencelock.django.atomic`` on one database."""
 
 import asyncio
+import copy
+import pickle
 import sys
 import unittest
-import warnings
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from typing import Any, assert_type
@@ -14,6 +15,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.core.handlers.base import BaseHandler
 from django.db import DatabaseError, Error, IntegrityError, connection, transaction
+from django.db.models import F
 from django.http import HttpRequest, HttpResponse
 from django.test import RequestFactory, TestCase
 
@@ -22,7 +24,7 @@ from django_fixtures import *  # noqa: F403 - pytest finds fixtures by their nam
 from django_fixtures import SERVERS, configure, only_on, use_snapshots
 from django_shop import Product, Voucher, buy, closing_connections, elsewhere, execute, sell, stock
 from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, Unfenced
-from fencelock.django import StaleInstanceWarning, atomic
+from fencelock.django import atomic
 
 
 def assert_fenced(lock: Lock, locks: Client) -> None:
@@ -170,6 +172,14 @@ def test_g11_a_close_inside_the_block_is_no_success(lock: Lock) -> None:
     with pytest.raises(Unfenced), atomic(lock):
         sell()
         connection.close()
+    assert stock() == 100
+
+
+def test_g11_a_new_connection_inside_the_block_runs_no_statement(lock: Lock) -> None:
+    with pytest.raises(Unfenced), atomic(lock):
+        connection.close()
+        connection.connect()
+        sell()
     assert stock() == 100
 
 
@@ -348,7 +358,9 @@ def test_a_view_joins_atomic_requests(lock: Lock) -> None:
     assert (response.content, lock.locked(), stock()) == (b"True", False, 99)
 
 
-def test_the_admin_saves_under_the_lock_and_warns_of_its_stale_object(lock: Lock) -> None:
+@only_on(*SERVERS)
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_the_admin_saves_unless_its_object_has_changed(lock: Lock, is_overtaken: bool) -> None:
     from django.contrib import admin  # needs the settings
 
     class Stock(admin.ModelAdmin):  # type: ignore[type-arg]
@@ -356,25 +368,115 @@ def test_the_admin_saves_under_the_lock_and_warns_of_its_stale_object(lock: Lock
         response_change = Mock()
 
         def save_model(self, request: HttpRequest, obj: Product, form: Any, change: bool) -> None:
+            if is_overtaken:
+                elsewhere(lambda: buy(lock))
             with atomic(lock):
                 obj.save()
 
     held: list[bool] = []
     request: Any = RequestFactory().post("/", {"stock": 5})
     request.user, request._dont_enforce_csrf_checks = Mock(), True
-    with pytest.warns(StaleInstanceWarning, match="shop.Product") as caught:
+    with pytest.raises(Unfenced, match="Product 1") if is_overtaken else nullcontext():
         Stock(Product, admin.site).changeform_view(request, "1")
-    assert caught[0].filename == __file__
-    assert (held, stock()) == ([True], 5)
+    assert (held, stock()) == (([], 99) if is_overtaken else ([True], 5))
+
+
+WRITES: dict[str, Callable[[Product], object]] = {
+    "save": lambda product: product.save(),
+    "one field": lambda product: product.save(update_fields=["stock"]),
+    "bulk": lambda product: Product.objects.bulk_update([product], ["stock"]),
+}
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_g11_an_old_instance_does_not_overwrite_a_sale(
+    lock: Lock, write: Callable[[Product], object]
+) -> None:
+    product = Product.objects.get(pk=1)
+    buy(lock)
+    with pytest.raises(Unfenced, match="`stock` may have changed"), atomic(lock):
+        assert stock() == 99  # another instance is up to date
+        product.refresh_from_db(fields=["id"])
+        product.stock -= 1
+        write(product)
+
+
+@only_on("postgresql")
+def test_g11_an_instance_of_an_outer_block_is_older_than_the_inner_lock(
+    lock: Lock, locks: Client
+) -> None:
+    with atomic(locks.lock(f"{lock.name}/outer")):
+        product = Product.objects.get(pk=1)
+        elsewhere(lambda: buy(lock))
+        with pytest.raises(Unfenced, match="may have changed"), atomic(lock):
+            product.save()
+
+
+def test_g11_json_that_is_changed_in_place_is_compared_as_it_was_loaded(lock: Lock) -> None:
+    def book(product: Product) -> None:
+        with atomic(lock):
+            product.seats.append("A1")
+            product.save()
+
+    first, second = Product.objects.get(pk=1), Product.objects.get(pk=1)
+    book(first)
+    with pytest.raises(Unfenced, match="`seats` may have changed"):
+        book(second)
 
 
 @only_on("sqlite")
-def test_a_refreshed_or_new_instance_causes_no_warning(lock: Lock) -> None:
-    product, new = Product.objects.get(pk=1), Voucher(pk=2, stock=1)
-    with warnings.catch_warnings(action="error"), atomic(lock):
-        new.save()
-        product.refresh_from_db()
+def test_g11_an_instance_from_an_unfenced_alias_is_old(lock: Lock) -> None:
+    Product.objects.using("other").update_or_create(pk=1, defaults={"stock": 101})
+    with pytest.raises(Unfenced, match="may have changed"), atomic(lock, unfenced=["other"]):
+        Product.objects.using("other").get(pk=1).save(using="default")
+
+
+@only_on("sqlite")
+def test_g11_an_old_instance_does_not_bring_back_a_deleted_row(lock: Lock) -> None:
+    product = Product.objects.get(pk=1)
+    Product.objects.all().delete()
+    with pytest.raises(Unfenced, match="deleted"), atomic(lock):
         product.save()
+
+
+@only_on("sqlite")
+@pytest.mark.parametrize("fields", [None, ["stock"]])
+@pytest.mark.parametrize("write", WRITES)
+def test_an_instance_that_is_up_to_date_is_saved(lock: Lock, fields: Any, write: str) -> None:
+    product = Product.objects.get(pk=1)
+    buy(lock)
+    with atomic(lock):
+        product.refresh_from_db(fields=fields)
+    for _ in range(2):
+        with atomic(lock):
+            product.stock -= 1
+            WRITES[write](product)
+    assert stock() == 97
+
+
+@only_on("sqlite")
+def test_a_copy_knows_its_row_and_a_pickle_does_not(lock: Lock) -> None:
+    product = Product.objects.get(pk=1)
+    pickled = pickle.dumps(product)
+    assert b"fencelock.django" not in pickled
+    with patch("django.apps.apps.get_model", return_value=Product), atomic(lock):
+        copy.deepcopy(product).save()  # as after `setUpTestData`
+        with pytest.raises(Unfenced, match="refresh_from_db"):
+            pickle.loads(pickled).save()
+
+
+@only_on("sqlite")
+def test_new_rows_and_instances_of_the_block_are_not_compared(lock: Lock) -> None:
+    new, clone = Product(pk=2, stock=1), Product.objects.get(pk=1)
+    clone.pk = 3
+    with atomic(lock):
+        new.save()
+        clone.save()
+        product = Product.objects.get(pk=1)
+        Product.objects.update(stock=F("stock") + 1)
+        with atomic(lock):
+            product.save()
+    assert (Product.objects.count(), stock()) == (3, 100)
 
 
 @pytest.mark.parametrize("snapshots", [False, True])

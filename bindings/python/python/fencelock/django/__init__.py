@@ -18,10 +18,13 @@ from .._lease import Lease
 from .._lock import Lock
 from .._rlock import RLock
 from .._transaction import Transaction
-from ._caches import StaleInstanceWarning
+from ._instances import watch_instances
 from ._target import DjangoTarget
 
-__all__ = ["StaleInstanceWarning", "atomic"]
+__all__ = ["atomic"]
+
+# This must precede the import of the models, because libraries keep their `refresh_from_db`.
+watch_instances()
 
 
 def atomic(
@@ -34,8 +37,11 @@ def atomic(
 ) -> Transaction[Lease]:
     """Works like ``django.db.transaction.atomic``, and holds the lock until after the commit.
 
-    Use it as a decorator, or as a block that gives you the lease. Load your objects inside. In an
-    async view, put it in a function that you call with ``sync_to_async``.
+    Use it as a decorator, or as a block that gives you the lease. In an async view, put it in a
+    function that you call with ``sync_to_async``.
+
+    Load your objects inside. If an instance is older than the lock, ``save`` and ``bulk_update``
+    read its row again. They raise Unfenced instead of overwriting a field that has changed since.
 
     The lock is free before the ``on_commit`` callbacks run. Inside another ``atomic``, the block is
     a savepoint, and the lock stays held until the outermost transaction ends. That needs READ

@@ -1,5 +1,6 @@
 """Runs a block on all databases of a Django project."""
 
+import time
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 
@@ -11,7 +12,7 @@ from .._entry import Entry, Fenced, Start, Target
 from .._errors import FencelockError, InvalidArgument, LockTimeout, Unfenced, Unsupported
 from .._fence import run_blocking
 from .._lease import Lease
-from ._caches import bypass_query_caches, warn_of_stale_instances
+from ._caches import bypass_query_caches
 from ._connection import (
     VENDORS,
     executor,
@@ -59,6 +60,8 @@ class DjangoTarget(Target):
     """The connections of one thread. All aliases share an identity, so nested blocks join."""
 
     identity: JoinedEntries
+    fenced_at: float | None = None
+    """The monotonic time at which the body began. It stays None for a re-entry."""
     _work: "Work | None" = None
 
     def __init__(self, using: str) -> None:
@@ -91,7 +94,8 @@ class DjangoTarget(Target):
         work = self._work = Work(Level(entry, connection), self.identity)
         work.enlist(connection, "own")
         try:
-            with work.observer.observing(), bypass_query_caches(), warn_of_stale_instances():
+            self.fenced_at = time.monotonic()
+            with work.observer.observing(), bypass_query_caches():
                 yield entry.lease
             work.check_rollback(work.root)
             await work.verify()
@@ -115,6 +119,7 @@ class DjangoTarget(Target):
         level = Level(entry, connections[entry.target.using])
         with work.observer.paused():
             work.before_statement(level.connection)
+        is_reentry = any(outer.entry.lease is entry.lease for outer in work.levels)
         work.levels.append(level)
         try:
             work.is_unfenced(level.connection)  # raises if an outer block lists the alias
@@ -122,6 +127,7 @@ class DjangoTarget(Target):
                 connection.validate_no_broken_transaction()
                 level.enter(connection)
             async with entry.join_outer():
+                entry.target.fenced_at = None if is_reentry else time.monotonic()
                 yield entry.lease
                 work.check_rollback(level)
         except RollbackRequested as request:
@@ -189,7 +195,7 @@ class Work:
         entry.check()
         if connection not in self.fenced and not self.before_begin(connection):
             return
-        if has_no_transaction(connection):
+        if not connection.in_atomic_block or has_no_transaction(connection):
             raise entry.fail(entry.error("ended"))
         *outer, innermost = connection.atomic_blocks
         if innermost.durable and outer and not outer[-1]._from_testcase:
