@@ -287,6 +287,35 @@ def test_the_timeout_covers_the_wait_for_the_pool(client: Client, name: str, dsn
     assert not lock.locked()
 
 
+def test_g11_a_block_gets_no_second_connection(client: Client, name: str, dsn: str) -> None:
+    lock = client.lock(name)
+    with psycopg_pool.ConnectionPool(dsn, min_size=2) as pool:
+        with pytest.raises(Unfenced, match="second connection"), lock.transaction(pool):
+            pool.connection().__enter__()
+        with lock.transaction(pool, unfenced=[pool]), pool.connection() as second:
+            run(second, STOCK)
+
+    async def main() -> None:
+        async with asyncpg.create_pool(dsn, min_size=2) as pool:
+
+            @client.lock(f"{name}/child").transaction(pool)
+            async def child() -> None:
+                pass
+
+            async with lock.transaction(pool):
+                await asyncio.create_task(child())  # a block of its own has a fence
+                with pytest.raises(Unfenced, match="second connection"):
+                    await asyncio.gather(pool.execute(SELL))
+            assert await pool.fetchval(STOCK) == 1
+        async with psycopg_pool.AsyncConnectionPool(dsn, min_size=2, open=False) as other:
+            for _ in range(2):  # the guard must still look asynchronous to the second block
+                async with lock.transaction(other):
+                    with pytest.raises(Unfenced, match="second connection"):
+                        await other.getconn()
+
+    asyncio.run(main())
+
+
 SQLITE_MODES: list[dict[str, Any]] = [{"isolation_level": None}, {"isolation_level": "IMMEDIATE"}]
 if sys.version_info >= (3, 12):
     SQLITE_MODES += [{"autocommit": True}, {"autocommit": False}]
@@ -403,6 +432,8 @@ def test_pymongo(client: Client, name: str, store: MongoStore) -> None:
     with pytest.raises(Unfenced, match="nested block failed"), block, suppress(KeyError), block:
         shop.sale.insert_one({})
         raise KeyError
+    with pytest.raises(Unfenced, match="second connection or session"), block:
+        store.client.start_session()
     assert store.sales() == 0
     with block as session:
         shop.sale.insert_one({})

@@ -23,6 +23,7 @@ from ._fence import (
     run_procedure,
     savepoint,
 )
+from ._lenders import borrowing
 
 MYSQL_IN_TRANSACTION = 1
 """The flag in MySQL's server status."""
@@ -357,20 +358,24 @@ class PoolTarget(Target):
     def __init__(
         self,
         pool: Any,
-        borrow: Callable[[float | None], Any],
+        method: str,
         give_back: Callable[[Any], Any],
-        is_async: bool,
+        is_async: bool = False,
+        arguments: Callable[[float | None], list[Any]] = lambda limit: [],
     ) -> None:
-        self.identity = pool
-        self.is_async = is_async
-        self._borrow = borrow
+        self.identity = self.lender = pool
+        self._method = method
+        self._borrow = getattr(pool, method)
+        self.is_async = is_async or inspect.iscoroutinefunction(self._borrow)
         self._give_back = give_back
+        self._arguments = arguments
 
     @asynccontextmanager
     async def begin(self, entry: Entry) -> AsyncIterator[Any]:
         async with AsyncExitStack() as stack:
             async with entry.waiting_for_pool() as limit:
-                connection = await maybe_await(self._borrow(limit))
+                with borrowing(self.lender, self._method):
+                    connection = await maybe_await(self._borrow(*self._arguments(limit)))
                 stack.push_async_callback(
                     clean_up, lambda: self._give_back(connection), self.is_async
                 )
@@ -390,18 +395,17 @@ def pool_target(pool: Any) -> PoolTarget | None:
     """Returns the target for a pool, or None if the object isn't a known pool."""
     if _has(pool, "getconn", "putconn", "timeout"):  # psycopg_pool
 
-        def borrow(limit: float | None) -> Any:
-            return pool.getconn(None if limit is None else min(limit, pool.timeout))
+        def arguments(limit: float | None) -> list[Any]:
+            return [] if limit is None else [min(limit, pool.timeout)]
 
-        return PoolTarget(pool, borrow, pool.putconn, inspect.iscoroutinefunction(pool.getconn))
+        return PoolTarget(pool, "getconn", pool.putconn, arguments=arguments)
     # The next two never wait: they raise their own error when they are exhausted.
     if _has(pool, "getconn", "putconn"):  # psycopg2
-        return PoolTarget(pool, lambda _: pool.getconn(), pool.putconn, False)
+        return PoolTarget(pool, "getconn", pool.putconn)
     if _has(pool, "get_connection", "pool_size"):  # mysql-connector
-        is_async = inspect.iscoroutinefunction(pool.get_connection)
-        return PoolTarget(pool, lambda _: pool.get_connection(), lambda c: c.close(), is_async)
+        return PoolTarget(pool, "get_connection", lambda connection: connection.close())
     if _has(pool, "acquire", "release", "terminate"):  # asyncpg, aiomysql, asyncmy
-        return PoolTarget(pool, lambda _: pool.acquire(), pool.release, True)
+        return PoolTarget(pool, "acquire", pool.release, is_async=True)
     return None
 
 

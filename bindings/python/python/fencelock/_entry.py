@@ -45,6 +45,8 @@ class Target:
     """True if each block gets its own connection."""
     identity: object
     """A nested block with the same identity joins the transaction."""
+    lender: object = None
+    """The pool or client from which the body must not take a second connection or session."""
 
     def check_block(self, name: str, is_async: bool) -> None:
         """Rejects ``with`` on an asynchronous target, and ``async with`` on a blocking one."""

@@ -9,6 +9,7 @@ from typing import Any
 from ._entry import Entry, Target
 from ._errors import Unfenced
 from ._fence import Executor, Statement, enter, maybe_await
+from ._lenders import borrowing
 
 
 class MongoTarget(Target):
@@ -24,6 +25,7 @@ class MongoTarget(Target):
                 "database, as in `lock.transaction(client.shop)`. The block gets a session"
             )
         self.identity = self._database = target
+        self.lender = target.client
         self.is_async = inspect.iscoroutinefunction(target.command)
 
     @asynccontextmanager
@@ -32,8 +34,10 @@ class MongoTarget(Target):
         from pymongo.errors import PyMongoError
 
         primary = ReadPreference.PRIMARY
+        with borrowing(self.lender, "start_session"):
+            started = self._database.client.start_session()
         # The end of the session aborts an open transaction.
-        async with enter(self._database.client.start_session()) as session:
+        async with enter(started) as session:
             await maybe_await(session.start_transaction(read_preference=primary))
 
             async def execute(statement: Statement) -> Any:

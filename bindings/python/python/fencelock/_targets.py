@@ -23,7 +23,7 @@ OTHER_REFUSAL = (
 )
 
 
-def target_for(target: Any, has_unfenced: bool) -> Target:
+def target_for(target: Any, unfenced: tuple[object, ...]) -> Target:
     """Returns the target for one entry. Raises TypeError if no transaction can begin on it."""
     mock: Any = sys.modules.get("unittest.mock")
     if mock is not None and isinstance(target, mock.NonCallableMock):
@@ -34,13 +34,13 @@ def target_for(target: Any, has_unfenced: bool) -> Target:
         from .sqlalchemy._target import sqlalchemy_target
 
         return sqlalchemy_target(target)
-    if has_unfenced:
-        raise TypeError("unfenced only applies to SQLAlchemy and Django, which choose connections")
     cure = next((REFUSALS[library] for library in libraries if library in REFUSALS), None)
     found = None if cure else _by_behaviour(target, libraries)
     if found is None:
         name = f"{libraries[0]}.{target.__class__.__name__}"
         raise TypeError(f"no fenced transaction can begin on {name}; {cure or OTHER_REFUSAL}")
+    if any(found.lender is None or each != found.lender for each in unfenced):
+        raise TypeError("with a driver, unfenced can only list the block's pool or MongoClient")
     return found
 
 

@@ -4,7 +4,7 @@ The protocols here only tell a type checker what the block gets. They name no li
 types also work where a library isn't installed.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Any, Protocol, TypedDict, TypeVar, Unpack, overload
 
 from ._adapter import Adapter, AsyncAdapter
@@ -20,7 +20,7 @@ class TransactionOptions(TypedDict, total=False):
 
     timeout: float | None
     evict_stale: bool
-    unfenced: Iterable[object]
+    unfenced: Collection[object]
 
 
 class MongoClient(Protocol[T_co]):
@@ -109,7 +109,8 @@ class Transactional:
                 fence row. None = forever. The default is the lock's own, and None for a lease.
                 ``evict_stale=True`` ends the database session of an earlier holder that has lost
                 the lock and still blocks the fence row. ``unfenced`` lists the binds of SQLAlchemy
-                that the block may use without a fence.
+                that the block may use without a fence. With the target's pool or MongoClient in
+                that list, the block may take more connections or sessions.
 
         A nested block on the same target joins the transaction. The block also joins a transaction
         that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. If a DB-API
@@ -121,5 +122,5 @@ class Transactional:
         After the commit, a failed release is only logged. A cancelled block rolls back and
         releases, unless its commit has begun.
         """
-        has_unfenced = bool(options.get("unfenced"))
-        return Transaction(self, lambda: target_for(target, has_unfenced), **options)
+        unfenced = tuple(options.get("unfenced", ()))
+        return Transaction(self, lambda: target_for(target, unfenced), **options)
