@@ -151,8 +151,7 @@ impl Entry {
             Failure::ReadOnly => self.fail(
                 ErrorKind::Unfenced,
                 "a replica or a read-only transaction can't be fenced, and its data may be older \
-                 than the lock. Use a writable connection to the primary, or list this database \
-                 as `unfenced`",
+                 than the lock. Use a writable connection to the primary",
             ),
         }
     }
