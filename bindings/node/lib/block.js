@@ -84,8 +84,9 @@ class Block {
   /** The nested calls that haven't ended. */
   #running = new Set()
 
-  constructor(outer, transaction) {
+  constructor(outer, transaction, names) {
     this.outer = outer
+    this.names = names
     this.transaction = transaction
     /** The transactions of this block and of the blocks around it. */
     this.transactions = [...new Set([transaction, ...(outer?.transactions ?? [])])]
@@ -111,6 +112,17 @@ class Block {
       this.isOpen = false
       await this.#nested
     }
+  }
+
+  /**
+   * Returns the transaction of the outermost block that has one of the source's names. A lease that
+   * has fenced an enclosing transaction has no rival, because it re-enters.
+   */
+  findRival({ names, lease }) {
+    const fenced = this.transactions.flatMap((transaction) => transaction.fenced)
+    if (fenced.some((held) => held.lease === lease)) return undefined
+    const hasName = names.some((name) => this.names.includes(name))
+    return this.outer?.findRival({ names }) ?? (hasName ? this.transaction : undefined)
   }
 
   /**

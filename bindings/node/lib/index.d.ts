@@ -130,7 +130,8 @@ export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T
  * Runs `work` as if no {@link Lock.transaction} surrounded it, and resolves to its result.
  *
  * Use it in a body for work that needs no fence, such as a log entry that must survive a rollback.
- * That work may use the pool. A transaction that it starts is independent, and waits for the lock.
+ * That work may use the pool. A transaction that it starts is independent, and waits for the lock
+ * without the limit of 5 s. So don't await one in a body that holds the same name.
  */
 export function outsideTransaction<T>(work: () => T | PromiseLike<T>): Promise<T>
 
@@ -269,9 +270,12 @@ export class Lock {
    *
    * The lock must be exclusive, and may have several names. It is free when the call returns.
    *
-   * A call inside the body on the same target joins the transaction, and a name that is already
-   * held is re-entered. Such calls run one after another. If the body of one throws, the whole
-   * transaction rolls back.
+   * A call inside the body with other names and the same target joins the transaction. Such calls
+   * run one after another. If the body of one throws, the whole transaction rolls back.
+   *
+   * A call inside the body with one of its names is independent, and waits for the commit. Without
+   * a timeout, it rejects with LockTimeoutError if the body still runs after 5 s. To re-enter, use
+   * {@link Lease.transaction} on the body's lease.
    *
    * Rejects with the errors of {@link acquire}, of `body` and of your driver, and with these:
    *
@@ -370,7 +374,8 @@ export class Lease implements AsyncDisposable, Disposable {
 
   /**
    * Runs a database transaction under this lease, which may have several.
-   * See {@link Lock.transaction}.
+   * See {@link Lock.transaction}. Inside a body that has this lease, the call re-enters, and joins
+   * the transaction on the same target.
    *
    * Rejects with LockLostError if another holder has been in the database since the lease began. In
    * that case, this transaction has written nothing.

@@ -98,6 +98,7 @@ class Lock {
   #source() {
     return {
       label: `lock ${JSON.stringify(this.name)}`,
+      names: this.#names,
       fence: (timeout, evictStale) => callSync(() => this.#native.fence(timeout, evictStale)),
       acquire: async (timeout, signal) => leaseSource(await this.acquire({ timeout, signal })),
       // An error after the commit would make the caller repeat the transaction.

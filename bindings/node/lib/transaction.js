@@ -5,12 +5,12 @@
 //
 // A call gets its lease from a source, which lock.js or lease.js makes:
 //
-// - `label` names the lock for messages.
+// - `label` names the lock for messages, and `names` lists its names.
 // - `fence(timeout, evictStale)` returns a native `Fence`.
-// - `acquire(timeout, signal)` resolves to the source of a lease, which also has `lease`, `native`,
-//   `client` and `names`.
+// - `acquire(timeout, signal)` resolves to the source of a lease, which also has `lease`, `native`
+//   and `client`.
 // - `release(held)` releases that lease if the source has acquired it. It never rejects.
-// - `split(held)` divides the source's names into `reused`, the leases of enclosing blocks that
+// - `split(held)` divides the source's names into `reused`, the leases in `held` that
 //   have some of them, and `rest`, a source for the others.
 
 const { addAbortListener } = require('node:events')
@@ -18,7 +18,7 @@ const check = require('./arguments.js')
 const { ISOLATION_LEVELS, adapterFor } = require('./adapters.js')
 const blocks = require('./block.js')
 const { asTask } = require('./caller.js')
-const { InvalidArgumentError, UnfencedError, fromNative } = require('./errors.js')
+const { InvalidArgumentError, LockTimeoutError, UnfencedError, fromNative } = require('./errors.js')
 const { Retry, reportFailure, runProcedure } = require('./statements.js')
 
 const { Block, Transaction } = blocks
@@ -31,10 +31,10 @@ const OPTIONS = {
 }
 
 /**
- * Milliseconds for which a call without a timeout waits to fence an outer block's lease in another
- * target. If both targets are one database, the call waits for its own outer transaction.
+ * Milliseconds for which a call without a timeout waits for an enclosing transaction. That
+ * transaction may be waiting for the call.
  */
-const REUSED_LEASE_TIMEOUT = 5000
+const ENCLOSED_TIMEOUT = 5000
 /** The longest delay of a timer in Node, in milliseconds. */
 const LONGEST_TIMER = 2 ** 31 - 1
 
@@ -48,8 +48,50 @@ async function transaction(source, target, body, options) {
   blocks.runBeforeCall()
   const outer = blocks.openBlock()
   const call = { source, adapter, body, signal, evictStale, fence, outer }
-  if (outer === undefined) return asTask(() => runInNewTransaction(call, source, fence, []))
+  if (outer === undefined) return runAlone(call)
+  const rival = outer.findRival(source)
+  if (rival !== undefined) return runAsRival(call, rival)
   return outer.nest(call, (turn) => runNested(call, turn))
+}
+
+/** Runs a call that shares nothing with the blocks around it. */
+function runAlone(call) {
+  const alone = { ...call, outer: undefined }
+  return asTask(() => runInNewTransaction(alone, call.source, call.fence, []))
+}
+
+/**
+ * Runs a call that needs a name of an enclosing block. An event handler or a timer looks the same
+ * as an awaited call, so a re-entry could oversell. The call waits instead, but not forever.
+ */
+async function runAsRival(call, enclosing) {
+  const { source, fence, signal } = call
+  const cures =
+    'The call began in the body of a transaction that has this name. To join that transaction, ' +
+    "call lease.transaction on the body's lease. To wait for it, wrap the call in " +
+    "outsideTransaction, and don't await it in the body"
+  const abort = new AbortController()
+  const listener = signal && addAbortListener(signal, () => abort.abort(signal.reason))
+  const giveUp = () => {
+    const message = `${source.label}: not acquired within ${ENCLOSED_TIMEOUT / 1000} s`
+    if (!enclosing.hasEnded) abort.abort(fromNative({ code: 'TIMEOUT', message }))
+  }
+  const timer = fence.timeLeft() === null ? setTimeout(giveUp, ENCLOSED_TIMEOUT) : undefined
+  let hasBegun = false
+  const body = (tx, lease) => {
+    hasBegun = true
+    clearTimeout(timer)
+    return call.body(tx, lease)
+  }
+  try {
+    return await runAlone({ ...call, body, signal: abort.signal })
+  } catch (error) {
+    if (hasBegun || enclosing.hasEnded || !(error instanceof LockTimeoutError)) throw error
+    throw Object.assign(new LockTimeoutError(`${error.message}. ${cures}`), error)
+  } finally {
+    clearTimeout(timer)
+    listener?.[Symbol.dispose]()
+  }
 }
 
 async function runNested(call, turn) {
@@ -67,7 +109,7 @@ async function runNested(call, turn) {
   }
   if (rest !== undefined) return runInNewTransaction(call, rest, newFence(call, rest), reused)
   const [first, ...others] = reused
-  return runInNewTransaction(call, first, newFence(call, first, REUSED_LEASE_TIMEOUT), others)
+  return runInNewTransaction(call, first, newFence(call, first, ENCLOSED_TIMEOUT), others)
 }
 
 async function waitForTurn({ source, fence, signal }, turn) {
@@ -103,7 +145,7 @@ async function runJoined(call, transaction, reused, rest) {
   }
   await raiseReused(call, unfenced, transaction, 'joined')
   try {
-    const result = await new Block(outer, transaction).run(body, held.lease)
+    const result = await new Block(outer, transaction, source.names).run(body, held.lease)
     transaction.throwIfFailed()
     return result
   } catch (cause) {
@@ -146,7 +188,7 @@ async function raise({ signal }, fence, held, transaction, start) {
 
 async function raiseReused(call, reused, transaction, start) {
   for (const held of reused) {
-    await raise(call, newFence(call, held, REUSED_LEASE_TIMEOUT), held, transaction, start)
+    await raise(call, newFence(call, held, ENCLOSED_TIMEOUT), held, transaction, start)
   }
 }
 
@@ -254,7 +296,7 @@ class Attempt {
   }
 
   async #runFenced(transaction, earlier) {
-    const { adapter, body, outer } = this.#call
+    const { source, adapter, body, outer } = this.#call
     const fence = this.#fence
     try {
       await earlier?.releaseNested()
@@ -264,7 +306,7 @@ class Attempt {
       await raiseReused(this.#call, this.#reused, transaction, 'late')
       transaction.throwIfFailed()
       this.#wait.stop()
-      const result = await new Block(outer, transaction).run(body, this.#held.lease)
+      const result = await new Block(outer, transaction, source.names).run(body, this.#held.lease)
       transaction.throwIfFailed()
       await runProcedure(fence, () => fence.verify(), transaction).catch((error) =>
         transaction.fail(error),

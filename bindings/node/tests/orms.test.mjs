@@ -148,9 +148,14 @@ const MISTAKES = {
     await assert.rejects(lock.transaction(careless, sell), expected)
   },
 
+  async "g11: a lock doesn't re-enter"({ lock, target, sell }) {
+    const body = () => lock.transaction(target, sell, { timeout: 0 })
+    await assert.rejects(lock.transaction(target, body), /call lease.transaction/)
+  },
+
   async 'a nested call rolls back with the outer one'({ lock, target, sell }) {
-    const body = async () => {
-      await lock.transaction(target, sell)
+    const body = async (_, lease) => {
+      await lease.transaction(target, sell)
       throw new RangeError('declined')
     }
     await assert.rejects(lock.transaction(target, body), RangeError)

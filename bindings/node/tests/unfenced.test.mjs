@@ -149,7 +149,7 @@ onEachDatabase('concurrent nested calls take turns in the outer transaction', as
       assert.equal(lease, outer)
       return buy(connection)
     }
-    await Promise.all([lock.transaction(pool, nested), outer.transaction(pool, nested)])
+    await Promise.all([outer.transaction(pool, nested), outer.transaction(pool, nested)])
     assert.equal(await outsideTransaction(sold), 0)
   })
   assert.equal(await sold(), 1)
@@ -158,13 +158,13 @@ onEachDatabase('concurrent nested calls take turns in the outer transaction', as
 onEachDatabase('a nested name is fenced and held until the commit', async (found) => {
   const { pool, client, sold } = found
   const body = async () => {
-    await client.lockAll(['a', 'b']).transaction(pool, buy)
     await client.lock('b').transaction(pool, buy)
+    await client.lockAll(['b', 'c']).transaction(pool, buy)
     assert.equal(await isFree(client.lock('b')), false)
   }
   await client.lock('a').transaction(pool, body, { isolation: 'read committed' })
-  assert.equal(await isFree(client.lockAll(['a', 'b'])), true)
-  assert.equal((await rows(pool, 'SELECT token FROM fencelock_fence')).length, 2)
+  assert.equal(await isFree(client.lockAll(['a', 'b', 'c'])), true)
+  assert.equal((await rows(pool, 'SELECT token FROM fencelock_fence')).length, 3)
   assert.equal(await sold(), 1)
 })
 
@@ -176,11 +176,12 @@ onEachDatabase('g11: a nested name is rejected under a snapshot', async ({ pool,
 
 test('g11: a caught error of a nested call prevents the commit', async (t) => {
   const { pool, client, lock, sold } = await shop(t, 'postgresql')
-  const catching = (nested) => async (connection) => {
+  const catching = (nested) => async (connection, lease) => {
     await connection.query(SELL)
-    await assert.rejects(nested())
+    await assert.rejects(nested(lease))
   }
-  const throwing = () => lock.transaction(pool, () => Promise.reject(new RangeError('declined')))
+  const throwing = (lease) =>
+    lease.transaction(pool, () => Promise.reject(new RangeError('declined')))
   await assert.rejects(lock.transaction(pool, catching(throwing)), unfenced(/nested call failed/))
 
   await pool.query("INSERT INTO fencelock_fence VALUES ('b', 9000000000000000000)")
@@ -203,10 +204,10 @@ test('the outer call survives a nested call that gets no lock', async (t) => {
 
 test('a timeout ends the wait for an earlier nested call', async (t) => {
   const { pool, lock } = await shop(t, 'postgresql')
-  await lock.transaction(pool, async () => {
+  await lock.transaction(pool, async (_, lease) => {
     const resumed = event()
-    const first = lock.transaction(pool, () => resumed)
-    const second = lock.transaction(pool, notEntered, { timeout: 10 })
+    const first = lease.transaction(pool, () => resumed)
+    const second = lease.transaction(pool, notEntered, { timeout: 10 })
     await assert.rejects(second, { code: 'TIMEOUT' }).finally(resumed.resolve)
     await first
   })
@@ -220,7 +221,7 @@ test("the commit waits for a nested call that the body doesn't await", async (t)
 
 test("g11: a body can't work alongside its nested call", async (t) => {
   const { pool, lock, sold } = await shop(t, 'postgresql')
-  const body = (connection) => Promise.all([lock.transaction(pool, buy), buy(connection)])
+  const body = (connection, lease) => Promise.all([lease.transaction(pool, buy), buy(connection)])
   await assert.rejects(lock.transaction(pool, body), unfenced(/during a nested call/))
   assert.equal(await sold(), 0)
 })
@@ -229,7 +230,7 @@ test('a nested call fences another database with the same lease', async (t) => {
   const [first, second] = [await shop(t, 'postgresql'), await shop(t, 'postgresql')]
   const { client } = first
   await client.lock('a').transaction(first.pool, async (_, lease) => {
-    await client.lockAll(['a', 'b']).transaction(second.pool, buy)
+    await client.lock('b').transaction(second.pool, () => lease.transaction(second.pool, buy))
     assert.equal(await second.sold(), 1)
     assert.equal(await isFree(client.lock('b')), true)
     const [{ token }] = await rows(
@@ -243,13 +244,13 @@ test('a nested call fences another database with the same lease', async (t) => {
 test('g11: a second target on the same pool is rejected', async (t) => {
   const found = await shop(t, 'postgresql')
   const { pool, lock } = found
-  const body = () => lock.transaction(plainAdapter(found), notEntered)
+  const body = (_, lease) => lease.transaction(plainAdapter(found), notEntered)
   await assert.rejects(lock.transaction(pool, body), unfenced(/Pass the same object/))
 })
 
 slow("a second adapter for the same database doesn't wait forever", async (t) => {
   const found = await shop(t, 'postgresql')
   const adapter = () => ({ ...plainAdapter(found), pools: [] })
-  const body = () => found.lock.transaction(adapter(), notEntered)
+  const body = (_, lease) => lease.transaction(adapter(), notEntered)
   await assert.rejects(found.lock.transaction(adapter(), body), unfenced(/of this lease holds/))
 })
