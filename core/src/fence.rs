@@ -32,7 +32,7 @@ use crate::runtime::clock::Instant;
 /// 4. Call [`raise`](Fence::raise), and do the work.
 /// 5. Call [`verify`](Fence::verify), commit, and release the lock.
 ///
-/// Each of the three calls returns an [`Action`]. Answer [`Action::Execute`] with
+/// Each of these calls returns an [`Action`]. Answer [`Action::Execute`] with
 /// [`executed`](Fence::executed) or [`failed`](Fence::failed), which return the next action.
 pub struct Fence {
     machine: Machine,
@@ -92,6 +92,17 @@ impl Fence {
     pub fn check_join(&mut self, dialect: Dialect) -> Result<Action> {
         self.is_raising = false;
         self.machine.check_join(dialect, self.moment())
+    }
+
+    /// Starts to check that you can commit an open transaction in the user's place.
+    ///
+    /// # Errors
+    ///
+    /// Ends with `InvalidArgument` if the transaction may have written. Only PostgreSQL tells
+    /// reads from writes.
+    pub fn check_no_writes(&mut self, dialect: Dialect) -> Result<Action> {
+        self.is_raising = false;
+        self.machine.check_no_writes(dialect, self.moment())
     }
 
     /// Starts to raise the fence for all names of `lease`.

@@ -79,6 +79,10 @@ impl Fence {
         step(self.0.check_join(dialect.parse()?))
     }
 
+    fn check_no_writes(&mut self, dialect: &str) -> NextStep {
+        step(self.0.check_no_writes(dialect.parse()?))
+    }
+
     fn raise_(&mut self, lease: &Lease, dialect: &str, start: &str, depth: u32) -> NextStep {
         let start = match start {
             "own" => Start::Own,

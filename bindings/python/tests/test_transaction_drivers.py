@@ -115,21 +115,30 @@ def test_the_error_of_the_body_wins_over_that_of_the_rollback(
     assert not client.lock(name).locked()
 
 
-@pytest.mark.parametrize(("kind", "shop"), BLOCKING)
-def test_an_implicit_transaction_is_joined_and_loses_no_write(
+@pytest.mark.parametrize("shop", [shop for kind, shop in BLOCKING if kind == "postgresql"])
+def test_an_implicit_transaction_that_has_only_read_is_committed_by_the_block(
+    client: Client, name: str, store: Store, shop: type[Shop]
+) -> None:
+    with connect(shop, store) as connection:
+        run(connection, STOCK)
+        with client.lock(name).transaction(connection):
+            run(connection, SELL)
+        assert store.run(STOCK) == 0
+
+
+@each_driver
+def test_an_earlier_write_is_neither_committed_nor_lost(
     client: Client, name: str, kind: str, store: Store, shop: type[Shop]
 ) -> None:
     with connect(shop, store) as connection:
-        if kind != "postgresql":
+        if kind in ("mysql", "mariadb"):
             run(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
         run(connection, "INSERT INTO sale VALUES ('before')")
-        with suppress(KeyError), client.lock(name).transaction(connection):
-            run(connection, SELL)
-            raise KeyError
+        with pytest.raises(InvalidArgument, match="Commit or roll back"):
+            client.lock(name).transaction(connection).__enter__()
         assert store.sales() == 0
-        with client.lock(name).transaction(connection):
-            run(connection, SELL)
-        assert (store.sales(), store.run(STOCK)) == (1, 0)
+        connection.commit()
+        assert store.sales() == 1
 
 
 @pytest.mark.parametrize(("kind", "shop"), [pair for pair in BLOCKING if pair[0] != "postgresql"])
@@ -139,7 +148,7 @@ def test_the_snapshot_of_a_failed_statement_is_refused(
     with connect(shop, store) as connection:
         with pytest.raises(Exception, match="Duplicate"):
             run(connection, "INSERT INTO product SELECT * FROM product")
-        with pytest.raises(InvalidArgument, match="snapshot"):
+        with pytest.raises(InvalidArgument, match="a transaction is open"):
             client.lock(name).transaction(connection).__enter__()
 
 
@@ -206,7 +215,7 @@ def test_an_explicit_transaction_is_refused_on_mysql(
     with pymysql.connect(**drivers.DriverShop(store).address, autocommit=True) as connection:
         run(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
         connection.begin()
-        with pytest.raises(InvalidArgument, match="Take the lock first"):
+        with pytest.raises(InvalidArgument, match="Commit or roll back"):
             client.lock(name).transaction(connection).__enter__()
 
 

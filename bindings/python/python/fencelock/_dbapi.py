@@ -25,11 +25,6 @@ from ._fence import (
 )
 from ._lenders import borrowing
 
-MYSQL_IN_TRANSACTION = 1
-"""The flag in MySQL's server status."""
-MYSQL_ERROR_IN_TRANSACTION = 1568
-"""The error code of ``SET TRANSACTION`` in an open transaction."""
-
 _joined: weakref.WeakKeyDictionary[Any, list[tuple[_native.Fence, Any]]]
 _joined = weakref.WeakKeyDictionary()
 """For each connection, the fences and leases of the blocks in its latest explicit transaction."""
@@ -49,7 +44,7 @@ class ConnectionTarget(Target):
         self._must_roll_back = self._must_restore_autocommit = False
 
     async def is_open(self) -> bool:
-        """Returns True if a transaction is open."""
+        """Returns False if no transaction is open."""
         raise NotImplementedError
 
     async def is_idle(self) -> bool:
@@ -62,29 +57,13 @@ class ConnectionTarget(Target):
     async def _set_autocommit(self, is_on: bool) -> None:
         raise NotImplementedError
 
-    async def _is_explicit(self) -> bool:
-        """Returns True if the user has begun the open transaction, and so will end it."""
-        return await self._is_autocommit()
-
     async def _execute(self, statement: Statement) -> Any:
         cursor = await maybe_await(self._connection.cursor())
         return await run_on_cursor(cursor, statement, "%s")
 
     async def prepare(self, entry: Entry) -> None:
-        self._joins = await self.is_open()
-        if self._joins:
-            await entry.check_join(self._executor)
-            # A driver begins a transaction for any SELECT. Its user may not know that, and expects
-            # the block to commit.
-            self._commits = not await self._is_explicit()
-        if not self._commits:
-            await self._prepare_explicit(entry)
-
-    async def _prepare_explicit(self, entry: Entry) -> None:
-        raise InvalidArgument(
-            f'lock "{entry.name}": a transaction was begun explicitly, and fencelock can\'t see '
-            "its end on this connection. Take the lock first, and let the block begin"
-        )
+        if await self.is_open():
+            await entry.check_no_writes(self._executor)
 
     async def _on_fenced(self, entry: Entry, fenced: Fenced) -> None:
         """Runs between the fence and the body."""
@@ -173,6 +152,7 @@ class PostgresqlTarget(ConnectionTarget):
             self._connection.autocommit = is_on
 
     async def _is_explicit(self) -> bool:
+        """Returns True if the user has begun the open transaction, and so will end it."""
         in_block = getattr(self._connection, "_num_transactions", 0) > 0  # psycopg 3
         return in_block or await self._is_autocommit()
 
@@ -190,7 +170,17 @@ class PostgresqlTarget(ConnectionTarget):
                 f'lock "{entry.name}": a pipeline is open on the connection, and would report too '
                 "late that another holder was faster. Open it inside the block"
             )
-        await super().prepare(entry)
+        self._joins = await self.is_open()
+        if not self._joins:
+            return
+        await entry.check_join(self._executor)
+        # A driver begins a transaction for any SELECT. Its user may not know that, and expects the
+        # block to commit.
+        self._commits = not await self._is_explicit()
+        if self._commits:
+            await entry.check_no_writes(self._executor)
+        else:
+            await self._prepare_explicit(entry)
 
     async def _prepare_explicit(self, entry: Entry) -> None:
         """Finds an earlier block with one of these names in the open transaction.
@@ -253,23 +243,7 @@ class MysqlTarget(ConnectionTarget):
     dialect = "mysql"
 
     async def is_open(self) -> bool:
-        connection = self._connection
-        if not hasattr(connection, "in_transaction") and not hasattr(connection, "server_status"):
-            return await self._ask_if_open()
-        await self._execute(Statement("DO 0"))  # a SELECT or an error leaves the status outdated
-        if hasattr(connection, "in_transaction"):
-            return bool(connection.in_transaction)
-        return bool(connection.server_status & MYSQL_IN_TRANSACTION)
-
-    async def _ask_if_open(self) -> bool:
-        """Asks the server, because mysqlclient hides the status."""
-        try:
-            await self._execute(Statement("SET TRANSACTION READ WRITE"))
-        except Exception as error:
-            if error.args[:1] == (MYSQL_ERROR_IN_TRANSACTION,):
-                return True
-            raise
-        return False
+        return True  # drivers hide the status, or keep an outdated one, so the core asks the server
 
     async def is_idle(self) -> bool:
         return False  # the core asks the server, but only if the fenced transaction has ended

@@ -210,6 +210,10 @@ class Entry:
         if not executor.can_always_join:
             await run_procedure(self._fence, self._fence.check_join(executor.dialect), executor)
 
+    async def check_no_writes(self, executor: Executor) -> None:
+        """Raises InvalidArgument if an open transaction may have written."""
+        await run_procedure(self._fence, self._fence.check_no_writes(executor.dialect), executor)
+
     async def fence(self, executor: Executor, start: Start) -> Fenced:
         """Raises the fence in a transaction, also for the nested blocks that are open."""
         fence = await self._raise(executor, start, 0)

@@ -60,7 +60,7 @@ class MongoTarget(Target):
                 except PyMongoError as error:
                     raise entry.error("ended") from error
                 await maybe_await(session.start_transaction(read_preference=primary))
-                await fenced.verify()
+            await fenced.verify()
             await maybe_await(session.commit_transaction())
 
     @asynccontextmanager

@@ -1,6 +1,6 @@
 //! The protocol of a fenced transaction, as a state machine: events go in, actions come out.
 //!
-//! Its three procedures are written as `async fn`, so that they read from top to bottom. They need
+//! Its procedures are written as `async fn`, so that they read from top to bottom. They need
 //! no runtime. Each `await` hands one statement to the caller, and the reply resumes the procedure.
 
 mod errors;
@@ -210,6 +210,13 @@ impl Machine {
     pub(crate) fn check_join(&mut self, dialect: Dialect, moment: Moment) -> Result<Action> {
         self.start(moment, move |entry, port| async move {
             let result = verify::check_join(&entry, &port, dialect).await;
+            (entry, result)
+        })
+    }
+
+    pub(crate) fn check_no_writes(&mut self, dialect: Dialect, moment: Moment) -> Result<Action> {
+        self.start(moment, move |entry, port| async move {
+            let result = verify::check_no_writes(&entry, &port, dialect).await;
             (entry, result)
         })
     }

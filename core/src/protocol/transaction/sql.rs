@@ -232,6 +232,12 @@ pub(super) mod postgresql {
         "SELECT current_setting('transaction_isolation') AS fencelock",
     );
 
+    /// A transaction gets its id with its first write or row lock.
+    pub(crate) const HAS_WRITTEN: Statement = Statement::query(
+        Postgresql,
+        "SELECT CAST(txid_current_if_assigned() IS NOT NULL AS text) AS fencelock",
+    );
+
     /// Raises a row. Returns the transaction's id, and `top` unless a savepoint is open.
     ///
     /// A lower token is negated, which violates the constraint. The statement also does three

@@ -26,6 +26,28 @@ async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
     Ok(level.to_ascii_lowercase().ends_with("committed"))
 }
 
+/// Succeeds if a commit of the open transaction would certainly store nothing.
+pub(super) async fn check_no_writes(
+    entry: &Entry,
+    port: &Port,
+    dialect: Dialect,
+) -> Result<Action> {
+    let may_have_written = match dialect {
+        Dialect::Postgresql => port.query(postgresql::HAS_WRITTEN).await.map(|has| has != "false"),
+        Dialect::Mysql => mysql::is_in_transaction(port).await,
+        Dialect::Sqlite | Dialect::H2 | Dialect::Mongodb => Ok(true),
+    };
+    match may_have_written {
+        Ok(false) => Ok(Action::Done),
+        Ok(true) => Err(entry.fail(
+            ErrorKind::InvalidArgument,
+            "a transaction is open, and the block would commit its earlier writes too soon. \
+             Commit or roll back before you take the lock, also after a read",
+        )),
+        Err(cause) => entry.give_up(cause, dialect),
+    }
+}
+
 /// Marks a transaction that writes no row, so that [`verify`] recognises it.
 pub(super) async fn watch(entry: &mut Entry, port: &Port, attempt: Attempt) -> Result<Action> {
     let marked = match attempt.dialect {

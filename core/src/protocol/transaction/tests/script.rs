@@ -148,6 +148,11 @@ impl Script {
         self.run(action)
     }
 
+    pub(super) fn check_no_writes(&mut self) -> Result<Action> {
+        let action = self.machine.check_no_writes(self.dialect, self.moment());
+        self.run(action)
+    }
+
     pub(super) fn verify(&mut self, is_idle: bool) -> Result<Action> {
         let action = self.machine.verify(is_idle, self.moment());
         self.run(action)

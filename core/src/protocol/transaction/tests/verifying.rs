@@ -53,6 +53,19 @@ fn g11_an_open_transaction_is_only_joined_without_a_snapshot() {
 }
 
 #[test]
+fn g11_a_block_never_commits_writes_that_came_before_it() {
+    let check = |has| Script::new(Postgresql).on("if_assigned", value(has)).check_no_writes();
+    assert_eq!(check("false").unwrap(), Action::Done);
+    let empty = Script::new(Mysql).on(MYSQL_IN_TRANSACTION, Ok(None)).check_no_writes();
+    assert_eq!(empty.unwrap(), Action::Done);
+    for result in
+        [check("true"), Script::new(Mysql).check_no_writes(), Script::new(Sqlite).check_no_writes()]
+    {
+        assert_fails(result, ErrorKind::InvalidArgument, "Commit or roll back");
+    }
+}
+
+#[test]
 fn g11_the_fenced_transaction_may_commit_even_after_the_lease_is_lost() {
     for dialect in DIALECTS {
         let mut script = fenced(dialect, &["x"]);
