@@ -3,6 +3,7 @@
 // Turns the target of a transaction into an adapter. The pools of pg and mysql2 have the interface
 // of the user's adapters, and also check the statements of the body.
 
+const { AsyncResource } = require('node:async_hooks')
 const check = require('./arguments.js')
 const { InvalidArgumentError } = require('./errors.js')
 const { failCall, guardPool, innerPool } = require('./pools.js')
@@ -155,7 +156,10 @@ function lendConnection(connection, block) {
       } catch (error) {
         return failCall(error, args)
       }
-      return connection[method](...args)
+      if (typeof args[0]?.submit === 'function') block.cursors.push(args[0].cursor ?? args[0])
+      // The driver would run a callback in the context of its socket, outside the block.
+      const inBlock = (arg) => (typeof arg === 'function' ? AsyncResource.bind(arg) : arg)
+      return connection[method](...args.map(inBlock))
     }
   const query = checked('query')
   const keep = () => {} // the connection returns to its pool after the commit
@@ -170,6 +174,9 @@ function lendConnection(connection, block) {
     release: keep,
     end: async () => keep(),
   }
+  // mysql2 only streams on the inner connection.
+  if (connection.connection?.query)
+    methods.connection = lendTransaction(connection.connection, block)
   return new Proxy(connection, {
     get: (_, key) => (key in connection && methods[key]) || connection[key],
   })

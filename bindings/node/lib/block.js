@@ -11,7 +11,7 @@ const { UnfencedError } = require('./errors.js')
  * The scope of the running code:
  *
  * - `block` is the innermost block around it, which may have ended.
- * - `beforeCall` is set while the code belongs to an adapter's `begin`.
+ * - `beforeCall` and `usedPools` are set while the code belongs to an adapter's `begin`.
  */
 const scope = new AsyncLocalStorage()
 
@@ -21,6 +21,8 @@ const warned = new WeakSet()
 /** One database transaction. */
 class Transaction {
   /** The leases that have fenced it. */
+  leases = new Set()
+  /** The leases of its running blocks. A savepoint may have undone a finished block's fence. */
   fenced = []
   /** Functions that release the leases of nested blocks, after the commit or the rollback. */
   releases = []
@@ -78,6 +80,8 @@ class Transaction {
 /** One run of a body. */
 class Block {
   isOpen = true
+  /** The cursors of pg that the body has opened. */
+  cursors = []
   #hasUsedTransaction = false
   /** Resolves when all nested calls so far have ended. */
   #nested = Promise.resolve()
@@ -104,12 +108,17 @@ class Block {
           "the body returned a query or a promise that it hasn't awaited. Await it in the body",
         )
       }
+      if (this.cursors.some(isOpenCursor)) {
+        throw this.refuse('the body left a cursor or a stream open. Read or close it in the body')
+      }
       this.#warnIfUnused()
       return result
     } catch (error) {
       throw this.transaction.isRefused ? this.transaction.failure : error
     } finally {
       this.isOpen = false
+      // An open cursor blocks its connection, so the rollback would wait forever.
+      for (const cursor of this.cursors.filter(isOpenCursor)) cursor.close(() => {})
       await this.#nested
     }
   }
@@ -167,6 +176,10 @@ class Block {
   }
 }
 
+function isOpenCursor(cursor) {
+  return typeof cursor.close === 'function' && !['done', 'error'].includes(cursor.state)
+}
+
 /** Returns true if the value is or directly contains a promise, a lazy query or a stream. */
 function hasUnfinishedWork(value) {
   const isUnfinished = (item) =>
@@ -200,9 +213,16 @@ function enclosingTransactions() {
   return scope.getStore()?.block?.transactions ?? []
 }
 
-/** Runs an adapter's `begin`. `beforeCall` runs before each transaction that its hooks start. */
-function runBegin(outer, beforeCall, begin) {
-  return scope.run({ block: outer, beforeCall }, async () => await begin())
+/**
+ * Runs an adapter's `begin`. `beforeCall` runs before each transaction that its hooks start, and
+ * the set `usedPools` collects the pools that it asks for a connection.
+ */
+function runBegin(outer, { beforeCall, usedPools }, begin) {
+  return scope.run({ block: outer, beforeCall, usedPools }, async () => await begin())
+}
+
+function recordPoolUse(pool) {
+  scope.getStore()?.usedPools?.add(pool)
 }
 
 function runBeforeCall() {
@@ -220,6 +240,7 @@ module.exports = {
   enclosingTransactions,
   openBlock,
   outsideTransaction,
+  recordPoolUse,
   runBeforeCall,
   runBegin,
   standardError,

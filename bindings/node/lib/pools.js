@@ -3,7 +3,7 @@
 // Keeps the body of a transaction from using a second connection of the same pool. That connection
 // would have no fence, and enough such bodies would empty the pool and wait for each other.
 
-const { enclosingTransactions } = require('./block.js')
+const { enclosingTransactions, recordPoolUse } = require('./block.js')
 const { warn } = require('./calls.js')
 const { InvalidArgumentError } = require('./errors.js')
 
@@ -15,8 +15,9 @@ const QUERIES = ['query', 'execute']
 const guarded = new WeakSet()
 const warned = new WeakSet()
 
-/** Returns the pool that does the work for a pool of `mysql2/promise`, or else the pool itself. */
+/** Returns the real pool behind `mysql2/promise` or Mongoose, or else the pool itself. */
 function innerPool(pool) {
+  if (typeof pool?.getClient === 'function') return pool.getClient()
   return typeof pool?.pool?.getConnection === 'function' ? pool.pool : pool
 }
 
@@ -34,12 +35,19 @@ function guardPool(given) {
     throw new InvalidArgumentError(`each of pools must have one of the methods ${expected}`)
   }
   for (const method of methods) {
-    const original = pool[method]
+    // Instrumentation may still replace the method of the pool's class.
+    const original = Object.hasOwn(pool, method)
+      ? { [method]: pool[method] }
+      : Object.getPrototypeOf(pool)
     function value(...args) {
+      recordPoolUse(pool)
       const error = checkCaller(pool)
-      if (error === undefined) return original.apply(this, args)
+      if (error === undefined) return original[method].apply(this, args)
       if (method === 'startSession') throw error // the only synchronous one
-      return failCall(error, args)
+      const result = failCall(error, args)
+      // A caller may expect no promise. The transaction rejects with this error in any case.
+      result?.catch(() => {})
+      return result
     }
     Object.defineProperty(pool, method, { value, writable: true, configurable: true })
   }

@@ -29,7 +29,8 @@ export interface AdapterBase<Tx> {
   begin(work: (tx: Tx) => Promise<unknown>): PromiseLike<unknown>
   /**
    * The pools of your library. A query that the body sends to one of them, instead of `tx`, fails
-   * with UnfencedError. Without `pools`, fencelock can't see such a query.
+   * with UnfencedError. Without `pools`, fencelock can't see such a query. If `begin` takes no
+   * connection from one of them, the call fails with InvalidArgumentError.
    *
    * fencelock wraps the method with which each pool hands out connections: `connect`,
    * `getConnection`, `acquireConnection` or `startSession`. It also wraps `query` and `execute`.

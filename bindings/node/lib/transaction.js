@@ -97,7 +97,9 @@ async function runAsRival(call, enclosing) {
 async function runNested(call, turn) {
   const { source, adapter, outer } = call
   await waitForTurn(call, turn)
-  const { reused, rest } = source.split(outer.transactions.flatMap(({ fenced }) => fenced))
+  const { reused, rest } = source.split([
+    ...new Set(outer.transactions.flatMap(({ leases }) => [...leases])),
+  ])
   const shared = outer.transactions.find((other) => other.adapter.key === adapter.key)
   if (shared !== undefined) return runJoined(call, shared, reused, rest)
   const usesPool = (other) => other.adapter.pools.some((pool) => adapter.pools.includes(pool))
@@ -135,6 +137,8 @@ async function runJoined(call, transaction, reused, rest) {
     throw new InvalidArgumentError(`${source.label}: ${what}`)
   }
   const unfenced = reused.filter((held) => !transaction.fenced.includes(held))
+  const depth = transaction.fenced.length
+  const fences = []
   let held = reused[0]
   if (rest !== undefined || unfenced.length > 0) await checkJoin(call, transaction)
   if (rest !== undefined) {
@@ -142,10 +146,12 @@ async function runJoined(call, transaction, reused, rest) {
     held = await rest.acquire(fence.timeLeft(), signal)
     transaction.releases.push(() => rest.release(held))
     await raise(call, fence, held, transaction, 'joined')
+    fences.push(fence)
   }
-  await raiseReused(call, unfenced, transaction, 'joined')
+  fences.push(...(await raiseReused(call, unfenced, transaction, 'joined')))
   try {
     const result = await new Block(outer, transaction, source.names).run(body, held.lease)
+    for (const fence of fences.reverse()) await verify(fence, transaction)
     transaction.throwIfFailed()
     return result
   } catch (cause) {
@@ -153,6 +159,8 @@ async function runJoined(call, transaction, reused, rest) {
       "a nested call failed, and its writes can't be undone alone. Let its error end the outer body"
     transaction.fail(new UnfencedError(`${source.label}: ${what}`, { cause }))
     throw cause
+  } finally {
+    transaction.fenced.length = depth
   }
 }
 
@@ -184,12 +192,27 @@ async function raise({ signal }, fence, held, transaction, start) {
     throw transaction.fail(error)
   }
   fenced.push(held)
+  transaction.leases.add(held)
 }
 
+/** Fences the transaction with leases of other blocks. Returns their fences. */
 async function raiseReused(call, reused, transaction, start) {
+  const fences = []
   for (const held of reused) {
-    await raise(call, newFence(call, held, ENCLOSED_TIMEOUT), held, transaction, start)
+    const fence = newFence(call, held, ENCLOSED_TIMEOUT)
+    await raise(call, fence, held, transaction, start)
+    fences.push(fence)
   }
+  return fences
+}
+
+/** Throws unless the fence is still in place after a body. */
+async function verify(fence, transaction) {
+  transaction.throwIfFailed()
+  await runProcedure(fence, () => fence.verify(), transaction).catch((error) =>
+    transaction.fail(error),
+  )
+  transaction.throwIfFailed()
 }
 
 /** Acquires a lease and runs the body in its own transaction. Begins again if the core says so. */
@@ -231,6 +254,8 @@ class Attempt {
   #outcome
   /** True once the caller no longer waits for `begin`. */
   #isOver = false
+  /** The pools that `begin` has asked for a connection. */
+  #usedPools = new Set()
 
   constructor(call, fence, held, reused, release) {
     this.#call = call
@@ -248,7 +273,8 @@ class Attempt {
     const fence = this.#fence
     this.#wait.limit(fence.poolTimeout(), () => blocks.standardError(fence, 'poolTimeout'))
     const begin = () => adapter.begin((tx) => this.#work(tx))
-    const begun = blocks.runBegin(outer, () => this.#releaseForHook(), begin)
+    const context = { beforeCall: () => this.#releaseForHook(), usedPools: this.#usedPools }
+    const begun = blocks.runBegin(outer, context, begin)
     try {
       const [end] = await this.#wait.until(Promise.allSettled([begun]))
       return await this.#result(end)
@@ -300,6 +326,7 @@ class Attempt {
     const fence = this.#fence
     try {
       await earlier?.releaseNested()
+      this.#checkPools()
       transaction.checkSession('new')
       await raise(this.#call, fence, this.#held, transaction, adapter.start)
       transaction.checkSession('open')
@@ -307,15 +334,27 @@ class Attempt {
       transaction.throwIfFailed()
       this.#wait.stop()
       const result = await new Block(outer, transaction, source.names).run(body, this.#held.lease)
-      transaction.throwIfFailed()
-      await runProcedure(fence, () => fence.verify(), transaction).catch((error) =>
-        transaction.fail(error),
-      )
-      transaction.throwIfFailed()
+      await verify(fence, transaction)
       return result
     } finally {
       transaction.hasEnded = true
     }
+  }
+
+  /**
+   * Throws unless `begin` has used one of the adapter's pools. Wrong pools would hide a forgotten
+   * `tx`, and a retry would roll back the earlier writes of a transaction that was already open.
+   */
+  #checkPools() {
+    const { adapter, source } = this.#call
+    // A client of SQLite has no method that hands out connections.
+    if (adapter.start === 'own' || adapter.dialect === 'sqlite') return
+    if (adapter.pools.length === 0 || adapter.pools.some((pool) => this.#usedPools.has(pool)))
+      return
+    throw new InvalidArgumentError(
+      `${source.label}: the adapter's begin took no connection from its pools. Begin a new ` +
+        'transaction there, and list the pool that your library uses (see recipes/node-orms.md)',
+    )
   }
 
   /** Frees the locks for an after-commit hook that needs them, because `begin` awaits the hook. */

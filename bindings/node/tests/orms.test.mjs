@@ -142,7 +142,7 @@ const MISTAKES = {
   },
 
   async 'g11: an adapter that begins nothing is rejected'({ lock, target, sell, outside }) {
-    const careless = { ...target, begin: (work) => work(outside) }
+    const careless = { ...target, pools: [], begin: (work) => work(outside) }
     // libsql runs each statement on any connection, so the check itself fails.
     const expected = target.dialect === 'sqlite' ? /ROLLBACK/ : { code: 'INVALID_ARGUMENT' }
     await assert.rejects(lock.transaction(careless, sell), expected)
@@ -208,10 +208,25 @@ test("Drizzle's inner transaction is a savepoint under its adapter", async (t) =
 test('g11: an adapter that begins a savepoint is rejected', async (t) => {
   const { lock, target, sell } = await openShop(t, 'Knex', 'PostgreSQL')
   await target.begin(async (trx) => {
-    const inner = { ...target, begin: (work) => trx.transaction(work) }
+    const inner = { ...target, pools: [], begin: (work) => trx.transaction(work) }
     await assert.rejects(lock.transaction(inner, sell), /began a savepoint/)
   })
 })
+
+for (const [recipe, server] of [
+  ['Knex', 'MySQL'],
+  ["MongoDB's driver", 'MongoDB'],
+]) {
+  test(`g11: an adapter without pools can't use an old snapshot [${server}]`, async (t) => {
+    const { lock, target, inOpenTransaction, read, sell } = await openShop(t, recipe, server)
+    await inOpenTransaction(async (tx, inner) => {
+      await read(tx)
+      await lock.transaction(target, sell)
+      const late = lock.transaction({ ...inner, pools: [] }, sell, { timeout: 0 })
+      await assert.rejects(late, { code: 'INVALID_ARGUMENT', message: /snapshot/ })
+    })
+  })
+}
 
 test("g11: a query of Kysely that isn't executed is rejected", async (t) => {
   const { lock, target } = await openShop(t, 'Kysely', 'PostgreSQL')
@@ -250,6 +265,41 @@ test("g11: a body that MongoDB's driver runs again is fenced again", async (t) =
   await assert.rejects(second, { code: 'TIMEOUT' }).finally(resumed.resolve)
   await first
   assert.deepEqual([runs, await sold()], [2, 2])
+})
+
+for (const server of ['PostgreSQL', 'MySQL']) {
+  test(`g11: TypeORM's recipe covers its replicas [${server}]`, async (t) => {
+    const { lock, url, names, read } = await openShop(t, 'TypeORM', server)
+    const { type, entities } = names.dataSource.options
+    const replication = { master: { url }, slaves: [{ url }] }
+    const { DataSource } = await libraries.load('typeorm')
+    const dataSource = await new DataSource({ type, entities, replication }).initialize()
+    try {
+      const dialect = server.toLowerCase()
+      const target = await runBlock('TypeORM', { ...names, dataSource, lock }, dialect)
+      const body = () => read(dataSource.manager)
+      await assert.rejects(lock.transaction(target, body), /a second connection/)
+    } finally {
+      await dataSource.destroy()
+    }
+  })
+}
+
+test("g11: Drizzle's recipe covers its replicas", async (t) => {
+  const { lock, pool, names, read } = await openShop(t, 'Drizzle', 'PostgreSQL')
+  const { drizzle } = await libraries.load('drizzle-orm/node-postgres')
+  const { withReplicas } = await libraries.load('drizzle-orm/pg-core')
+  const db = withReplicas(names.db, [drizzle({ client: pool })])
+  const target = await runBlock('Drizzle', { ...names, db, lock }, 'postgresql')
+  const body = () => read(db)
+  await assert.rejects(lock.transaction(target, body), /a second connection/)
+})
+
+test("g11: Mongoose's connection in pools stands for its client", async (t) => {
+  const { lock, target, names, sell } = await openShop(t, 'Mongoose', 'MongoDB')
+  const adapter = { ...target, pools: [names.connection] }
+  const body = () => sell()
+  await assert.rejects(lock.transaction(adapter, body), /a second connection/)
 })
 
 test('a pool of the package mariadb is rejected with the cure', async (t) => {

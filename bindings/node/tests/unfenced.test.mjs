@@ -168,6 +168,36 @@ onEachDatabase('a nested name is fenced and held until the commit', async (found
   assert.equal(await sold(), 1)
 })
 
+onEachDatabase('g11: a name is fenced again after a savepoint has undone it', async (found) => {
+  const { pool, client, lock } = found
+  const nested = (body) => client.lock('b').transaction(pool, body)
+  const body = async (connection) => {
+    await connection.query('SAVEPOINT a')
+    await nested(() => {})
+    await connection.query('ROLLBACK TO SAVEPOINT a')
+    await nested(async () => {
+      await client.forceRelease('b')
+      const rival = () => client.lock('b').transaction(pool, notEntered, { timeout: 0 })
+      await assert.rejects(outsideTransaction(rival), { code: 'TIMEOUT' })
+    })
+  }
+  await lock.transaction(pool, body, { isolation: 'read committed' })
+})
+
+onEachDatabase("g11: a nested body can't undo its own fence", async (found) => {
+  const { pool, client, lock, sold } = found
+  const body = async (connection) => {
+    await connection.query('SAVEPOINT a')
+    await client.lock('b').transaction(pool, async (connection) => {
+      await connection.query('ROLLBACK TO SAVEPOINT a')
+      await buy(connection)
+    })
+  }
+  const outer = lock.transaction(pool, body, { isolation: 'read committed' })
+  await assert.rejects(outer, unfenced(/ended the fenced transaction/))
+  assert.equal(await sold(), 0)
+})
+
 onEachDatabase('g11: a nested name is rejected under a snapshot', async ({ pool, client }) => {
   const body = () => client.lock('b').transaction(pool, notEntered)
   const outer = client.lock('a').transaction(pool, body, { isolation: 'repeatable read' })
