@@ -342,7 +342,9 @@ class Entry:
         elif not self.target.is_pool:
             self._claim_target()
         others = [entry for entry in enclosing if (entry.outer or entry) is not self.outer]
-        if self._timeout is None and any(names & entry.lease.tokens.keys() for entry in others):
+        # The block of a parent task may be waiting for this task.
+        holders = others + [entry for entry in open_entries() if not entry.is_mine]
+        if self._timeout is None and any(names & entry.lease.tokens.keys() for entry in holders):
             self._timeout = SECOND_TARGET_TIMEOUT
 
         if self._lock is None:

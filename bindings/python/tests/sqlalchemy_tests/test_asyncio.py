@@ -286,3 +286,22 @@ def test_a_blocking_fastapi_shop_serves_200_buyers_with_the_default_pool(
 
     assert asyncio.run(serve_200_buyers(app)) == {200: 100, 409: 100}
     assert (db.stock(), db.sales()) == (0, 100)
+
+
+@on_postgresql
+def test_a_child_task_does_not_wait_forever_for_the_lock_of_its_parent(
+    lock: Lock, db: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencelock._entry.SECOND_TARGET_TIMEOUT", 0.05)
+    engine = db.async_engine()
+
+    @lock.transaction(engine, timeout=None)
+    async def child() -> None:
+        pass
+
+    async def main() -> None:
+        async with lock.transaction(engine):
+            with pytest.raises(LockTimeout):
+                await asyncio.gather(child())
+
+    asyncio.run(main())

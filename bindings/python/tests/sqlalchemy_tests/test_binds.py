@@ -201,3 +201,31 @@ def test_nested_blocks_may_fence_two_databases(
         one.execute(SELL)
         other.execute(SELL)
     assert (db.stock(), second_db.stock()) == (99, 99)
+
+
+@on_postgresql
+def test_g11_listing_the_only_engine_of_flask_sqlalchemy_keeps_its_session_fenced(
+    client: Client, lock: Lock, db: Database
+) -> None:
+    app = flask.Flask(__name__)
+    app.config.update(SQLALCHEMY_DATABASE_URI=db.url)
+    extension = SQLAlchemy(app, engine_options={"poolclass": NullPool})
+    with app.app_context(), lock.transaction(extension, unfenced=[extension.engine]):
+        db.assert_fenced(client, lock.name)
+
+
+@on_postgresql
+@pytest.mark.parametrize("joins", [False, True])
+def test_g11_a_block_may_not_write_if_all_its_binds_are_listed(
+    lock: Lock, db: Database, engine: Engine, joins: bool
+) -> None:
+    with Session(binds={Sale: engine}) as session:
+        if joins:
+            session.begin()
+        with (
+            pytest.raises(Unfenced, match="nothing is fenced"),
+            lock.transaction(session, unfenced=[db.url]),
+        ):
+            session.add(Sale())
+        session.commit()
+    assert db.sales() == 0

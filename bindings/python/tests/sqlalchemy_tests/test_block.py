@@ -16,7 +16,6 @@ from support import HANG_TIMEOUT
 from .shop import (
     READ,
     SELL,
-    Buyer,
     Database,
     Product,
     Sale,
@@ -62,7 +61,14 @@ def test_other_objects_of_sqlalchemy_are_rejected(lock: Lock) -> None:
 
 
 @on_postgresql
-def test_a_two_phase_session_is_rejected(lock: Lock, engine: Engine) -> None:
+def test_a_two_phase_transaction_is_rejected(lock: Lock, engine: Engine) -> None:
+    with engine.connect() as connection:
+        connection.execute(READ)
+        connection.commit()
+        transaction = connection.begin_twophase()
+        with pytest.raises(Unsupported, match="two-phase"), lock.transaction(connection):
+            pass
+        assert transaction.is_active
     sessions = sessionmaker(engine, twophase=True)
     with pytest.raises(Unsupported, match="two-phase"), lock.transaction(sessions):
         pass
@@ -99,22 +105,6 @@ def test_g11_objects_from_before_the_lock_show_new_values(
         with lock.transaction(session):
             product.stock -= 1
     assert db.stock() == 98
-
-
-@on_postgresql
-@pytest.mark.parametrize("way", ["add", "merge"])
-def test_g11_a_detached_object_only_brings_its_changes_into_the_block(
-    lock: Lock, db: Database, engine: Engine, way: str
-) -> None:
-    with Session(engine) as earlier:
-        product, buyer = earlier.get_one(Product, 1), earlier.get_one(Buyer, 1)
-    buyer.visits = 7
-    db.ask(SELL)
-    with lock.transaction(sessionmaker(engine)) as session:
-        product = getattr(session, way)(product) or product
-        getattr(session, way)(buyer)
-        product.stock -= 1
-    assert (db.stock(), db.ask("SELECT visits FROM buyer")) == (98, 7)
 
 
 def test_add_commit_refresh_works_inside_the_block(
@@ -398,3 +388,29 @@ def test_g11_a_block_may_move_between_threads(
     db.assert_fenced(client, lock.name)
     elsewhere(lambda: block.__exit__(None, None, None))
     assert db.stock() == 99
+
+
+def test_g11_a_write_on_the_drivers_cursor_after_a_commit_is_no_success(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with pytest.raises(Unfenced, match="a raw cursor"), lock.transaction(engine) as connection:
+        connection.commit()
+        connection.connection.cursor().execute(str(SELL))
+    assert db.stock() == 100
+
+
+@on_postgresql
+def test_a_hook_of_the_blocks_rollback_may_use_another_connection(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    sessions = sessionmaker(engine)
+
+    @event.listens_for(sessions, "after_rollback")
+    def audit(_: Session) -> None:
+        with Session(engine) as other, other.begin():
+            other.add(Sale())
+
+    with pytest.raises(KeyError), lock.transaction(sessions) as session:
+        session.execute(SELL)
+        raise KeyError
+    assert (db.stock(), db.sales()) == (100, 1)

@@ -5,7 +5,8 @@ from contextlib import closing, suppress
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine, event, func, select, text, update
+from psycopg.sql import SQL
+from sqlalchemy import Engine, event, exc, func, select, text, update
 from sqlalchemy.orm import Session, sessionmaker
 
 from fencelock import Client, InvalidArgument, Lock, LockTimeout, Unfenced
@@ -45,9 +46,11 @@ WRITES: dict[str, Any] = {
         ("SELECT set_config('app.tenant', %(tenant)s, true)", Kind.SETTING),
         ("ROLLBACK TO SAVEPOINT a", Kind.CONTROL),
         ("commit;", Kind.END),
+        (SQL("SELECT 1"), Kind.OTHER),
+        pytest.param(f"SELECT '{'a' * 1_000_000}'", Kind.READ, id="in linear time"),
     ],
 )
-def test_only_harmless_queries_count_as_reads(sql: str, kind_of_sql: Kind) -> None:
+def test_only_harmless_queries_count_as_reads(sql: object, kind_of_sql: Kind) -> None:
     assert kind_of(sql) is kind_of_sql
 
 
@@ -359,3 +362,27 @@ def test_the_same_name_in_a_nested_block_is_a_re_entry(
             inner.execute(SELL)
         assert db.stock() == 99
     assert db.stock() == 98
+
+
+@on_postgresql
+def test_a_transaction_that_holds_row_locks_does_not_wait_forever(
+    lock: Lock, engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencelock._entry.SECOND_TARGET_TIMEOUT", 0.05)
+    with lock.acquire(), Session(engine) as session:
+        session.execute(VISIT)
+        with pytest.raises(LockTimeout), lock.transaction(session, timeout=None):
+            pass
+
+
+@on_postgresql
+def test_a_failed_commit_is_not_reported_as_a_missing_one(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with Session(engine) as session:
+        session.execute(VISIT)
+        with lock.transaction(session):
+            process = session.scalar(select(func.pg_backend_pid()))
+        db.ask(f"SELECT pg_terminate_backend({process}, 60000)")
+        with pytest.raises(exc.OperationalError):
+            session.commit()

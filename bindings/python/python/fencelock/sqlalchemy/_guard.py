@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sqlalchemy import URL, Connection, Engine, NestedTransaction, event, make_url, text
+from sqlalchemy.engine import TwoPhaseTransaction
 from sqlalchemy.exc import ArgumentError
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import Pool
@@ -17,7 +18,15 @@ from sqlalchemy.util import await_only, concurrency
 from .._entry import Entry, Fenced, Start, open_entries
 from .._errors import InvalidArgument, Unfenced, Unsupported
 from .._fence import Executor, Statement, run_blocking
-from ._history import OWN_STATEMENT, Kind, driver_of, history_of, is_called_from, kind_of
+from ._history import (
+    OWN_STATEMENT,
+    Kind,
+    driver_in_transaction,
+    driver_of,
+    history_of,
+    is_called_from,
+    kind_of,
+)
 
 OLDEST_MYSQL = (8, 0, 16)
 """Older servers ignore the constraint that rejects a stale holder."""
@@ -31,7 +40,9 @@ class Guard:
         self.connections: dict[Connection, GuardedConnection] = {}
         self.only_bind: Engine | None = None
         """The target's single engine. Listing it as unfenced only allows other connections."""
-        self.has_session = False
+        self.has_session = self.has_fenced = False
+        self.is_finishing = False
+        """True after the body and its commit. Hooks of the rollback may use any connection."""
         self.start: Start = "late"
         """The way to raise the next fence. Only the first one of an attempt can be retried."""
         self._unfenced = [_as_bind(bind, entry.name) for bind in entry.unfenced]
@@ -68,6 +79,29 @@ class Guard:
     def fenced_connections(self) -> list[GuardedConnection]:
         return [guarded for guarded in self.connections.values() if guarded.fenced is not None]
 
+    def check_any_fence(self) -> None:
+        """Rejects a block that has written, if ``unfenced`` has exempted all its connections."""
+        if not self.has_fenced and any(history_of(c).possible_writes for c in self.connections):
+            raise Unfenced(
+                f'lock "{self.entry.name}": `unfenced=` lists each engine that its block uses, so '
+                "nothing is fenced. List only the other engines, as objects"
+            )
+
+    def check_cursors(self) -> None:
+        """Rejects a transaction that the driver has begun, and that SQLAlchemy wouldn't commit."""
+        for connection in self.connections:
+            if connection.closed or connection.invalidated or connection.in_transaction():
+                continue
+            # With this setting, sqlite3 always has an open transaction.
+            is_sqlite = connection.dialect.name == "sqlite"
+            if is_sqlite and getattr(driver_of(connection), "autocommit", None) is False:
+                continue
+            if driver_in_transaction(connection):
+                raise Unfenced(
+                    f'lock "{self.entry.name}": its block used a raw cursor outside a fenced '
+                    "transaction. After commit() or rollback(), run a statement through SQLAlchemy"
+                )
+
     def check_alone(self, connection: Connection) -> None:
         """Rejects a second transaction in one database, which could wait for the first forever."""
         for guard in (*self._enclosing, self):
@@ -102,7 +136,7 @@ class GuardedConnection:
             return
         try:
             self.guard.check_alone(connection)
-            _check_version(connection, entry.name)
+            _check_support(connection, entry.name)
         except Exception as error:
             raise entry.fail(error) from None
         self.savepoint = connection.get_nested_transaction()
@@ -112,6 +146,7 @@ class GuardedConnection:
         executor.can_always_join = connection.dialect.name == "sqlite"  # it is the only writer
         self.fenced = run_blocking(entry.fence(executor, start))
         self.fenced_transaction = connection.get_transaction()
+        self.guard.has_fenced = True
 
     def verify(self) -> None:
         """Raises unless the fenced transaction is still open. It ends the fence in either case."""
@@ -145,14 +180,7 @@ class GuardedConnection:
 
     def _is_idle(self) -> bool:
         """Returns True if the fenced transaction has ended below SQLAlchemy."""
-        driver = driver_of(self.connection)
-        if self._has_ended:
-            return True
-        if self.connection.dialect.name == "sqlite":
-            return not driver.in_transaction
-        if hasattr(driver, "is_in_transaction"):  # asyncpg
-            return not driver.is_in_transaction()
-        return getattr(getattr(driver, "info", None), "transaction_status", None) == 0  # psycopg
+        return self._has_ended or driver_in_transaction(self.connection) is False
 
 
 def guarded_connection(connection: Connection) -> GuardedConnection | None:
@@ -162,7 +190,7 @@ def guarded_connection(connection: Connection) -> GuardedConnection | None:
 def open_guards() -> list[Guard]:
     """Returns the guards of the open blocks in this context, also those of a parent task."""
     guards = (getattr(entry.target, "guard", None) for entry in open_entries())
-    return [guard for guard in guards if isinstance(guard, Guard)]
+    return [guard for guard in guards if isinstance(guard, Guard) and not guard.is_finishing]
 
 
 def executor_for(connection: Connection, is_idle: Callable[[], bool] = lambda: False) -> Executor:
@@ -205,7 +233,9 @@ def _is_same_database(one: Engine, other: Engine) -> bool:
     return places[0] == places[1] and one.dialect.name == other.dialect.name
 
 
-def _check_version(connection: Connection, name: str) -> None:
+def _check_support(connection: Connection, name: str) -> None:
+    if isinstance(connection.get_transaction(), TwoPhaseTransaction):
+        raise Unsupported(f'lock "{name}": two-phase transactions can\'t be fenced')
     dialect = connection.dialect
     is_mysql = dialect.name == "mysql" and not getattr(dialect, "is_mariadb", False)
     if is_mysql and (dialect.server_version_info or OLDEST_MYSQL) < OLDEST_MYSQL:
@@ -255,6 +285,7 @@ def _before_commit(connection: Connection) -> None:
         return
     try:
         guarded.guard.entry.check()
+        guarded.guard.check_any_fence()
         # A session commits its binds one by one. None may commit if another has lost its fence.
         for each in guarded.guard.fenced_connections():
             each.verify()

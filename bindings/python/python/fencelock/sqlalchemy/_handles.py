@@ -13,7 +13,7 @@ from sqlalchemy.orm import InstanceState, Session, SessionTransaction, SessionTr
 from ._guard import Guard, guarded_connection, release
 from ._history import history_of, may_have_written
 from ._joined import missing_commit, report_missing_commit
-from ._objects import Loaded, expire_unchanged, loaded_attributes, merge_changes, reload
+from ._objects import Loaded, expire_attached, loaded_attributes, merge_new_values, reload
 
 _log = logging.getLogger("fencelock")
 
@@ -111,6 +111,9 @@ class SessionHandle:
             return None
 
     def has_one_bind(self) -> bool:
+        if hasattr(self.sync, "_db"):  # Flask-SQLAlchemy
+            is_routed = type(self.sync).get_bind.__module__ != "flask_sqlalchemy.session"
+            return not is_routed and len(self.sync._db.engines) == 1
         binds = getattr(self.sync, "binds", None) or getattr(self.sync, "_Session__binds", None)
         return not binds and type(self.sync).get_bind is Session.get_bind
 
@@ -167,7 +170,8 @@ class SessionHandle:
     def attach(self, guard: Guard) -> None:
         self._watch.guard = guard
         self._watch.is_entering = True
-        vars(self.sync)["_merge"] = functools.partial(merge_changes, self.sync)  # has no event
+        # A merge has no event.
+        vars(self.sync)["_merge"] = functools.partial(merge_new_values, guard.entry, self.sync)
         for connection in self.open_connections():
             guard.adopt(connection)
 
@@ -263,9 +267,10 @@ class SessionWatch:
         vars(session)["_fencelock_watch"] = self
         # Listeners of one session run after those of its class.
         event.listen(session, "after_begin", self._after_hooks)
+        event.listen(session, "before_commit", self._before_commit)
         event.listen(session, "after_rollback", self._after_rollback)
         event.listen(session, "after_transaction_end", self._after_end)
-        event.listen(session, "detached_to_persistent", self._on_attach)
+        event.listen(session, "detached_to_persistent", self._on_attach, raw=True)
         event.listen(session, "pending_to_transient", self._on_expunge, raw=True)
         event.listen(session, "persistent_to_detached", self._on_expunge, raw=True)
 
@@ -280,12 +285,17 @@ class SessionWatch:
         if self.guard is not None and guarded is not None and not self.is_entering:
             guarded.fence()
 
+    def _before_commit(self, session: Session) -> None:
+        """Keeps the close after a failed commit from reporting a missing one."""
+        if self.guard is None and not session.in_nested_transaction():
+            self.has_ended = True
+
     def _after_rollback(self, session: Session) -> None:
         self.has_ended = not session.in_nested_transaction()
 
-    def _on_attach(self, session: Session, instance: object) -> None:
+    def _on_attach(self, session: Session, state: InstanceState[Any]) -> None:
         if self.guard is not None:
-            expire_unchanged(session, instance)
+            expire_attached(self.guard.entry, session, state)
 
     def _on_expunge(self, _: Session, state: InstanceState[Any]) -> None:
         self._has_dropped_changes |= self.guard is not None and (state.modified or not state.key)

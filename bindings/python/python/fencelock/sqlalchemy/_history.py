@@ -8,6 +8,7 @@ import enum
 import functools
 import re
 import sys
+import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
 from types import FrameType
@@ -38,10 +39,11 @@ _CONTROL = re.compile(
 )
 _SETTING = re.compile(r"(?:set (?!statement\b)|use |pragma )[^(]*|select set_config\([^()]*\)")
 _END = re.compile(r"(?:commit|rollback|end|abort)\b[\w ]*")
+_WRITE = re.compile(r"\s*(?:insert|update|delete)\b", re.IGNORECASE)
 _QUERY = re.compile(r"\(*(?:select|with)\b")
 _SIDE_EFFECT = re.compile(r"\b(?:insert|update|delete|merge|into|share|next value)\b|[@]\w")
 _PARAMETER = re.compile(r"%\([^)]*\)s")
-_CALL = re.compile(r"""([\w.$]+|["`])\s*\(""")
+_CALL = re.compile(r"""((?<![\w.$])[\w.$]++|["`])\s*\(""")
 _HARMLESS_CALL = re.compile(
     "select|from|join|lateral|on|using|where|having|by|as|and|or|not|in|exists|any|all|union|"
     "distinct|case|when|then|else|over|filter|like|between|"
@@ -51,8 +53,11 @@ _HARMLESS_CALL = re.compile(
 )
 
 
-def kind_of(sql: str) -> Kind:
+def kind_of(sql: object) -> Kind:
     """Classifies a statement. A query that locks rows or calls an unknown function is OTHER."""
+    # psycopg also takes composed statements and bytes. A bulk insert is too long to scan.
+    if not isinstance(sql, str) or _WRITE.match(sql):
+        return Kind.OTHER
     return _cached_kind(sql) if len(sql) < 4096 else _kind(sql)
 
 
@@ -104,8 +109,27 @@ def history_of(connection: Connection) -> History:
     return history
 
 
+def last_session_of(connection: Connection) -> Session | None:
+    """Returns the session that has last used the connection."""
+    reference: weakref.ref[Session] | None = vars(connection).get("_fencelock_session")
+    return reference() if reference else None
+
+
 def driver_of(connection: Connection) -> Any:
     return connection.connection.driver_connection
+
+
+def driver_in_transaction(connection: Connection) -> bool | None:
+    """Returns True if the driver reports an open transaction, or None if it can't tell."""
+    driver = driver_of(connection)
+    if connection.dialect.name == "sqlite":
+        return bool(driver.in_transaction)
+    if hasattr(driver, "is_in_transaction"):  # asyncpg
+        return bool(driver.is_in_transaction())
+    if hasattr(getattr(driver, "info", None), "transaction_status"):  # psycopg
+        return bool(driver.info.transaction_status)
+    # PyMySQL and its forks don't update the status after each statement.
+    return True if getattr(driver, "server_status", 0) & 1 else None
 
 
 def may_have_written(connection: Connection) -> bool:
@@ -146,9 +170,15 @@ def _on_begin(connection: Connection) -> None:
         history.sqlite_changes = getattr(driver_of(connection), "total_changes", None)
 
 
+@event.listens_for(Engine, "begin_twophase")
+def _on_begin_twophase(connection: Connection, xid: object) -> None:
+    vars(connection)["_fencelock_history"] = History()
+
+
 @event.listens_for(Session, "after_begin", insert=True)
 def _on_session_begin(_: Session, transaction: SessionTransaction, connection: Connection) -> None:
     if transaction.parent is None:
+        vars(connection)["_fencelock_session"] = weakref.ref(transaction.session)
         history = history_of(connection)
         history.session_transaction = transaction
         history.writes_before_session = history.possible_writes

@@ -2,6 +2,7 @@
 
 import weakref
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, TypeAlias
@@ -11,6 +12,8 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import InstanceState, Mapper, Session, SessionTransaction
 
 from .._block import current_owner
+from .._entry import Entry
+from .._errors import Unfenced
 
 BATCH = 500
 """The number of objects that one query loads."""
@@ -46,27 +49,67 @@ def reload(session: Session, loaded: Loaded) -> None:
                 session.refresh(instance, missing)
 
 
-def expire_unchanged(session: Session, instance: object) -> None:
-    """Expires the columns of a detached object that joins a session. Its changes stay."""
-    if unchanged := _unchanged_columns(inspect(instance, raiseerr=True)):
-        session.expire(instance, unchanged)
+def expire_attached(entry: Entry, session: Session, state: InstanceState[Any]) -> None:
+    """Expires the values of a detached object that joins a session.
+
+    A changed collection stays, because a flush only writes its additions and removals.
+    """
+    collections = {each.key for each in state.mapper.relationships if each.uselist}
+    _reject_changes(entry, state, state.dict.keys() - collections)
+    related = _related(state, "save-update")
+    if old := _old_attributes(state):
+        session.expire(state.obj(), old)
+    for instance in related:  # the session's own cascade doesn't follow an expired relationship
+        if instance not in session:
+            session._save_or_update_state(inspect(instance, raiseerr=True))
 
 
-def merge_changes(
-    session: Session, state: InstanceState[Any], values: dict[str, Any], **options: Any
+def merge_new_values(
+    entry: Entry,
+    session: Session,
+    state: InstanceState[Any],
+    values: dict[str, Any],
+    **options: Any,
 ) -> Any:
     """Replaces ``Session._merge``, which would copy an object's old values over the new ones."""
-    unchanged = set() if state.key is None else _unchanged_columns(state)
-    changes = {key: value for key, value in values.items() if key not in unchanged}
-    return type(session)._merge(session, state, changes, **options)
+    if state.key is None or state.session is session or state in options["_recursive"]:
+        return type(session)._merge(session, state, values, **options)
+    _reject_changes(entry, state, set(state.dict))
+    old = _old_attributes(state)
+    kept = {key: value for key, value in values.items() if key not in old}
+    merged = type(session)._merge(session, state, kept, **options)
+    for instance in _related(state, "merge"):
+        other = inspect(instance, raiseerr=True)
+        session._merge(other, other.dict, **options)
+    return merged
 
 
-def _unchanged_columns(state: InstanceState[Any]) -> set[str]:
-    """Returns the unchanged columns, except those by which the ORM finds and checks the row."""
+def _reject_changes(entry: Entry, state: InstanceState[Any], keys: set[str]) -> None:
+    for key in keys & state.committed_state.keys():
+        if state.attrs[key].history.has_changes():
+            raise entry.fail(
+                Unfenced(
+                    f'lock "{entry.name}": {state.class_.__name__}.{key} was changed outside the '
+                    "block's session, so its value may be stale. Add or merge the object first, "
+                    "and then change it"
+                )
+            )
+
+
+def _old_attributes(state: InstanceState[Any]) -> set[str]:
+    """Returns the unchanged attributes, except those by which the ORM finds and checks the row."""
     mapper = state.mapper
     kept = {*mapper.primary_key, mapper.version_id_col, mapper.polymorphic_on}
     columns = {column.key for column in mapper.column_attrs if kept.isdisjoint(column.columns)}
-    return columns & state.unmodified
+    relationships = state.dict.keys() & mapper.relationships.keys()
+    return {key for key in columns | relationships if not state.attrs[key].history.has_changes()}
+
+
+def _related(state: InstanceState[Any], cascade: str) -> list[object]:
+    """Returns the objects in the loaded relationships that have this cascade."""
+    keys = (each.key for each in state.mapper.relationships if cascade in each.cascade)
+    histories = (state.attrs[key].history for key in keys if key in state.dict)
+    return [each for history in histories for each in history.non_deleted() if each is not None]
 
 
 _recent: ContextVar[tuple[tuple[weakref.ref[Session], int], ...]] = ContextVar(
@@ -82,12 +125,24 @@ def _remember(session: Session, transaction: SessionTransaction) -> None:
         _recent.set((*others[-RECENT_SESSIONS:], (weakref.ref(session), hash(current_owner()))))
 
 
-def unflushed_changes() -> dict[InstanceState[Any], Session]:
-    """Returns the changed objects in the sessions of this task or thread."""
+Changes: TypeAlias = dict[InstanceState[Any], dict[str, object]]
+
+
+def unflushed_changes() -> Changes:
+    """Returns the changed objects in the sessions of this task or thread, with their new values."""
     changes = {}
     for reference, owner in _recent.get():
         session = reference()
         if session is not None and owner == hash(current_owner()):
             for instance in (*session.new, *session.dirty, *session.deleted):
-                changes[inspect(instance, raiseerr=True)] = session
+                state = inspect(instance, raiseerr=True)
+                changes[state] = {key: state.dict.get(key) for key in state.committed_state}
     return changes
+
+
+def changed_since(before: Changes) -> Iterator[InstanceState[Any]]:
+    """Yields the objects with an unflushed change that ``before`` doesn't contain."""
+    for state, values in unflushed_changes().items():
+        old = before.get(state)
+        if old is None or any(key not in old or old[key] is not values[key] for key in values):
+            yield state

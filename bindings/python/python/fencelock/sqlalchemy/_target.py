@@ -21,13 +21,13 @@ from sqlalchemy.pool import Pool
 from sqlalchemy.util import concurrency
 
 from .._entry import Entry, Target
-from .._errors import Unfenced, Unsupported
+from .._errors import Unfenced
 from .._fence import run_blocking
 from ._guard import Guard, executor_for, guarded_connection
 from ._handles import ConnectionHandle, SessionHandle, is_guarded
-from ._history import driver_of, history_of, may_have_written
+from ._history import driver_of, history_of, last_session_of, may_have_written
 from ._joined import earlier_lease, is_kept_by_caller, keep_lease
-from ._objects import unflushed_changes
+from ._objects import Changes, changed_since, unflushed_changes
 
 _pool_limit: ContextVar[float | None] = ContextVar("fencelock_pool_limit", default=None)
 
@@ -103,8 +103,8 @@ class SqlalchemyTarget(Target):
 
     def _prepare(self, entry: Entry) -> None:
         handle, guard = self._handle, Guard(entry)
-        if getattr(handle.sync, "twophase", False):
-            raise Unsupported(f'lock "{entry.name}": two-phase sessions can\'t be fenced')
+        if isinstance(handle, ConnectionHandle):
+            _check_no_objects(entry, handle.sync)
         if handle.transaction() is not None:
             if not handle.is_autobegun() or handle.may_have_written():
                 self._joined = handle.transaction()
@@ -133,6 +133,7 @@ class SqlalchemyTarget(Target):
     async def finish(self) -> None:
         if (guard := self.guard) is None:
             return
+        guard.is_finishing = True
         try:
             if self._must_undo:
                 with suppress(Exception):  # the user must see the first error
@@ -172,8 +173,11 @@ class SqlalchemyTarget(Target):
     def _end(self, guard: Guard) -> None:
         handle = self._handle
         guard.entry.check()
+        if not guard.has_session:
+            guard.check_cursors()
         if self._savepoint is not None:
             handle.flush()
+            guard.check_any_fence()
             for guarded in guard.fenced_connections():
                 if guarded.savepoint is not None:
                     guarded.verify()
@@ -255,7 +259,8 @@ class SqlalchemyTarget(Target):
         try:
             await inner._call(begin)
             async with entry.join_outer():
-                await inner._call(handle.refresh)
+                for each in dict.fromkeys((self._handle, handle)):
+                    await inner._call(each.refresh)
                 yield used._value
                 await inner._call(handle.flush)
             await inner._call(end)
@@ -276,17 +281,28 @@ def _check_join(entry: Entry, connection: Connection) -> None:
         return
     if is_sqlite and not driver_of(connection).in_transaction:
         return
-    if is_sqlite and may_have_written(connection):
-        # The only writer has the newest data. But the lock's holder may be waiting for it.
-        entry.limit_timeout()
-    else:
+    is_only_writer = is_sqlite and may_have_written(connection)  # so it has the newest data
+    if is_only_writer or history_of(connection).possible_writes:
+        entry.limit_timeout()  # the lock's holder may be waiting for a row of this transaction
+    if not is_only_writer:
         run_blocking(entry.check_join(executor_for(connection)))
 
 
-def _check_other_sessions(guard: Guard, changes_before: dict[Any, Session]) -> None:
+def _check_no_objects(entry: Entry, connection: Connection) -> None:
+    """Rejects the connection of a session whose objects would keep their old values."""
+    session = last_session_of(connection)
+    if session is not None and not all(each.expired for each in session.identity_map.all_states()):
+        raise Unfenced(
+            f'lock "{entry.name}": a session has loaded objects on this connection, and their '
+            "values may be older than the lock. Pass the session to `transaction`"
+        )
+
+
+def _check_other_sessions(guard: Guard, changes_before: Changes) -> None:
     """Rejects changes that the body has left in another session, for a commit after the block."""
-    for state, session in unflushed_changes().items():
-        if state in changes_before or is_guarded(session):
+    for state in changed_since(changes_before):
+        session = state.session
+        if session is None or is_guarded(session):
             continue
         bind = session.get_bind(state.mapper)
         is_shared = isinstance(bind, Connection) and guarded_connection(bind) is not None
