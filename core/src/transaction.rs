@@ -21,6 +21,9 @@ use crate::runtime::engine::Engine;
 pub trait Adapter {
     /// An open transaction, which your work gets. **Dropping it must roll it back.**
     ///
+    /// On MySQL and SQLite, close the connection too. If the call is cancelled at the fence, the
+    /// connection still has fencelock's short lock timeout.
+    ///
     /// Let this type own its connection. If the type has a lifetime parameter, Rust can't prove
     /// that your work is `Send`.
     type Transaction;

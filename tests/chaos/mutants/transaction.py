@@ -35,6 +35,8 @@ MUTANTS = [
     ("transaction: MySQL's snapshot isn't compared", RAISE,
            "let may_have_snapshot = self.attempt.start != Start::Own &&",
            "let may_have_snapshot = self.attempt.start == Start::Joined &&"),
+    ("transaction: MySQL's snapshot begins before the wait", RAISE,
+           "if may_have_snapshot {", "if false {"),
     ("transaction: a replica gives no UNFENCED", ERRORS,
            "Cause::ReadOnly => self.error(Failure::ReadOnly),", "Cause::ReadOnly => return Ok(Action::Done),"),
     ("transaction: an unknown failure counts as success", ERRORS,
@@ -61,7 +63,7 @@ MUTANTS = [
     ("transaction: a session is evicted after its commit", RAISE,
            "dirty.filter(|dirty| Some(dirty) != clean.as_ref())", "dirty.or(clean)"),
     ("transaction: a statement by hand keeps an earlier session", SQL,
-           "transaction_id = NULL", "transaction_id = transaction_id"),
+           "transaction_id = UUID()", "transaction_id = transaction_id"),
 
     # The checks before a join and before the commit.
     ("transaction: a snapshot is joined", VERIFY,

@@ -424,6 +424,13 @@ impl Raising<'_> {
 
     async fn upsert_mysql(&mut self) -> Result<(), Cause> {
         let may_have_snapshot = self.attempt.start != Start::Own && !self.is_empty;
+        if may_have_snapshot {
+            // The reads below begin the snapshot if there is none, so they must follow all waits.
+            for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
+                self.row = index;
+                self.port.execute(mysql::lock_row(name, *token)).await?;
+            }
+        }
         for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
             self.row = index;
             let seen = match may_have_snapshot {

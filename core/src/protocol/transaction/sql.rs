@@ -100,11 +100,12 @@ impl Dialect {
                  ON CONFLICT (name) DO UPDATE SET token = \
                  CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END",
             ),
-            // With the id of an earlier transaction, `evict_stale` would end the wrong session.
+            // With the id of an earlier transaction, `evict_stale` would end the wrong session, and
+            // the next holder wouldn't notice that its snapshot is too old.
             Dialect::Mysql => Some(
                 "INSERT INTO fencelock_fence (name, token) VALUES (:name, :token) \
                  ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token), \
-                 transaction_id = NULL",
+                 transaction_id = UUID()",
             ),
             Dialect::H2 | Dialect::Mongodb => None,
         }
@@ -343,6 +344,13 @@ pub(super) mod mysql {
         Mysql,
         "SELECT /*M! @@tx_isolation */ /*!80000 @@transaction_isolation */ AS fencelock",
     );
+
+    /// Locks a row and leaves it unchanged, so that [`writer`] still reads it from the snapshot.
+    pub(crate) fn lock_row(name: &Name, token: Token) -> Statement {
+        let sql = "INSERT INTO fencelock_fence (name, token) VALUES (UNHEX(?), CAST(? AS signed)) \
+            ON DUPLICATE KEY UPDATE token = token";
+        Statement::command(Mysql, sql).with([key(Mysql, name), token.to_string()])
+    }
 
     /// Raises a row, and records the session and `id` in it.
     ///

@@ -115,10 +115,12 @@ async fn is_safe(
                 Err(cause) => return Err(cause),
             }
         }
-        // H2 can't tell how an earlier transaction has ended.
+        // H2 can't tell how an earlier transaction has ended. A rollback to a savepoint keeps the id,
+        // but restores the rows.
         Dialect::H2 => {
             let current = port.execute(h2::TRANSACTION_ID).await?;
-            return Ok(current.as_ref() == Some(&receipt.transaction_id));
+            return Ok(current.as_ref() == Some(&receipt.transaction_id)
+                && was_last_writer(port, attempt).await?);
         }
         Dialect::Mongodb => {
             let (name, token) = &attempt.rows[0];

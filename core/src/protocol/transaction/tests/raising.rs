@@ -14,7 +14,9 @@ fn g11_each_name_is_fenced_in_order() {
             script.names = &["x", "y"];
             assert_eq!(script.raise(start).unwrap(), Action::Done);
             let written: Vec<_> = script.ran(UPSERT).iter().map(|it| &it.values()[..2]).collect();
-            assert_eq!(written, keys.map(|key| [key, "50"]));
+            // MySQL first locks all rows if it has to check the snapshot.
+            let passes = if dialect == Mysql && start != Start::Own { 2 } else { 1 };
+            assert_eq!(written, keys.map(|key| [key, "50"]).repeat(passes));
         }
     }
 }
@@ -186,7 +188,7 @@ fn g11_a_savepoint_does_not_pass_for_a_new_transaction() {
 fn g11_mysql_compares_the_row_with_the_snapshot_of_a_transaction_that_may_have_one() {
     let seen = |script: &mut Script, start| {
         script.raise(start).unwrap();
-        script.ran(UPSERT)[0].values()[4].clone()
+        script.ran(UPSERT).last().unwrap().values()[4].clone()
     };
     for start in CHECKED {
         assert_eq!(seen(Script::new(Mysql).on(MYSQL_WRITER, value("40 9 a")), start), "40 9 a");
@@ -194,6 +196,15 @@ fn g11_mysql_compares_the_row_with_the_snapshot_of_a_transaction_that_may_have_o
     }
     assert_eq!(seen(&mut Script::new(Mysql), Start::Own), "any");
     assert_eq!(seen(Script::new(Mysql).on(MYSQL_IN_TRANSACTION, Ok(None)), Start::Late), "any");
+}
+
+#[test]
+fn g11_mysql_begins_no_snapshot_before_it_has_all_rows() {
+    let mut script = Script::new(Mysql);
+    script.names = &["x", "y"];
+    script.raise(Start::Foreign).unwrap();
+    let before_read = script.log.iter().take_while(|next| !next.sql().contains(MYSQL_WRITER));
+    assert_eq!(before_read.filter(|next| next.sql().contains(UPSERT)).count(), 2);
 }
 
 #[test]

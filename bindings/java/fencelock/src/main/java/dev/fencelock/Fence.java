@@ -48,6 +48,9 @@ public final class Fence {
     /** True if the work has done nothing yet, so that it can begin again. */
     private boolean repeatable = true;
 
+    /** True until a transaction has raised the fence, or has failed to do so for good. */
+    private boolean isEntering = true;
+
     /** True if a transaction has raised the fence. */
     private boolean wasRaised;
 
@@ -200,7 +203,10 @@ public final class Fence {
     }
 
     FencedTransaction raise(Connection connection, Start start, int depth) throws SQLException {
-        FencedTransaction transaction = repeatable ? first : newTransaction(options);
+        FencedTransaction transaction = first;
+        if (!repeatable) {
+            transaction = newTransaction(isEntering ? options.timeout(first.timeLeft()) : options);
+        }
         try {
             transaction.raise(connection, held.lease().handle(), start, depth);
         } catch (Retry signal) {
@@ -208,10 +214,12 @@ public final class Fence {
             throw signal;
         } catch (Throwable error) {
             repeatable = false;
+            isEntering = false;
             transaction.close();
             throw error;
         }
         repeatable = false;
+        isEntering = false;
         wasRaised = true;
         return transaction;
     }

@@ -66,7 +66,10 @@ public final class FencedTransaction implements AutoCloseable {
         if (begun.getAutoCommit()) {
             throw autoCommitError();
         }
-        int origin = start.ordinal();
+        // On PostgreSQL, a foreign start only adds the checks for auto-commit and for a savepoint.
+        // The second one would reject the savepoints of the driver's `autosave`.
+        boolean isPostgresql = "PostgreSQL".equals(begun.getMetaData().getDatabaseProductName());
+        int origin = (start == Start.FOREIGN && isPostgresql ? Start.OWN : start).ordinal();
         run((callId, out) -> Native.fenceRaise(handle, lease, database, origin, depth, out), null);
     }
 

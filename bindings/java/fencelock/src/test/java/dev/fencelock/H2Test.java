@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.sql.Statement;
 import java.util.UUID;
 import javax.sql.DataSource;
@@ -38,6 +39,20 @@ class H2Test {
             row.next();
             return row.getInt(1);
         }
+    }
+
+    @Test
+    void g11_aRollbackToASavepointThatUndoesANestedFenceIsNoticed() throws Exception {
+        NamedLock inner = client.lock("product/2");
+        TransactionBody.WithoutResult<SQLException> body =
+                connection -> {
+                    Savepoint beforeFence = connection.setSavepoint();
+                    inner.runInTransaction(shop.database, Shop::sell);
+                    connection.rollback(beforeFence);
+                    inner.runInTransaction(shop.database, Shop::sell);
+                };
+        assertThrows(UnfencedException.class, () -> lock.runInTransaction(shop.database, body));
+        assertEquals(100, shop.stock());
     }
 
     /** The earlier holder's second transaction leaves the token as it is. */

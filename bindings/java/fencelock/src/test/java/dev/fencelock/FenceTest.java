@@ -1,0 +1,105 @@
+package dev.fencelock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.time.Duration;
+import java.util.UUID;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.postgresql.ds.PGSimpleDataSource;
+import org.postgresql.jdbc.AutoSave;
+
+/** Tests {@link Fence} as a framework uses it, on transactions that the framework has begun. */
+class FenceTest {
+    private static final TransactionOptions DEFAULTS = TransactionOptions.defaults();
+
+    private final Fencelock client = Fencelock.connect("memory:" + UUID.randomUUID());
+    private final NamedLock lock = client.lock("product/1");
+
+    @AfterEach
+    void close() {
+        client.close();
+    }
+
+    private static Connection begin(Shop shop) throws SQLException {
+        Connection connection = shop.database.getConnection();
+        connection.setAutoCommit(false);
+        return connection;
+    }
+
+    /** Raises the fence, reads the stock and releases the lock. The transaction stays open. */
+    private int fenceAndRead(Connection connection) throws SQLException {
+        Fence.Body<Integer, RuntimeException> body =
+                fence -> {
+                    try (FencedTransaction transaction = fence.raise(connection, 0)) {
+                        int stock = Shop.stock(connection);
+                        transaction.verify();
+                        return stock;
+                    }
+                };
+        return Fence.run(lock, DEFAULTS, true, body);
+    }
+
+    private static boolean isWaitingAtRow(Connection observer) throws SQLException {
+        String sql =
+                "SELECT 1 FROM information_schema.processlist"
+                        + " WHERE db = DATABASE() AND info LIKE 'INSERT INTO fencelock_fence%'";
+        try (Statement statement = observer.createStatement();
+                ResultSet rows = statement.executeQuery(sql)) {
+            return rows.next();
+        }
+    }
+
+    /** Spring's REQUIRES_NEW commits on a second connection, and leaves no trace in the row. */
+    @Test
+    @Tag("slow")
+    void g11_aHolderSeesTheCommitsThatHappenedWhileItWaitedAtTheRow() throws Exception {
+        try (Shop shop = new Shop("mariadb");
+                Connection earlier = begin(shop);
+                Connection later = begin(shop)) {
+            fenceAndRead(earlier);
+            Support.Threads threads = new Support.Threads();
+            threads.start(() -> assertEquals(99, fenceAndRead(later)));
+            Support.awaitTrue(() -> isWaitingAtRow(earlier));
+            Shop.run(shop.database, "UPDATE product SET stock = 99");
+            earlier.rollback();
+            threads.join(Support.HANG_TIMEOUT);
+        }
+    }
+
+    @Test
+    void theSavepointsOfThePostgresqlDriverAreAccepted() throws Exception {
+        try (Shop shop = new Shop("postgresql")) {
+            ((PGSimpleDataSource) shop.database).setAutosave(AutoSave.ALWAYS);
+            try (Connection connection = begin(shop)) {
+                assertEquals(100, fenceAndRead(connection));
+            }
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void theFirstTransactionOnlyGetsTheRestOfTheTimeout() throws Exception {
+        Duration timeout = Duration.ofSeconds(2);
+        try (Shop shop = new Shop("postgresql");
+                Connection earlier = begin(shop);
+                Connection later = begin(shop)) {
+            fenceAndRead(earlier);
+            Fence.Body<Long, InterruptedException> body =
+                    fence -> {
+                        Thread.sleep(timeout.toMillis());
+                        long start = System.nanoTime();
+                        assertThrows(LockTimeoutException.class, () -> fence.raise(later, 0));
+                        return System.nanoTime() - start;
+                    };
+            assertTrue(Fence.run(lock, DEFAULTS.timeout(timeout), false, body) < timeout.toNanos());
+        }
+    }
+}
