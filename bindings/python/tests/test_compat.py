@@ -193,6 +193,15 @@ def test_other_clients_are_rejected(client: object) -> None:
         RedisLock(client, "a")
 
 
+def test_fakeredis_is_rejected() -> None:
+    class FakeConnection(redis.Connection):
+        __module__ = "fakeredis._connection"
+
+    pool = redis.ConnectionPool(connection_class=FakeConnection)
+    with pytest.raises(TypeError, match=r"can't use fakeredis; use redis\.lock\.Lock"):
+        RedisLock(redis.Redis(connection_pool=pool), "a")
+
+
 @pytest.mark.parametrize("key", [b"\xff", "", "x" * 1025], ids=["bytes", "empty", "long"])
 def test_a_name_that_fencelock_rejects_raises_at_once(key: Any) -> None:
     with pytest.raises(fencelock.InvalidArgument):

@@ -52,8 +52,8 @@ class RedisLock(redis.lock.Lock):
     put in their place.
 
     fencelock connects to the client's server with the same credentials. Raises TypeError unless
-    the client is a ``redis.Redis``. Raises InvalidArgument for a name that fencelock rejects, and
-    for TLS without a check of the certificate.
+    the client is a ``redis.Redis``, and for fakeredis. Raises InvalidArgument for a name that
+    fencelock rejects, and for TLS without a check of the certificate.
     """
 
     def register_scripts(self) -> None:
@@ -157,6 +157,12 @@ def _client_for(client: redis.Redis) -> Client:
 
 def _address(pool: redis.ConnectionPool) -> tuple[str, ClientOptions]:
     """Returns the URL and the options that match the settings of the pool."""
+    # A fake has an address too, where a real server may be running.
+    if any(base.__module__.startswith("fakeredis.") for base in pool.connection_class.__mro__):
+        raise TypeError(
+            "RedisLock opens its own connection, so it can't use fakeredis; use redis.lock.Lock "
+            "in this test, or a real server"
+        )
     settings = pool.connection_kwargs
     provider = settings.get("credential_provider")
     if provider is None:
