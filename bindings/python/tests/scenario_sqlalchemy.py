@@ -5,9 +5,18 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import NullPool, create_engine, text
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
+from sqlalchemy.orm import (
+    DeclarativeBase,
+    Mapped,
+    Session,
+    mapped_column,
+    scoped_session,
+    sessionmaker,
+)
 
 from fencelock._fence import maybe_await
 from scenario_targets import Shop
@@ -93,3 +102,32 @@ class SessionmakerShop(SessionShop):
 
     async def connect(self) -> Any:
         return sessionmaker(self.engine())
+
+
+class AsyncSessionmakerShop(AsyncSessionShop):
+    name = "SQLAlchemy async_sessionmaker"
+
+    async def connect(self) -> Any:
+        return async_sessionmaker(self.engine())
+
+
+class ScopedSessionShop(SessionShop):
+    name = "SQLAlchemy scoped_session"
+
+    async def connect(self) -> Any:
+        return scoped_session(sessionmaker(self.engine(), expire_on_commit=False))
+
+
+class FlaskShop(SessionShop):
+    name = "Flask-SQLAlchemy"
+
+    async def connect(self) -> Any:
+        app = Flask(__name__)
+        app.config["SQLALCHEMY_DATABASE_URI"] = self.url
+        database = SQLAlchemy(app, engine_options={"poolclass": NullPool})
+        self.context = app.app_context()
+        self.context.push()
+        return database.session
+
+    async def close(self) -> None:
+        self.context.pop()

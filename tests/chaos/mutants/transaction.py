@@ -84,7 +84,7 @@ MUTANTS = [
            "is_idle && status == postgresql::COMMITTED", "is_idle && !status.is_empty()"),
     ("transaction: a rollback passes on SQLite", VERIFY, "is_idle && receipt.changed_token", "is_idle"),
     ("transaction: another holder after a commit goes unnoticed", VERIFY,
-           " && was_last_writer(port, attempt).await?", ""),
+           "is_empty() && was_last_writer(port, attempt).await?", "is_empty()"),
     ("transaction: a watched transaction may end early", VERIFY, " && !attempt.rows.is_empty()", ""),
     ("transaction: only the first name is checked after a commit", VERIFY,
            "for (name, token) in &attempt.rows {", "for (name, token) in &attempt.rows[..1] {"),
