@@ -111,8 +111,12 @@ def test_g11_a_replica_is_rejected_unless_it_is_listed(
 
     wait_until(has_caught_up)
     sessions = sessionmaker(class_=Routing)
-    with pytest.raises(Unfenced, match="replica"), lock.transaction(sessions) as session:
+    hint = rf"(?s)replica.*:{port}/.*unfenced=\["
+    with pytest.raises(Unfenced, match=hint), lock.transaction(sessions) as session:
         session.get(Product, 1)
+    # Listing a target's only engine is no cure, so the error doesn't suggest it.
+    with pytest.raises(Unfenced, match=r"(?s)replica(?!.*unfenced=)"), lock.transaction(replica):
+        pass
     with sessions() as session:
         buyer = session.get_one(Buyer, 1)
         with lock.transaction(session, unfenced=[replica]):

@@ -144,7 +144,16 @@ class GuardedConnection:
         self.guard.start = "late"
         executor = executor_for(connection, self._is_idle)
         executor.can_always_join = connection.dialect.name == "sqlite"  # it is the only writer
-        self.fenced = run_blocking(entry.fence(executor, start))
+        entry.check()  # an earlier failure must not get the note about this engine
+        try:
+            self.fenced = run_blocking(entry.fence(executor, start))
+        except Unfenced as error:
+            if connection.engine is not self.guard.only_bind:
+                error.add_note(
+                    f"The block used {connection.engine.url!r}. If that needs no fence, pass "
+                    "unfenced=[that engine] to `transaction`."
+                )
+            raise
         self.fenced_transaction = connection.get_transaction()
         self.guard.has_fenced = True
 
