@@ -106,15 +106,17 @@ class Transactional:
                 ``Adapter``. The block gets the session or connection that you must use. With an
                 asynchronous target, write ``async with``.
             **options: ``timeout`` in seconds limits the whole entry: the lock, the pool and the
-                fence row. None = forever. The default is the lock's own, and None for a lease.
+                fence row. None = forever, or 5 s if the holder may be waiting for this caller. The
+                default is the lock's own, and None for a lease.
                 ``evict_stale=True`` ends the database session of an earlier holder that has lost
                 the lock and still blocks the fence row. ``unfenced`` lists the binds of SQLAlchemy
                 that the block may use without a fence. With the target's pool or MongoClient in
                 that list, the block may take more connections or sessions.
 
         A nested block on the same target joins the transaction. The block also joins a transaction
-        that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. If a DB-API
-        driver began that transaction implicitly, the block commits it, like ``with connection:``.
+        that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. A driver's
+        connection can only be joined on PostgreSQL. If the driver began that transaction
+        implicitly, the block commits it, or raises InvalidArgument if it has already written.
 
         Entering raises the errors of ``acquire``, and TypeError for an unknown target. It raises
         LockLost if a newer holder has overtaken a lease or a joined transaction. Leaving raises
