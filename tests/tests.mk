@@ -93,7 +93,7 @@ target/interop/classpath: $(wildcard tests/e2e/interop/java/pom.xml tests/e2e/in
 # Prisma generates its clients offline if any file stands in for its engine for migrations.
 NODE_ORMS := bindings/node/tests/orms/node_modules/.package-lock.json
 $(NODE_ORMS): $(wildcard $(addprefix bindings/node/tests/orms/,package*.json *.prisma)) | tools-node
-	cd $(@D)/.. && npm ci --no-audit --no-fund && for schema in *.prisma; do CHECKPOINT_DISABLE=1 \
+	cd $(dir $(@D)) && npm ci --no-audit --no-fund && for schema in *.prisma; do CHECKPOINT_DISABLE=1 \
 		PRISMA_SCHEMA_ENGINE_BINARY=$$(command -v node) node_modules/.bin/prisma generate --no-hints --schema $$schema; done
 	@touch $@
 
