@@ -183,7 +183,8 @@ def test_crates(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> N
         f'fencelock = {{ path = "{folders["fencelock"]}" }}\n'
         f'fencelock-shared = {{ path = "{folders["fencelock-shared"]}" }}\n'
     )
-    starts = [block.code for block in pages.blocks("core/README.md") if block.language == "rust"]
+    blocks = [block.code for block in pages.blocks("core/README.md") if block.language == "rust"]
+    starts = [code for code in blocks if "fn main" in code]  # the others are doc tests
     assert len(starts) == 1
     # The command gets another name, because other tests run `fencelock` from the shared target
     # folder.
