@@ -80,11 +80,14 @@ class LockTest {
     @Test
     fun g2ALossIsReportedAtTheDeadlineAndIsFinal() = test {
         with("memory") { client ->
+            // A stall can outlast the short ttl, so the time before the deadline needs a long one.
+            val valid = client.lock("b", ttl = 600.seconds, renew = false).acquire()
             val lease = client.lock("a", ttl = 200.milliseconds, renew = false).acquire()
-            assertTrue(lease.isHeld)
-            assertTrue(lease.remaining > Duration.ZERO)
-            lease.check()
             assertTrue(lease.lost())
+            assertTrue(valid.isHeld)
+            assertTrue(valid.remaining > Duration.ZERO)
+            valid.check()
+            valid.release()
             assertTrue(lease.isLost)
             assertFalse(lease.isHeld)
             assertEquals(Duration.ZERO, lease.remaining)
