@@ -62,8 +62,9 @@
           <configuration>
             <showWarnings>true</showWarnings>
             <compilerArgs>
-              <!-- The warning "try" would reject a block that holds a lock without using its variable. -->
-              <arg>-Xlint:all,-try,-processing</arg>
+              <!-- The warning "try" would reject a block that holds a lock without using its variable.
+                   With "options", JDK 21 and later would reject Java 8 as obsolete. -->
+              <arg>-Xlint:all,-try,-processing,-options</arg>
               <arg>-Werror</arg>
             </compilerArgs>
           </configuration>

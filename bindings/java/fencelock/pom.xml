@@ -16,6 +16,10 @@
 
   <properties>
     <module.name>dev.fencelock</module.name>
+    <maven.compiler.release>8</maven.compiler.release>
+    <maven.compiler.testRelease>17</maven.compiler.testRelease>
+    <!-- The class Json needs the names of the constructors' parameters. -->
+    <maven.compiler.parameters>true</maven.compiler.parameters>
     <!-- Keeps the native library out of the sources jar. -->
     <maven.source.excludeResources>true</maven.source.excludeResources>
   </properties>
@@ -25,7 +29,8 @@
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-core</artifactId>
-      <version>1.16.9</version>
+      <!-- The oldest supported version, which Spring Boot 2.7 uses. -->
+      <version>1.9.17</version>
       <optional>true</optional>
     </dependency>
     <dependency>

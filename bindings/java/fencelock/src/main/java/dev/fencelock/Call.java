@@ -14,6 +14,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.logging.Level;
 
 /**
  * Runs native operations. They start on the calling thread, which waits in native code for up to
@@ -139,7 +140,7 @@ final class Call {
                     10,
                     TimeUnit.SECONDS,
                     new SynchronousQueue<>(),
-                    work -> daemon(work, "fencelock-callback"));
+                    work -> Daemons.create(work, "fencelock-callback"));
 
     static {
         // Idle threads of this pool need this class. If its initialization ran out of memory, Java
@@ -172,6 +173,7 @@ final class Call {
 
     /** Makes a call that never waits. */
     static Reply now(Start start) {
+        Native.checkLoaded();
         long[] out = new long[2];
         Reply reply = new Reply();
         byte[] details = start.start(0, out);
@@ -310,7 +312,7 @@ final class Call {
     }
 
     static void startDispatcher() {
-        daemon(Call::dispatchReplies, "fencelock").start();
+        Daemons.start(Call::dispatchReplies, "fencelock");
     }
 
     /**
@@ -380,8 +382,7 @@ final class Call {
     }
 
     private static void log(long status, byte[] line) {
-        System.Logger.Level level =
-                status == 0 ? System.Logger.Level.WARNING : System.Logger.Level.ERROR;
+        Level level = status == 0 ? Level.WARNING : Level.SEVERE;
         Native.LOG.log(level, new String(line, StandardCharsets.UTF_8));
     }
 
@@ -393,14 +394,5 @@ final class Call {
             // results but loses none.
             work.run();
         }
-    }
-
-    private static Thread daemon(Runnable work, String name) {
-        Thread thread = new Thread(null, work, name, 0, false);
-        thread.setDaemon(true);
-        // The thread may outlive its first caller, so it must not keep that caller's class loader
-        // alive.
-        thread.setContextClassLoader(null);
-        return thread;
     }
 }

@@ -174,7 +174,7 @@ public final class Fence {
         try {
             held.close();
         } catch (FencelockException error) {
-            Native.LOG.log(System.Logger.Level.WARNING, "{0}", error.getMessage());
+            Native.LOG.warning(error.getMessage());
         }
     }
 

@@ -1,6 +1,5 @@
 package dev.fencelock;
 
-import java.lang.ref.Reference;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -8,6 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReadWriteLock;
 
 /**
@@ -25,7 +25,8 @@ import java.util.concurrent.locks.ReadWriteLock;
  * <p>The JVM can exit while a client is open or a lease is held. All leases are released after the
  * last shutdown hook, so your own hooks can still unlock.
  *
- * <p>Warnings, such as a lost lease, go to {@code System.getLogger("dev.fencelock")}.
+ * <p>Warnings, such as a lost lease, go to the {@code java.util.logging} logger {@code
+ * dev.fencelock}.
  */
 public final class Fencelock implements AutoCloseable {
     final long handle;
@@ -34,7 +35,7 @@ public final class Fencelock implements AutoCloseable {
 
     private Fencelock(long handle) {
         this.handle = handle;
-        Native.CLEANER.register(this, () -> Native.freeClient(handle));
+        Cleanable.register(this, () -> Native.freeClient(handle));
     }
 
     /**
@@ -106,6 +107,7 @@ public final class Fencelock implements AutoCloseable {
     }
 
     private static Call.Start startConnect(String url, ClientOptions options) {
+        Native.checkLoaded();
         byte[] text = Arguments.utf8(url, "url");
         long[] times = Arguments.times(options.connectTimeout, options.requestTimeout);
         byte[][] textOptions = new byte[2 * options.textOptions.size()][];
@@ -177,9 +179,19 @@ public final class Fencelock implements AutoCloseable {
      * @throws InvalidArgumentException for other names
      */
     public ReadWriteLock readWriteLock(String name) {
-        record ReadAndWrite(NamedLock readLock, NamedLock writeLock) implements ReadWriteLock {}
+        NamedLock readLock = lock(name, LockOptions.defaults().shared());
+        NamedLock writeLock = lock(name);
+        return new ReadWriteLock() {
+            @Override
+            public Lock readLock() {
+                return readLock;
+            }
 
-        return new ReadAndWrite(lock(name, LockOptions.defaults().shared()), lock(name));
+            @Override
+            public Lock writeLock() {
+                return writeLock;
+            }
+        };
     }
 
     /**
@@ -233,7 +245,7 @@ public final class Fencelock implements AutoCloseable {
         try {
             return Json.readList(Native.stats(handle), Stats.class);
         } finally {
-            Reference.reachabilityFence(this);
+            Cleanable.keepReachable(this);
         }
     }
 
@@ -274,7 +286,7 @@ public final class Fencelock implements AutoCloseable {
         try {
             return Call.awaitOrCancel(start);
         } finally {
-            Reference.reachabilityFence(this);
+            Cleanable.keepReachable(this);
         }
     }
 

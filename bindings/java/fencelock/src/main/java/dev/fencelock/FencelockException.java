@@ -4,19 +4,7 @@ package dev.fencelock;
  * The base class of all errors of fencelock. The code is stable. The message names the lock and
  * suggests a remedy, in one line. It never contains a password.
  */
-public abstract sealed class FencelockException extends RuntimeException
-        permits AuthFailedException,
-                CancelledException,
-                ClosedException,
-                ConflictException,
-                ForkedException,
-                InternalException,
-                InvalidArgumentException,
-                LockLostException,
-                LockTimeoutException,
-                UnavailableException,
-                UnfencedException,
-                UnsupportedException {
+public abstract class FencelockException extends RuntimeException {
     private static final long serialVersionUID = 1L;
 
     /** The code, which survives serialization. */

@@ -30,7 +30,9 @@ final class HoldRegistry {
 
         @Override
         public boolean equals(Object other) {
-            return other instanceof Key key && owner == key.owner && name.equals(key.name);
+            return other instanceof Key
+                    && owner == ((Key) other).owner
+                    && name.equals(((Key) other).name);
         }
 
         @Override
@@ -56,7 +58,8 @@ final class HoldRegistry {
 
         /** Returns true if the lease has ended and no thread is expected to unlock it. */
         private boolean isStale() {
-            boolean awaitsUnlock = owner instanceof Thread thread && thread.isAlive() && !lease.fixed;
+            boolean awaitsUnlock =
+                    owner instanceof Thread && ((Thread) owner).isAlive() && !lease.fixed;
             return !awaitsUnlock && !lease.isHeld();
         }
     }

@@ -12,6 +12,7 @@ import java.sql.SQLTransactionRollbackException;
 import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.logging.Level;
 import javax.sql.DataSource;
 
 /**
@@ -206,7 +207,7 @@ final class JdbcTransaction {
         try {
             step.close();
         } catch (Exception error) {
-            Native.LOG.log(System.Logger.Level.DEBUG, "after a transaction", error);
+            Native.LOG.log(Level.FINE, "after a transaction", error);
         }
     }
 

@@ -1,7 +1,8 @@
 package dev.fencelock;
 
+import java.lang.reflect.Constructor;
+import java.lang.reflect.Parameter;
 import java.lang.reflect.ParameterizedType;
-import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
 import java.math.BigDecimal;
 import java.math.RoundingMode;
@@ -13,12 +14,14 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.function.Function;
 
 /**
- * Reads the JSON of the native library into records, so that the jar needs no JSON library.
+ * Reads the JSON of the native library into objects, so that the jar needs no JSON library.
  *
- * <p>The component {@code taskId} gets the field {@code task_id}, and the {@link Duration} {@code
- * held} gets {@code held_ms}. The parser expects valid JSON without whitespace.
+ * <p>Each class has one constructor. Its parameter {@code taskId} gets the field {@code task_id},
+ * and the {@link Duration} {@code held} gets {@code held_ms}. The parser expects valid JSON without
+ * whitespace.
  */
 final class Json {
     private final String text;
@@ -34,27 +37,34 @@ final class Json {
 
     static <T> List<T> readList(byte[] utf8, Class<T> type) {
         List<?> items = (List<?>) new Json(utf8).parseValue();
-        return items.stream().map(item -> type.cast(convert(item, type))).toList();
+        return convertAll(items, item -> type.cast(convert(item, type)));
+    }
+
+    private static <T> List<T> convertAll(List<?> items, Function<Object, T> convert) {
+        List<T> converted = new ArrayList<>(items.size());
+        items.forEach(item -> converted.add(convert.apply(item)));
+        return Collections.unmodifiableList(converted);
     }
 
     private static Object convert(Object value, Type type) {
         if (value == null || type == String.class) {
             return value;
         }
-        if (value instanceof BigDecimal number) {
-            return toNumberOrDuration(number, type);
+        if (value instanceof BigDecimal) {
+            return toNumberOrDuration((BigDecimal) value, type);
         }
-        if (value instanceof String state) {
-            return LockInfo.State.valueOf(state.toUpperCase(Locale.ROOT));
+        if (value instanceof String) {
+            return LockInfo.State.valueOf(((String) value).toUpperCase(Locale.ROOT));
         }
-        if (!(type instanceof ParameterizedType generic)) {
+        if (!(type instanceof ParameterizedType)) {
             // A histogram arrives as the list of its buckets.
-            Object fields = type == Stats.Histogram.class ? Map.of("buckets", value) : value;
-            return toRecord((Map<?, ?>) fields, (Class<?>) type);
+            Object fields =
+                    type == Stats.Histogram.class ? Collections.singletonMap("buckets", value) : value;
+            return toObject((Map<?, ?>) fields, (Class<?>) type);
         }
-        Type[] arguments = generic.getActualTypeArguments();
-        if (value instanceof List<?> items) {
-            return items.stream().map(item -> convert(item, arguments[0])).toList();
+        Type[] arguments = ((ParameterizedType) type).getActualTypeArguments();
+        if (value instanceof List) {
+            return convertAll((List<?>) value, item -> convert(item, arguments[0]));
         }
         Map<Object, Object> map = new LinkedHashMap<>();
         ((Map<?, ?>) value).forEach((key, item) -> map.put(key, convert(item, arguments[1])));
@@ -73,34 +83,33 @@ final class Json {
         return number.longValue();
     }
 
-    private static Object toRecord(Map<?, ?> fields, Class<?> type) {
-        RecordComponent[] components = type.getRecordComponents();
-        if (components.length != fields.size()) {
+    private static Object toObject(Map<?, ?> fields, Class<?> type) {
+        Constructor<?> constructor = type.getDeclaredConstructors()[0];
+        Parameter[] parameters = constructor.getParameters();
+        if (parameters.length != fields.size()) {
             throw new InternalException(type + " doesn't match the fields " + fields.keySet());
         }
-        Class<?>[] types = new Class<?>[components.length];
-        Object[] values = new Object[components.length];
-        for (int i = 0; i < components.length; i++) {
-            types[i] = components[i].getType();
-            values[i] = convert(fields.get(fieldName(components[i])), components[i].getGenericType());
+        Object[] values = new Object[parameters.length];
+        for (int i = 0; i < parameters.length; i++) {
+            values[i] = convert(fields.get(fieldName(parameters[i])), parameters[i].getParameterizedType());
         }
         try {
-            return type.getDeclaredConstructor(types).newInstance(values);
+            return constructor.newInstance(values);
         } catch (ReflectiveOperationException e) {
             // Reflection wraps even an OutOfMemoryError, which callers must see as it is.
-            if (e.getCause() instanceof Error error) {
-                throw error;
+            if (e.getCause() instanceof Error) {
+                throw (Error) e.getCause();
             }
             throw new InternalException("cannot create " + type + ": " + e);
         }
     }
 
-    private static String fieldName(RecordComponent component) {
+    private static String fieldName(Parameter parameter) {
         StringBuilder name = new StringBuilder();
-        for (char c : component.getName().toCharArray()) {
+        for (char c : parameter.getName().toCharArray()) {
             name.append(Character.isUpperCase(c) ? "_" : "").append(Character.toLowerCase(c));
         }
-        return name.append(component.getType() == Duration.class ? "_ms" : "").toString();
+        return name.append(parameter.getType() == Duration.class ? "_ms" : "").toString();
     }
 
     private Object parseValue() {
@@ -137,7 +146,7 @@ final class Json {
         StringBuilder string = new StringBuilder();
         while (!skip("\"")) {
             if (skip("\\u")) {
-                string.append((char) Integer.parseInt(text, position, position + 4, 16));
+                string.append((char) Integer.parseInt(text.substring(position, position + 4), 16));
                 position += 4;
             } else if (skip("\\")) {
                 string.append("\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(text.charAt(position++))));

@@ -7,29 +7,104 @@ import java.util.List;
  * The state of one name in the backend, at one instant. It is meant for people and tools. Don't
  * base decisions on it, because it may be outdated when you get it. Parts such as {@code owner} and
  * {@code token} belong to the first holder.
- *
- * @param name the name of the lock
- * @param state the kind of the holder, or free
- * @param owner the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its value;
- *     null if the lock is free
- * @param token the fencing token of the lease; null for a foreign holder, or if the lock is free
- * @param held the time for which it has been held; null if unknown
- * @param ttlLeft the time until the holder's lease ends without a renewal; null if it has no limit,
- *     or the lock is free
- * @param metadata the text that the holder gave; null if none
- * @param holders all leases of the name, oldest first
- * @param queue the waiters in the order of service
  */
-public record LockInfo(
-        String name,
-        State state,
-        String owner,
-        Long token,
-        Duration held,
-        Duration ttlLeft,
-        String metadata,
-        List<Holder> holders,
-        List<Waiter> queue) {
+public final class LockInfo extends Value {
+    private final String name;
+    private final State state;
+    private final String owner;
+    private final Long token;
+    private final Duration held;
+    private final Duration ttlLeft;
+    private final String metadata;
+    private final List<Holder> holders;
+    private final List<Waiter> queue;
+
+    /**
+     * Creates a value, for tests.
+     *
+     * @param name see {@link #name()}
+     * @param state see {@link #state()}
+     * @param owner see {@link #owner()}
+     * @param token see {@link #token()}
+     * @param held see {@link #held()}
+     * @param ttlLeft see {@link #ttlLeft()}
+     * @param metadata see {@link #metadata()}
+     * @param holders see {@link #holders()}
+     * @param queue see {@link #queue()}
+     */
+    public LockInfo(
+            String name,
+            State state,
+            String owner,
+            Long token,
+            Duration held,
+            Duration ttlLeft,
+            String metadata,
+            List<Holder> holders,
+            List<Waiter> queue) {
+        this.name = name;
+        this.state = state;
+        this.owner = owner;
+        this.token = token;
+        this.held = held;
+        this.ttlLeft = ttlLeft;
+        this.metadata = metadata;
+        this.holders = holders;
+        this.queue = queue;
+    }
+
+    /** {@return the name of the lock} */
+    public String name() {
+        return name;
+    }
+
+    /** {@return the kind of the holder, or free} */
+    public State state() {
+        return state;
+    }
+
+    /**
+     * {@return the owner id of the holder, 32 hexadecimal digits; for a foreign holder, its value;
+     * null if the lock is free}
+     */
+    public String owner() {
+        return owner;
+    }
+
+    /**
+     * {@return the fencing token of the lease; null for a foreign holder, or if the lock is free}
+     */
+    public Long token() {
+        return token;
+    }
+
+    /** {@return the time for which it has been held; null if unknown} */
+    public Duration held() {
+        return held;
+    }
+
+    /**
+     * {@return the time until the holder's lease ends without a renewal; null if it has no limit,
+     * or the lock is free}
+     */
+    public Duration ttlLeft() {
+        return ttlLeft;
+    }
+
+    /** {@return the text that the holder gave; null if none} */
+    public String metadata() {
+        return metadata;
+    }
+
+    /** {@return all leases of the name, oldest first} */
+    public List<Holder> holders() {
+        return holders;
+    }
+
+    /** {@return the waiters in the order of service} */
+    public List<Waiter> queue() {
+        return queue;
+    }
 
     /** The kind of a lock's holder. */
     public enum State {
@@ -46,41 +121,160 @@ public record LockInfo(
         FOREIGN
     }
 
-    /**
-     * One lease of a name.
-     *
-     * @param state held, cooldown or foreign
-     * @param owner the owner id, 32 hexadecimal digits; for a foreign holder, its value
-     * @param token the fencing token; null for a foreign holder
-     * @param held the time for which it has been held; null if unknown
-     * @param ttlLeft the time until the lease ends without a renewal; null if it has no limit
-     * @param limit the number of leases that this one allows at the same time; null if it is shared
-     * @param metadata the text that the holder gave; null if none
-     * @param taskId the id of the thread or task that acquired the lock; null if unknown
-     * @param trace the trace in which the lock was acquired, in the format of the header
-     *     {@code traceparent}; null if none
-     */
-    public record Holder(
-            State state,
-            String owner,
-            Long token,
-            Duration held,
-            Duration ttlLeft,
-            Integer limit,
-            String metadata,
-            String taskId,
-            String trace) {}
+    /** One lease of a name. */
+    public static final class Holder extends Value {
+        private final State state;
+        private final String owner;
+        private final Long token;
+        private final Duration held;
+        private final Duration ttlLeft;
+        private final Integer limit;
+        private final String metadata;
+        private final String taskId;
+        private final String trace;
 
-    /**
-     * One waiter of a queue.
-     *
-     * @param owner the owner id, 32 hexadecimal digits
-     * @param waiting the time for which it has been waiting
-     * @param metadata the text that the waiter gave; null if none
-     * @param taskId the id of the thread or task that waits; null if unknown
-     * @param trace the trace in which it waits, in the format of the header {@code traceparent};
-     *     null if none
-     */
-    public record Waiter(
-            String owner, Duration waiting, String metadata, String taskId, String trace) {}
+        /**
+         * Creates a value, for tests.
+         *
+         * @param state see {@link #state()}
+         * @param owner see {@link #owner()}
+         * @param token see {@link #token()}
+         * @param held see {@link #held()}
+         * @param ttlLeft see {@link #ttlLeft()}
+         * @param limit see {@link #limit()}
+         * @param metadata see {@link #metadata()}
+         * @param taskId see {@link #taskId()}
+         * @param trace see {@link #trace()}
+         */
+        public Holder(
+                State state,
+                String owner,
+                Long token,
+                Duration held,
+                Duration ttlLeft,
+                Integer limit,
+                String metadata,
+                String taskId,
+                String trace) {
+            this.state = state;
+            this.owner = owner;
+            this.token = token;
+            this.held = held;
+            this.ttlLeft = ttlLeft;
+            this.limit = limit;
+            this.metadata = metadata;
+            this.taskId = taskId;
+            this.trace = trace;
+        }
+
+        /** {@return held, cooldown or foreign} */
+        public State state() {
+            return state;
+        }
+
+        /** {@return the owner id, 32 hexadecimal digits; for a foreign holder, its value} */
+        public String owner() {
+            return owner;
+        }
+
+        /** {@return the fencing token; null for a foreign holder} */
+        public Long token() {
+            return token;
+        }
+
+        /** {@return the time for which it has been held; null if unknown} */
+        public Duration held() {
+            return held;
+        }
+
+        /** {@return the time until the lease ends without a renewal; null if it has no limit} */
+        public Duration ttlLeft() {
+            return ttlLeft;
+        }
+
+        /**
+         * {@return the number of leases that this one allows at the same time; null if it is
+         * shared}
+         */
+        public Integer limit() {
+            return limit;
+        }
+
+        /** {@return the text that the holder gave; null if none} */
+        public String metadata() {
+            return metadata;
+        }
+
+        /** {@return the id of the thread or task that acquired the lock; null if unknown} */
+        public String taskId() {
+            return taskId;
+        }
+
+        /**
+         * {@return the trace in which the lock was acquired, in the format of the header {@code
+         * traceparent}; null if none}
+         */
+        public String trace() {
+            return trace;
+        }
+    }
+
+    /** One waiter of a queue. */
+    public static final class Waiter extends Value {
+        private final String owner;
+        private final Duration waiting;
+        private final String metadata;
+        private final String taskId;
+        private final String trace;
+
+        /**
+         * Creates a value, for tests.
+         *
+         * @param owner see {@link #owner()}
+         * @param waiting see {@link #waiting()}
+         * @param metadata see {@link #metadata()}
+         * @param taskId see {@link #taskId()}
+         * @param trace see {@link #trace()}
+         */
+        public Waiter(
+                String owner,
+                Duration waiting,
+                String metadata,
+                String taskId,
+                String trace) {
+            this.owner = owner;
+            this.waiting = waiting;
+            this.metadata = metadata;
+            this.taskId = taskId;
+            this.trace = trace;
+        }
+
+        /** {@return the owner id, 32 hexadecimal digits} */
+        public String owner() {
+            return owner;
+        }
+
+        /** {@return the time for which it has been waiting} */
+        public Duration waiting() {
+            return waiting;
+        }
+
+        /** {@return the text that the waiter gave; null if none} */
+        public String metadata() {
+            return metadata;
+        }
+
+        /** {@return the id of the thread or task that waits; null if unknown} */
+        public String taskId() {
+            return taskId;
+        }
+
+        /**
+         * {@return the trace in which it waits, in the format of the header {@code traceparent};
+         * null if none}
+         */
+        public String trace() {
+            return trace;
+        }
+    }
 }

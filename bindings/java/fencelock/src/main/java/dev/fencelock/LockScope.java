@@ -1,36 +1,45 @@
 package dev.fencelock;
 
-import java.util.Arrays;
+import java.util.ArrayList;
 import java.util.Collection;
-import java.util.Comparator;
+import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.TreeSet;
 
-/**
- * The names and the limit of a lock.
- *
- * @param names the names in the order of their bytes, which is the order of their tokens
- * @param limit the number of leases of a name that may exist at the same time
- */
-record LockScope(List<String> names, int limit) {
+/** The names and the limit of a lock. */
+final class LockScope {
     private static final int NO_LIMIT = Integer.MAX_VALUE;
-    private static final Comparator<String> BY_BYTES =
-            Comparator.comparing(name -> Arguments.utf8(name, "name"), Arrays::compareUnsigned);
+
+    private final List<String> names;
+    private final int limit;
 
     LockScope(String name, LockOptions options) {
-        this(List.of(Objects.requireNonNull(name, "name")), limit(options));
+        this.names = Collections.singletonList(Objects.requireNonNull(name, "name"));
+        this.limit = limit(options);
     }
 
     LockScope(Collection<String> names, LockOptions options) {
-        this(sorted(names), limit(options));
+        this.names = sorted(names);
+        this.limit = limit(options);
     }
 
     private static List<String> sorted(Collection<String> names) {
         Objects.requireNonNull(names, "names");
-        TreeSet<String> sorted = new TreeSet<>(BY_BYTES);
+        TreeSet<String> sorted = new TreeSet<>(LockScope::compareBytes);
         names.forEach(name -> sorted.add(Objects.requireNonNull(name, "name")));
-        return List.copyOf(sorted);
+        return Collections.unmodifiableList(new ArrayList<>(sorted));
+    }
+
+    private static int compareBytes(String first, String second) {
+        byte[] left = Arguments.utf8(first, "name");
+        byte[] right = Arguments.utf8(second, "name");
+        for (int i = 0; i < Math.min(left.length, right.length); i++) {
+            if (left[i] != right[i]) {
+                return Byte.toUnsignedInt(left[i]) - Byte.toUnsignedInt(right[i]);
+            }
+        }
+        return left.length - right.length;
     }
 
     private static int limit(LockOptions options) {
@@ -38,6 +47,16 @@ record LockScope(List<String> names, int limit) {
             return NO_LIMIT;
         }
         return options.limit == null ? 1 : options.limit;
+    }
+
+    /** Returns the names in the order of their bytes, which is the order of their tokens. */
+    List<String> names() {
+        return names;
+    }
+
+    /** Returns the number of leases of a name that may exist at the same time. */
+    int limit() {
+        return limit;
     }
 
     /** Returns the first name, which represents all of them. */

@@ -1,6 +1,5 @@
 package dev.fencelock;
 
-import java.lang.ref.Reference;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
@@ -92,7 +91,7 @@ public final class NamedLock implements Lock, TransactionRunner {
                         .value();
         this.handle = lockHandle;
         this.name = scope.name();
-        Native.CLEANER.register(this, () -> Native.freeLock(lockHandle));
+        Cleanable.register(this, () -> Native.freeLock(lockHandle));
     }
 
     /**
@@ -196,7 +195,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         try {
             return new FencedTransaction(handle, false, options);
         } finally {
-            Reference.reachabilityFence(this);
+            Cleanable.keepReachable(this);
         }
     }
 
@@ -277,7 +276,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         }
         return unit.toDays(time) >= MAX_TIMEOUT.toDays()
                 ? MAX_TIMEOUT
-                : Duration.of(time, unit.toChronoUnit());
+                : Duration.ofNanos(unit.toNanos(time));
     }
 
     private void lockWithTimeout(Duration timeout) throws InterruptedException {
@@ -465,7 +464,7 @@ public final class NamedLock implements Lock, TransactionRunner {
             try {
                 return Native.acquire(callId, handle, thread, trace, seconds, nanos, out);
             } finally {
-                Reference.reachabilityFence(this);
+                Cleanable.keepReachable(this);
             }
         };
     }
@@ -476,7 +475,7 @@ public final class NamedLock implements Lock, TransactionRunner {
             try {
                 return Native.tryAcquire(callId, handle, thread, trace, out);
             } finally {
-                Reference.reachabilityFence(this);
+                Cleanable.keepReachable(this);
             }
         };
     }

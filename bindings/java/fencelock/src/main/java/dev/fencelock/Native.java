@@ -1,10 +1,9 @@
 package dev.fencelock;
 
-import java.lang.invoke.MethodHandles;
-import java.lang.ref.Cleaner;
-import java.lang.ref.Reference;
+import java.nio.charset.StandardCharsets;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
+import java.util.logging.Logger;
 
 /**
  * The native library. A method that can fail or wait returns its details as bytes, and writes its
@@ -14,26 +13,43 @@ final class Native {
     /** The version of this jar. The native library must have the same version. */
     static final String VERSION = "0.1.0";
 
-    static final System.Logger LOG = System.getLogger("dev.fencelock");
+    static final Logger LOG = Logging.createLogger();
 
     /**
-     * Frees native memory of objects that the program no longer refers to. Its thread is a daemon.
+     * The reason why the library is unusable, or null. If the initializer threw this error, later
+     * calls would get a {@link NoClassDefFoundError} without the reason.
      */
-    static final Cleaner CLEANER = Cleaner.create();
+    private static final UnsatisfiedLinkError LOAD_ERROR = load();
 
-    static {
-        NativeLoader.load();
-        String found = new String(version(), java.nio.charset.StandardCharsets.UTF_8);
-        if (!found.equals(VERSION)) {
-            throw new UnsatisfiedLinkError(
-                    "the library that was loaded is fencelock " + found + ", not " + VERSION);
+    private Native() {}
+
+    private static UnsatisfiedLinkError load() {
+        try {
+            NativeLoader.load();
+            String found = new String(version(), StandardCharsets.UTF_8);
+            if (!found.equals(VERSION)) {
+                return new UnsatisfiedLinkError(
+                        "fencelock's native library has version " + found + ", but the jar has "
+                                + VERSION + ". Remove the other version from java.library.path");
+            }
+        } catch (UnsatisfiedLinkError error) {
+            return error;
         }
         prepare();
         linkCleanup();
+        Cleanable.startThread();
         Call.startDispatcher();
+        return null;
     }
 
-    private Native() {}
+    /** Throws an {@link UnsatisfiedLinkError} with the reason if the library is unusable. */
+    static void checkLoaded() {
+        if (LOAD_ERROR != null) {
+            UnsatisfiedLinkError error = new UnsatisfiedLinkError(LOAD_ERROR.getMessage());
+            error.initCause(LOAD_ERROR.getCause());
+            throw error;
+        }
+    }
 
     /**
      * Links the code that must work without memory: waiting for a result, and releasing a lock.
@@ -46,12 +62,11 @@ final class Native {
         isLost(0);
         freeLease(0);
         LockSupport.unpark(null);
-        Reference.reachabilityFence(Cleaner.Cleanable.class);
-        Reference.reachabilityFence(Consumer.class);
+        Cleanable.keepReachable(Consumer.class);
         try {
-            MethodHandles.lookup().ensureInitialized(RustLock.class);
-            MethodHandles.lookup().ensureInitialized(LockInfo.State.class);
-        } catch (IllegalAccessException e) {
+            Class.forName(RustLock.class.getName());
+            Class.forName(LockInfo.State.class.getName());
+        } catch (ClassNotFoundException e) {
             throw new AssertionError(e);
         }
     }

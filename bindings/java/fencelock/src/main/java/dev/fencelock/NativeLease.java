@@ -1,6 +1,5 @@
 package dev.fencelock;
 
-import java.lang.ref.Cleaner;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Collections;
@@ -22,7 +21,7 @@ final class NativeLease {
 
     private final long handle;
     private final Cleanup cleanup;
-    private final Cleaner.Cleanable cleanable;
+    private final Cleanable cleanable;
     private CompletableFuture<Void> lost;
 
     NativeLease(LockScope scope, long handle, boolean fixed) {
@@ -34,7 +33,7 @@ final class NativeLease {
         Native.tokens(handle, tokens);
         this.token = tokens[0];
         this.cleanup = new Cleanup(handle, token, name);
-        this.cleanable = Native.CLEANER.register(this, cleanup);
+        this.cleanable = Cleanable.register(this, cleanup);
     }
 
     /** Runs when the lease is unreachable, so it must not refer to the lease itself. */
@@ -67,12 +66,10 @@ final class NativeLease {
         synchronized void warn() {
             if (!warned) {
                 warned = true;
-                Native.LOG.log(
-                        System.Logger.Level.WARNING,
-                        "lock \"{0}\" (token {1}) was acquired and never released, and your program no"
-                                + " longer refers to it; it stays locked until you close the client",
-                        name,
-                        Long.toUnsignedString(token));
+                Native.LOG.warning(
+                        "lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ") was acquired"
+                                + " and never released, and your program no longer refers to it; it"
+                                + " stays locked until you close the client");
             }
         }
     }

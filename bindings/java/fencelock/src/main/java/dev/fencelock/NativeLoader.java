@@ -48,11 +48,7 @@ final class NativeLoader {
     private static String classifier() {
         String os = System.getProperty("os.name").toLowerCase(Locale.ROOT);
         String arch = System.getProperty("os.arch").toLowerCase(Locale.ROOT);
-        String processor = switch (arch) {
-            case "amd64", "x86_64" -> "x86_64";
-            case "aarch64", "arm64" -> "aarch64";
-            default -> arch;
-        };
+        String processor = arch.replace("amd64", "x86_64").replace("arm64", "aarch64");
         return (os.startsWith("mac") ? "macos" : os) + "-" + processor;
     }
 }

@@ -1,6 +1,5 @@
 package dev.fencelock;
 
-import java.lang.ref.Cleaner;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Map;
@@ -27,12 +26,12 @@ import javax.sql.DataSource;
 public final class RustLock implements AutoCloseable, TransactionRunner {
     private final HoldRegistry.Hold hold;
     private final NativeLease lease;
-    private final Cleaner.Cleanable cleanable;
+    private final Cleanable cleanable;
 
     private RustLock(HoldRegistry.Hold hold) {
         this.hold = hold;
         this.lease = hold.lease();
-        this.cleanable = Native.CLEANER.register(this, hold);
+        this.cleanable = Cleanable.register(this, hold);
     }
 
     static RustLock of(HoldRegistry.Hold hold) {
@@ -217,10 +216,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
         } catch (ClosedException e) {
             // It was released when the client was closed.
         } catch (UnavailableException e) {
-            Native.LOG.log(
-                    System.Logger.Level.WARNING,
-                    "{0}; the release continues in the background",
-                    e.getMessage());
+            Native.LOG.warning(e.getMessage() + "; the release continues in the background");
         }
     }
 

@@ -5,6 +5,7 @@ import io.opentelemetry.api.trace.SpanContext;
 import io.opentelemetry.api.trace.TraceFlags;
 import io.opentelemetry.api.trace.TraceState;
 import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
 
 /** Connects locks with the traces of OpenTelemetry, in programs that have its API. */
 final class Tracing {
@@ -37,6 +38,11 @@ final class Tracing {
      * Uses the classes of OpenTelemetry. The JVM loads this class only in programs that have them.
      */
     private static final class OpenTelemetryCalls {
+        /** False before OpenTelemetry 1.37, which can't add a link to a span that has started. */
+        private static final boolean CAN_LINK =
+                Arrays.stream(Span.class.getMethods())
+                        .anyMatch(method -> method.getName().equals("addLink"));
+
         static byte[] active() {
             SpanContext span = Span.current().getSpanContext();
             if (!span.isValid()) {
@@ -50,7 +56,7 @@ final class Tracing {
         static void link(long lease) {
             Span span = Span.current();
             byte[] holderTrace = span.getSpanContext().isValid() ? Native.waitedFor(lease) : null;
-            if (holderTrace != null) {
+            if (holderTrace != null && CAN_LINK) {
                 String[] parts = new String(holderTrace, StandardCharsets.US_ASCII).split("-");
                 span.addLink(
                         SpanContext.createFromRemoteParent(

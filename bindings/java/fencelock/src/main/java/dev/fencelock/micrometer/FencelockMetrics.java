@@ -56,7 +56,15 @@ public final class FencelockMetrics implements MeterBinder {
         return groups.size();
     }
 
-    private record GroupMeters(FencelockMetrics metrics, String name) {
+    private static final class GroupMeters {
+        private final FencelockMetrics metrics;
+        private final String name;
+
+        GroupMeters(FencelockMetrics metrics, String name) {
+            this.metrics = metrics;
+            this.name = name;
+        }
+
         void register(MeterRegistry registry, Set<String> outcomes) {
             gauge("fencelock.pending_requests", Stats::waiting, registry);
             gauge("fencelock.leases", Stats::held, registry);
@@ -99,7 +107,7 @@ public final class FencelockMetrics implements MeterBinder {
             return metrics.client.stats().stream()
                     .filter(stats -> stats.group().equals(name))
                     .findFirst()
-                    .orElseThrow();
+                    .get();
         }
     }
 }

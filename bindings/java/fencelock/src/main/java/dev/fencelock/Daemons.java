@@ -1,0 +1,46 @@
+package dev.fencelock;
+
+import java.lang.reflect.Field;
+
+/**
+ * Creates the threads of the library. They may outlive their first caller, so they keep neither
+ * that caller's context class loader nor its thread-local values.
+ */
+final class Daemons {
+    private Daemons() {}
+
+    /** Starts a thread on behalf of a thread of the user. */
+    static void start(Runnable work, String name) {
+        configure(withoutThreadLocals(work, name)).start();
+    }
+
+    /** Creates a thread on behalf of a thread of the library, which has no values to pass on. */
+    static Thread create(Runnable work, String name) {
+        return configure(new Thread(work, name));
+    }
+
+    private static Thread configure(Thread thread) {
+        thread.setDaemon(true);
+        thread.setContextClassLoader(null);
+        return thread;
+    }
+
+    private static Thread withoutThreadLocals(Runnable work, String name) {
+        try {
+            return Thread.class
+                    .getConstructor(
+                            ThreadGroup.class, Runnable.class, String.class, long.class, boolean.class)
+                    .newInstance(null, work, name, 0L, false);
+        } catch (ReflectiveOperationException onJava8) {
+            Thread thread = new Thread(work, name);
+            try {
+                Field inherited = Thread.class.getDeclaredField("inheritableThreadLocals");
+                inherited.setAccessible(true);
+                inherited.set(thread, null);
+            } catch (ReflectiveOperationException | RuntimeException e) {
+                // The thread also works with the inherited values.
+            }
+            return thread;
+        }
+    }
+}

@@ -1,0 +1,47 @@
+package dev.fencelock;
+
+import java.lang.reflect.Field;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.StringJoiner;
+
+/** Gives an immutable class the equality and the text of a record, which Java 8 doesn't have. */
+abstract class Value {
+    @Override
+    public boolean equals(Object other) {
+        return other != null
+                && other.getClass() == getClass()
+                && values().equals(((Value) other).values());
+    }
+
+    @Override
+    public int hashCode() {
+        return values().hashCode();
+    }
+
+    @Override
+    public String toString() {
+        StringJoiner text = new StringJoiner(", ", getClass().getSimpleName() + "[", "]");
+        for (Field field : getClass().getDeclaredFields()) {
+            text.add(field.getName() + "=" + read(field));
+        }
+        return text.toString();
+    }
+
+    private List<Object> values() {
+        List<Object> values = new ArrayList<>();
+        for (Field field : getClass().getDeclaredFields()) {
+            values.add(read(field));
+        }
+        return values;
+    }
+
+    private Object read(Field field) {
+        try {
+            field.setAccessible(true);
+            return field.get(this);
+        } catch (IllegalAccessException e) {
+            throw new AssertionError(e);
+        }
+    }
+}
