@@ -108,6 +108,10 @@ PYTEST = $(VENV)/python -m pytest $(if $(K),-k '$(K)') --junitxml=$(REPORTS)/pyt
 # Maven selects classes and methods. The conformance cases are neither, so they read a property.
 MVN_TEST = $(MVN) -Dtest.reports=$(REPORTS) $(if $(K),$(MVN_FILTER))
 MVN_FILTER := -Dtest="*$(K)*,\#*$(K)*,ConformanceTest\#cases" -Dcases="$(K)" -Dsurefire.failIfNoSpecifiedTests=false
+# This leaves out what takes long and doesn't depend on the JVM: the conformance cases, and the stress
+# tests except those of interrupts and virtual threads.
+ON_JDK_25 := -Djvm="$$(tests/scripts/tools.sh jdk 25 || echo missing)" -Dsurefire.reportNameSuffix=jdk25 \
+	-Dtest='!ConformanceTest,!StressTest\#g1*,!StressTest\#g7Random*,!StressTest\#memory*'
 # The C tests need a library with test hooks, which users don't get.
 C_LIBRARY := cargo rustc $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
 CTEST := bindings/c/tests/run.sh $(DEV_OUT) $(DEV_PREFIX)
@@ -130,9 +134,9 @@ test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun $(NODE_ORMS)
 		--test-reporter=spec --test-reporter-destination=stdout \
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
 
-test-java: $(call needs,dev-java) ## the Java and Spring tests; again on the newest JDK
+test-java: $(call needs,dev-java) ## the Java and Spring tests; again on Java 25
 	$(WITH_SERVERS) $(MVN_TEST) $(call tier,test,-Pexamples verify) -fae
-	$(if $(K)$(call tier,quick),,$(WITH_SERVERS) bindings/java/newest-jdk.sh $(MVN_TEST) -pl fencelock surefire:test)
+	$(if $(K)$(call tier,quick),,$(WITH_SERVERS) $(MVN_TEST) $(ON_JDK_25) -pl fencelock surefire:test)
 
 test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
 	$(SERVERS) redis $(MVN_TEST) -Pkotlin -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test

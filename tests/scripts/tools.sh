@@ -3,6 +3,7 @@
 #
 # usage: tests/scripts/tools.sh GROUP...
 #        tests/scripts/tools.sh conda FOLDER PACKAGE...    (makes a conda-forge environment, unless it exists)
+#        tests/scripts/tools.sh jdk VERSION                (prints the path of `java` in a JDK such as 8 or 25)
 #
 # A tool on PATH is used as it is. For root on Debian, apt installs the others. Otherwise they come
 # from conda-forge, and stay below target/tools. Debian's packages of most servers would enable a
@@ -154,8 +155,30 @@ fetch_zookeeper() {
     mv "$tools/zookeeper.partial" "$tools/zookeeper"
 }
 
-exec </dev/null >&2
+is_jdk() { # JAVA VERSION
+    [[ -x ${1%java}javac ]] && "$1" -version 2>&1 | grep -E " version \"(1\.)?$2[.\"]" >/dev/null
+}
+
+# An installed JDK comes first. A fetched one stays off PATH, so Maven keeps its own.
+find_jdk() { # VERSION
+    local java folder=$tools/jdk$1
+    for java in "$(type -P java)" /usr/lib/jvm/*/bin/java; do
+        if is_jdk "$java" "$1"; then
+            realpath "$java"
+            return
+        fi
+    done
+    # Several test suites may ask at the same time.
+    { flock 3 && conda_create "$folder" "openjdk=$1"; } >&2 3>"$folder.lock"
+    realpath -e "$folder/bin/java"
+}
+
 mkdir -p "$tools/bin"
+if [[ $1 == jdk ]]; then
+    find_jdk "$2" </dev/null
+    exit
+fi
+exec </dev/null >&2
 if [[ $1 == conda ]]; then
     conda_create "${@:2}"
     exit
