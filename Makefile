@@ -155,7 +155,7 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 	cp -r target/doc target/docs/rust
 	$(VENV)/python -W error -m pdoc --docformat google fencelock -o target/docs/python
 	cd bindings/node && node_modules/.bin/typedoc
-	$(MVN) compile javadoc:javadoc
+	$(MVN) compile javadoc:javadoc -DskipTests
 	cp -r bindings/java/fencelock/target/reports/apidocs target/docs/java
 	cp -r bindings/java/spring-boot-starter/target/reports/apidocs target/docs/spring
 

@@ -120,6 +120,18 @@
   </build>
 
   <profiles>
+    <!-- A build that skips the tests doesn't download three versions of Spring Boot. -->
+    <profile>
+      <id>spring-tests</id>
+      <activation>
+        <property>
+          <name>!skipTests</name>
+        </property>
+      </activation>
+      <modules>
+        <module>spring-tests</module>
+      </modules>
+    </profile>
     <!-- Needs the sources that `make uniffi` generates. -->
     <profile>
       <id>kotlin</id>

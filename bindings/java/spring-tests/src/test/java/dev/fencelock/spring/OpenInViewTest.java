@@ -6,14 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.zaxxer.hikari.HikariDataSource;
 import dev.fencelock.Fencelock;
 import dev.fencelock.RustLock;
-import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
-import jakarta.persistence.Id;
-import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
-import java.util.UUID;
+import jakarta.persistence.PersistenceContext;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
@@ -22,16 +16,11 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
-import org.springframework.boot.autoconfigure.mongo.MongoAutoConfiguration;
-import org.springframework.boot.builder.SpringApplicationBuilder;
-import org.springframework.context.ConfigurableApplicationContext;
-import org.springframework.context.annotation.Configuration;
-import org.springframework.context.annotation.Import;
-import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.client.RestTemplate;
 
 /**
  * Tests entities that were read before the lock was acquired. By default, Spring Boot keeps them
@@ -40,25 +29,10 @@ import org.springframework.web.bind.annotation.RestController;
 @Tag("slow")
 class OpenInViewTest {
     private static Database database;
-    private static ConfigurableApplicationContext context;
-
-    @Configuration(proxyBeanMethods = false)
-    @EnableAutoConfiguration(exclude = MongoAutoConfiguration.class)
-    @Import({Products.class, Controller.class})
-    static class Application {}
-
-    @Entity(name = "product")
-    public static class Product {
-        @Id public int id;
-        public int stock;
-    }
+    private static App app;
 
     static class Products {
-        private final EntityManager entities;
-
-        Products(EntityManager entities) {
-            this.entities = entities;
-        }
+        @PersistenceContext private EntityManager entities;
 
         @Locked("product/#{#id}")
         @Transactional
@@ -75,13 +49,8 @@ class OpenInViewTest {
 
     @RestController
     static class Controller {
-        private final EntityManager entities;
-        private final Products products;
-
-        Controller(EntityManager entities, Products products) {
-            this.entities = entities;
-            this.products = products;
-        }
+        @PersistenceContext private EntityManager entities;
+        @Autowired private Products products;
 
         @GetMapping("/read-before")
         String readBefore() throws Exception {
@@ -114,41 +83,31 @@ class OpenInViewTest {
     @BeforeAll
     static void start() throws Exception {
         database = new Database("postgresql");
-        context =
-                new SpringApplicationBuilder(Application.class)
-                        .run(
-                                database.arguments(
-                                        "server.port=0", "fencelock.url=memory:" + UUID.randomUUID()));
+        app = new App(database).with(App.JPA, App.WEB).beans(Products.class, Controller.class).start();
     }
 
     @AfterAll
     static void end() throws Exception {
-        context.close();
+        app.close();
         database.close();
     }
 
     private static String get(String path) {
-        String port = context.getEnvironment().getProperty("local.server.port");
-        HttpRequest request =
-                HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + port + path)).build();
-        return HttpClient.newHttpClient()
-                .sendAsync(request, HttpResponse.BodyHandlers.ofString())
-                .join()
-                .body();
+        String port = app.context().getEnvironment().getProperty("local.server.port");
+        return new RestTemplate().getForObject("http://127.0.0.1:" + port + path, String.class);
     }
 
     @Test
     void entitiesThatWereReadBeforeTheLockAreReadAgain() throws Exception {
         database.run("UPDATE product SET stock = 100");
         assertEquals("100, then 50", get("/read-before"));
-        JdbcTemplate jdbc = context.getBean(JdbcTemplate.class);
-        assertEquals(49, jdbc.queryForObject("SELECT stock FROM product", Integer.class));
+        assertEquals(49, database.stock());
     }
 
     @Test
     void aRequestThatWaitsKeepsNoConnection() throws Exception {
-        Fencelock client = context.getBean(Fencelock.class);
-        HikariDataSource pool = (HikariDataSource) context.getBean(DataSource.class);
+        Fencelock client = app.bean(Fencelock.class);
+        HikariDataSource pool = app.bean(DataSource.class).unwrap(HikariDataSource.class);
         CompletableFuture<String> reply;
         try (RustLock held = client.lock("product/1").acquire()) {
             reply = CompletableFuture.supplyAsync(() -> get("/read-before"));

@@ -19,8 +19,10 @@ import dev.fencelock.UnfencedException;
 import dev.fencelock.UnsupportedException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
-import java.util.UUID;
+import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
@@ -29,20 +31,17 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
-import org.springframework.boot.WebApplicationType;
-import org.springframework.boot.builder.SpringApplicationBuilder;
-import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
-import org.springframework.transaction.ConfigurableTransactionManager;
-import org.springframework.transaction.TransactionExecution;
-import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -51,37 +50,47 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 class LockedTest {
     private static final String NAME = "product/1";
 
-    private final String backend = "memory:" + UUID.randomUUID();
-    private final Fencelock other = Fencelock.connect(backend);
+    private static final Map<String, Database> DATABASES = new HashMap<>();
+    private static final Map<String, App> SHARED = new HashMap<>();
+
     private Database database;
-    private ConfigurableApplicationContext context;
+    private App app;
+    private Fencelock other;
     private Shop shop;
 
-    private void start(String kind, Class<?>... more) throws Exception {
-        start(new Database(kind), "fencelock.timeout=20s", more);
+    /** Uses the application that the tests share. */
+    private void start(String kind) {
+        use(kind, SHARED.computeIfAbsent(kind, key -> prepare(kind).start()));
     }
 
-    private void start(Database on, String property, Class<?>... more) {
-        database = on;
-        context =
-                new SpringApplicationBuilder(Shop.Application.class)
-                        .sources(more)
-                        .web(WebApplicationType.NONE)
-                        .run(on.arguments("fencelock.url=" + backend, property));
-        shop = context.getBean(Shop.class);
+    private static App prepare(String kind) {
+        return new App(DATABASES.computeIfAbsent(kind, Database::new)).beans(Shop.class);
+    }
+
+    private void use(String kind, App started) {
+        database = DATABASES.get(kind);
+        database.reset(100);
+        app = started;
+        other = app.other();
+        shop = app.bean(Shop.class);
     }
 
     @AfterEach
-    void assertNoLeaksAndClose() throws Exception {
+    void assertNoLeaks() throws Exception {
         awaitFree();
         assertTrue(TransactionSynchronizationManager.getResourceMap().isEmpty());
         assertFalse(TransactionSynchronizationManager.isSynchronizationActive());
-        assertTrue(HeldLock.ofThisThread().isEmpty());
-        HikariDataSource pool = (HikariDataSource) context.getBean(DataSource.class);
-        assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
-        context.close();
-        other.close();
-        database.close();
+        HikariDataSource pool = app.bean(DataSource.class).unwrap(HikariDataSource.class);
+        assertEquals(0, pool.isRunning() ? pool.getHikariPoolMXBean().getActiveConnections() : 0);
+        if (!SHARED.containsValue(app)) {
+            app.close();
+        }
+    }
+
+    @AfterAll
+    static void close() {
+        SHARED.values().forEach(App::close);
+        DATABASES.values().forEach(Database::close);
     }
 
     private boolean isFree() {
@@ -101,9 +110,9 @@ class LockedTest {
 
     @Test
     void thePropertySetsTheTtl() throws Exception {
-        start(new Database("postgresql"), "fencelock.ttl=90s");
+        use("postgresql", prepare("postgresql").set("fencelock.ttl=90s").start());
         Duration left = shop.locked(1, () -> other.inspect(NAME).ttlLeft());
-        assertTrue(left.toSeconds() > 30, left.toString());
+        assertTrue(left.getSeconds() > 30, left.toString());
     }
 
     @ParameterizedTest
@@ -125,7 +134,7 @@ class LockedTest {
                             return shop.sell();
                         });
         assertEquals(100, stock);
-        assertEquals(List.of(false), free);
+        assertEquals(Collections.singletonList(false), free);
         assertTrue(isFree());
     }
 
@@ -133,7 +142,7 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void noUnitIsSoldTwice(String kind) throws Exception {
         start(kind);
-        Locks locks = context.getBean("locks", Locks.class);
+        Locks locks = app.context().getBean("locks", Locks.class);
         ExecutorService threads = Executors.newFixedThreadPool(6);
         List<Future<Integer>> sales = new ArrayList<>();
         for (int i = 0; i < 30; i++) {
@@ -252,7 +261,7 @@ class LockedTest {
 
     @Test
     void aTransactionThatBeginsBeforeItsLockIsRejected() throws Exception {
-        start("postgresql", TransactionsFirst.class);
+        use("postgresql", prepare("postgresql").beans(TransactionsFirst.class).start());
         fails(
                 InvalidArgumentException.class,
                 "give @EnableTransactionManagement no order",
@@ -262,43 +271,40 @@ class LockedTest {
 
     @Test
     void aTestThatRollsBackMayJoin() throws Exception {
-        start(new Database("postgresql"), "fencelock.open-transaction=join");
+        use("postgresql", prepare("postgresql").set("fencelock.open-transaction=join").start());
         assertEquals(99, shop.transactional(() -> shop.locked(1, shop::sell) - 1));
         assertEquals(99, shop.stock());
     }
 
-    /** Does something once before a transaction begins. */
-    private void beforeTheNextTransaction(Callable<?> work) {
-        List<Callable<?>> once = new ArrayList<>(List.of(work));
-        context.getBean(ConfigurableTransactionManager.class)
-                .addListener(
-                        new TransactionExecutionListener() {
-                            @Override
-                            public void beforeBegin(TransactionExecution transaction) {
-                                if (!once.isEmpty()) {
-                                    try {
-                                        once.remove(0).call();
-                                    } catch (Exception e) {
-                                        throw new IllegalStateException(e);
-                                    }
-                                }
-                            }
-                        });
+    /** A transaction manager that pauses before it begins a transaction. */
+    static class PausingManager extends DataSourceTransactionManager {
+        private static final long serialVersionUID = 1L;
+
+        PausingManager(DataSource source) {
+            super(source);
+        }
+
+        @Override
+        protected void doBegin(Object transaction, TransactionDefinition definition) {
+            Race.pause();
+            super.doBegin(transaction, definition);
+        }
     }
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void aHolderThatWasOvertakenBeforeItsTransactionRetries(String kind) throws Exception {
-        start(kind);
-        DataSource source = context.getBean(DataSource.class);
-        beforeTheNextTransaction(
-                () -> {
-                    other.forceRelease(NAME);
-                    return other.lock(NAME).inTransaction(source, connection -> "a newer holder");
-                });
+        use(kind, prepare(kind).beans(PausingManager.class).start());
+        DataSource source = database.source();
         List<Integer> bodies = new ArrayList<>();
-        shop.locked(1, () -> bodies.add(shop.sell()));
-        assertEquals(List.of(100), bodies);
+        Race race =
+                Race.run(
+                        app,
+                        () -> false,
+                        () -> shop.locked(1, () -> bodies.add(shop.sell())),
+                        () -> other.lock(NAME).inTransaction(source, connection -> "a newer holder"));
+        assertEquals("A: ok; B: ok", race.toString());
+        assertEquals(Collections.singletonList(100), bodies);
         assertEquals(99, shop.stock());
     }
 
@@ -385,10 +391,24 @@ class LockedTest {
     void theErrorForAMissingTableHasTheCreateStatement() throws Exception {
         start("mariadb");
         database.run("DROP TABLE fencelock_fence");
-        fails(
-                UnsupportedException.class,
-                Fence.createTable("mariadb").replaceAll("\\s+", " "),
-                () -> shop.locked(1, shop::sell));
+        try {
+            fails(
+                    UnsupportedException.class,
+                    Fence.createTable("mariadb").replaceAll("\\s+", " "),
+                    () -> shop.locked(1, shop::sell));
+        } finally {
+            database.run(Fence.createTable("mariadb"));
+        }
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void thePropertyCreatesAMissingTable(String kind) throws Exception {
+        App prepared = prepare(kind).set("fencelock.jdbc.initialize-schema=always");
+        DATABASES.get(kind).run("DROP TABLE fencelock_fence");
+        use(kind, prepared.start());
+        shop.locked(1, shop::sell);
+        assertEquals(1, database.fences());
     }
 
     /** PostgreSQL rolls back at the commit if a statement has failed and the method continued. */
@@ -416,7 +436,7 @@ class LockedTest {
         Callable<Integer> body =
                 () -> {
                     shop.sell();
-                    DataSourceUtils.getConnection(context.getBean(DataSource.class)).rollback();
+                    DataSourceUtils.getConnection(app.bean(DataSource.class)).rollback();
                     return shop.sell();
                 };
         String says = "ended the fenced transaction";

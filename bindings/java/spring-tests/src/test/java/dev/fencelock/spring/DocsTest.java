@@ -8,16 +8,15 @@ import dev.fencelock.LockInfo;
 import java.io.IOException;
 import java.net.URL;
 import java.net.URLClassLoader;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.UUID;
+import java.nio.file.Paths;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.springframework.boot.WebApplicationType;
-import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.core.io.DefaultResourceLoader;
 
 /** Compiles the code in the docs, and sells one unit with it. */
@@ -29,56 +28,47 @@ class DocsTest {
 
     @Test
     void theStartersReadmeSellsOneUnit() throws Exception {
-        assertSellsOneUnit(block(Path.of("README.md")));
+        assertSellsOneUnit(block(read("../spring-boot-starter/README.md")));
     }
 
     @Test
     void theMainReadmeSellsOneUnit() throws Exception {
         String around =
-                """
-                import dev.fencelock.spring.Locked;
-                import org.springframework.jdbc.core.simple.JdbcClient;
-                import org.springframework.transaction.annotation.Transactional;
-
-                public class Orders {
-                    private final JdbcClient db;
-
-                    public Orders(JdbcClient db) {
-                        this.db = db;
-                    }
-
-                    %s
-                }
-                """;
-        String page = Files.readString(Path.of("../../../README.md"));
+                String.join(
+                        "\n",
+                        "import dev.fencelock.spring.Locked;",
+                        "import org.springframework.beans.factory.annotation.Autowired;",
+                        "import org.springframework.jdbc.core.JdbcTemplate;",
+                        "import org.springframework.transaction.annotation.Transactional;",
+                        "public class Orders {",
+                        "    @Autowired JdbcTemplate db;",
+                        "    %s",
+                        "}");
+        String page = read("../../../README.md");
         String section = page.substring(page.indexOf("## Sell the last unit once"));
-        assertSellsOneUnit(around.formatted(block(section)));
+        assertSellsOneUnit(String.format(around, block(section)));
     }
 
     @Test
     void theRecipeForWebFluxSellsAndReleases() throws Exception {
         String around =
-                """
-                import dev.fencelock.*;
-                import java.time.Duration;
-                import reactor.core.publisher.Mono;
-
-                public class Orders {
-                    public Fencelock client;
-
-                    Mono<Boolean> takeOneUnit(long token) {
-                        return Mono.just(client.inspect("product/1").state() == LockInfo.State.HELD);
-                    }
-
-                    public Object buy(long id) {
-                        return sell(id).block();
-                    }
-
-                    %s
-                }
-                """;
-        Path recipe = Path.of("../../../core/docs/recipes/webflux.md");
-        compile(around.formatted(block(recipe)));
+                String.join(
+                        "\n",
+                        "import dev.fencelock.*;",
+                        "import java.time.Duration;",
+                        "import reactor.core.publisher.Mono;",
+                        "public class Orders {",
+                        "    public Fencelock client;",
+                        "    Mono<Boolean> takeOneUnit(long token) {",
+                        "        return Mono.just(client.inspect(\"product/1\").state() == LockInfo.State.HELD);",
+                        "    }",
+                        "    public Object buy(long id) {",
+                        "        return sell(id).block();",
+                        "    }",
+                        "    %s",
+                        "}");
+        String recipe = read("../../../core/docs/recipes/webflux.md");
+        compile(String.format(around, block(recipe)));
         URL[] urls = {folder.toUri().toURL()};
         try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
                 Fencelock client = Fencelock.connect("memory:")) {
@@ -90,8 +80,8 @@ class DocsTest {
         }
     }
 
-    private static String block(Path page) throws IOException {
-        return block(Files.readString(page));
+    private static String read(String page) throws IOException {
+        return new String(Files.readAllBytes(Paths.get(page)), StandardCharsets.UTF_8);
     }
 
     private static String block(String text) {
@@ -101,9 +91,9 @@ class DocsTest {
     }
 
     private void compile(String code) throws IOException {
-        Path source = Files.writeString(folder.resolve("Orders.java"), code);
+        Path source = Files.write(folder.resolve("Orders.java"), code.getBytes(StandardCharsets.UTF_8));
         String[] command = {
-            "-parameters", "-proc:none", "-cp", System.getProperty("java.class.path"),
+            "-parameters", "-proc:none", "-encoding", "UTF-8", "-cp", System.getProperty("java.class.path"),
             "-d", folder.toString(), source.toString()
         };
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command));
@@ -115,15 +105,12 @@ class DocsTest {
         try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
                 Database database = new Database("postgresql")) {
             Class<?> orders = loader.loadClass("Orders");
-            String locks = "fencelock.url=memory:" + UUID.randomUUID();
-            try (var context =
-                    new SpringApplicationBuilder(
-                                    Shop.Application.class, orders)
-                            .resourceLoader(new DefaultResourceLoader(loader))
-                            .web(WebApplicationType.NONE)
-                            .run(database.arguments(locks))) {
-                orders.getMethod("buy", long.class).invoke(context.getBean(orders), 1);
-                assertEquals(99, context.getBean(Shop.class).stock());
+            App prepared = new App(database).beans(orders);
+            prepared.customize(builder -> builder.resourceLoader(new DefaultResourceLoader(loader)));
+            try (App app = prepared.start()) {
+                orders.getMethod("buy", long.class).invoke(app.bean(orders), 1);
+                assertEquals(99, database.stock());
+                assertEquals(1, database.fences());
             }
         }
     }

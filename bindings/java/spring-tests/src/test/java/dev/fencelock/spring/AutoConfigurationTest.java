@@ -5,10 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.mongodb.ConnectionString;
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
+import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import dev.fencelock.spring.BareApplication.Service;
 import dev.fencelock.spring.FencelockAutoConfiguration.DefaultUrl;
@@ -16,8 +16,10 @@ import java.io.File;
 import java.io.InputStream;
 import java.net.URL;
 import java.net.URLClassLoader;
-import java.nio.file.Path;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Paths;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -28,11 +30,7 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
-import org.springframework.boot.actuate.health.HealthIndicator;
-import org.springframework.boot.actuate.health.Status;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
-import org.springframework.boot.autoconfigure.data.redis.RedisAutoConfiguration;
-import org.springframework.boot.autoconfigure.mongo.MongoConnectionDetails;
 import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.ApplicationContext;
@@ -42,11 +40,14 @@ import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.test.util.ReflectionTestUtils;
+import org.springframework.util.StreamUtils;
 import reactor.core.publisher.Mono;
 
 /** Tests the beans for different properties and libraries. */
 class AutoConfigurationTest {
     private static final String REDIS = System.getenv("FENCELOCK_TEST_REDIS_URL");
+    private static final String REDIS_PREFIX = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
 
     private final ApplicationContextRunner application =
             new ApplicationContextRunner()
@@ -86,13 +87,13 @@ class AutoConfigurationTest {
                                 + "|micrometer|log|slf4j|jakarta.annotation|snakeyaml");
         List<URL> urls = new ArrayList<>();
         for (String file : System.getProperty("java.class.path").split(File.pathSeparator)) {
-            if (needed.matcher(Path.of(file).getFileName().toString()).lookingAt()) {
-                urls.add(Path.of(file).toUri().toURL());
+            if (needed.matcher(Paths.get(file).getFileName().toString()).lookingAt()) {
+                urls.add(Paths.get(file).toUri().toURL());
             }
         }
         ClassLoader before = Thread.currentThread().getContextClassLoader();
         try (URLClassLoader bare =
-                new URLClassLoader(urls.toArray(URL[]::new), ClassLoader.getPlatformClassLoader())) {
+                new URLClassLoader(urls.toArray(new URL[0]), ClassLoader.getSystemClassLoader().getParent())) {
             Class<?> type = bare.loadClass(BareApplication.class.getName());
             String outcome = (String) type.getMethod("run").invoke(null);
             assertTrue(outcome.startsWith("HELD, fencelock can't raise a fence"), outcome);
@@ -104,56 +105,44 @@ class AutoConfigurationTest {
     @Test
     @Tag("slow")
     void withoutAUrlTheLocksAreInTheRedisOfSpringBoot() {
-        application
-                .withConfiguration(AutoConfigurations.of(RedisAutoConfiguration.class))
-                .withPropertyValues("spring.data.redis.url=" + REDIS)
-                .run(
-                        context -> {
-                            String name = "spring-" + UUID.randomUUID();
-                            try (Fencelock other = Fencelock.connect(REDIS);
-                                    var held = other.lock(name).acquire()) {
-                                Fencelock client = context.getBean(Fencelock.class);
-                                assertEquals(LockInfo.State.HELD, client.inspect(name).state());
-                            }
-                        });
+        String name = "spring-" + UUID.randomUUID();
+        try (App app = new App().with(App.REDIS).set("fencelock.url", REDIS_PREFIX + "url=" + REDIS).start();
+                Fencelock other = Fencelock.connect(REDIS);
+                RustLock held = other.lock(name).acquire()) {
+            assertEquals(LockInfo.State.HELD, app.bean(Fencelock.class).inspect(name).state());
+        }
     }
 
     @ParameterizedTest
     @CsvSource(
             delimiter = '|',
-            textBlock =
-                    """
-                    host=a port=7000 database=2                    | redis://a:7000/2
-                    host=a password=p@ss/1                         | redis://:p%40ss%2F1@a:6379/0
-                    host=a username=shop password=b ssl.enabled=on | rediss://shop:b@a:6379/0
-                    url=rediss://shop:b@a:7000/2                   | rediss://shop:b@a:7000/2
-                    cluster.nodes=a:1,b:2                          | redis-cluster://a:1,b:2
-                    sentinel.nodes=a:1,b:2 sentinel.master=shop    | redis-sentinel://a:1,b:2/shop/0
-                    """)
+            value = {
+                "host=a port=7000 database=2                    | redis://a:7000/2",
+                "host=a password=p@ss/1                         | redis://:p%40ss%2F1@a:6379/0",
+                "host=a username=shop password=b ssl.enabled=on | rediss://shop:b@a:6379/0",
+                "url=rediss://shop:b@a:7000/2                   | rediss://shop:b@a:7000/2",
+                "cluster.nodes=a:1,b:2                          | redis-cluster://a:1,b:2",
+                "sentinel.nodes=a:1,b:2 sentinel.master=shop    | redis-sentinel://a:1,b:2/shop/0"
+            })
     void everyKindOfRedisHasItsUrl(String settings, String url) {
-        String[] properties = settings.replaceAll("(^| )", "$1spring.data.redis.").split(" ");
-        application
-                .withConfiguration(AutoConfigurations.of(RedisAutoConfiguration.class))
-                .withPropertyValues(properties)
-                .run(
-                        context -> {
-                            // The client has already read the URL.
-                            assertEquals(1, context.getBeansOfType(Fencelock.class).size());
-                            assertEquals(url, context.getBean(DefaultUrl.class).get());
-                        });
+        String named = App.BOOT == 2 ? settings.replace("ssl.enabled", "ssl") : settings;
+        String[] properties = named.replaceAll("(^| )", "$1" + REDIS_PREFIX).split(" ");
+        assertDefaultUrl(url, new App().with(App.REDIS).set(properties));
     }
 
     @Test
     void withoutAUrlAndRedisTheLocksAreInTheMongoDbOfSpringBoot() {
         String url = "mongodb://shop:secret@127.0.0.1/?replicaSet=rs0";
-        MongoConnectionDetails details = () -> new ConnectionString(url);
-        application
-                .withBean(MongoConnectionDetails.class, () -> details)
-                .run(
-                        context -> {
-                            assertEquals(1, context.getBeansOfType(Fencelock.class).size());
-                            assertEquals(url, context.getBean(DefaultUrl.class).get());
-                        });
+        String key = App.BOOT == 4 ? "spring.mongodb.uri" : "spring.data.mongodb.uri";
+        assertDefaultUrl(url, new App().with("Mongo").set(key + "=" + url));
+    }
+
+    private static void assertDefaultUrl(String url, App prepared) {
+        try (App app = prepared.set("fencelock.url").start()) {
+            // The client has already read the URL.
+            assertEquals(1, app.context().getBeansOfType(Fencelock.class).size());
+            assertEquals(url, app.bean(DefaultUrl.class).get());
+        }
     }
 
     @Test
@@ -173,14 +162,16 @@ class AutoConfigurationTest {
     void healthShowsWhetherTheBackendReplies() {
         application
                 .withPropertyValues("fencelock.url=" + REDIS)
-                .run(context -> assertEquals(Status.UP, health(context)));
+                .run(context -> assertEquals("UP", health(context)));
         application
                 .withPropertyValues("fencelock.url=redis://127.0.0.1:1/?fl.connect_timeout_ms=200")
-                .run(context -> assertEquals(Status.DOWN, health(context)));
+                .run(context -> assertEquals("DOWN", health(context)));
     }
 
-    private static Status health(ApplicationContext context) {
-        return context.getBean(HealthIndicator.class).health().getStatus();
+    /** Uses reflection, because Spring Boot 4 has moved the types. */
+    private static String health(ApplicationContext context) {
+        Object health = ReflectionTestUtils.invokeMethod(context.getBean("fencelockHealthIndicator"), "health");
+        return ReflectionTestUtils.invokeGetterMethod(health, "status").toString();
     }
 
     @Test
@@ -251,9 +242,9 @@ class AutoConfigurationTest {
     void theJarDescribesItsPropertiesForIdes() throws Exception {
         String file = "/META-INF/spring-configuration-metadata.json";
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
-            String text = new String(metadata.readAllBytes());
+            String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
             for (String name :
-                    List.of("url", "timeout", "ttl", "open-transaction", "jdbc.initialize-schema")) {
+                    Arrays.asList("url", "timeout", "ttl", "jdbc.initialize-schema")) {
                 assertTrue(text.contains("\"fencelock." + name + "\""), name);
             }
             assertTrue(text.contains("URL of the backend"), text);

@@ -1,0 +1,146 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.Fence;
+import java.net.URI;
+import java.util.Locale;
+import java.util.Objects;
+import java.util.UUID;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+
+/**
+ * A new database with the tables {@code product}, {@code sale} and {@code fencelock_fence}. The
+ * products 1 and 2 have 100 units each. The methods use connections that no application knows.
+ */
+final class Database implements AutoCloseable {
+    static final boolean QUICK = "quick".equals(System.getenv("FENCELOCK_TEST_TIER"));
+
+    final String name = "t_" + UUID.randomUUID().toString().replace("-", "");
+
+    /** One of {@code postgresql}, {@code pgbouncer}, {@code mariadb}, {@code mysql} and {@code h2}. */
+    final String kind;
+
+    /** The JDBC URL, which includes the user. */
+    final String url;
+
+    /** The kind of the server itself, which differs from {@link #kind} for PgBouncer. */
+    private final String server;
+
+    private final JdbcTemplate jdbc;
+
+    Database(String kind) {
+        this.kind = kind;
+        server = kind.equals("pgbouncer") ? "postgresql" : kind;
+        url = url(kind, name);
+        if (!kind.equals("h2")) {
+            connect(url(server, null)).execute("CREATE DATABASE " + name);
+        }
+        jdbc = connect(url(server, name));
+        run(
+                Fence.createTable(server),
+                "CREATE TABLE product (id int PRIMARY KEY, stock int)",
+                "CREATE TABLE sale (product int)",
+                "INSERT INTO product VALUES (1, 100), (2, 100)");
+    }
+
+    /** Returns the kinds that this tier uses for a test that depends on the server. */
+    static Stream<String> kinds() {
+        return QUICK ? Stream.of("postgresql") : Stream.of("postgresql", "mariadb");
+    }
+
+    /** Returns the URL that the test kit has set for a server, such as {@code redis}. */
+    static String serverUrl(String server) {
+        String variable = "FENCELOCK_TEST_" + server.toUpperCase(Locale.ROOT) + "_URL";
+        return Objects.requireNonNull(System.getenv(variable), variable + " is not set");
+    }
+
+    /** Returns the JDBC URL of a database, or of the server's default database for null. */
+    static String url(String kind, String database) {
+        if (kind.equals("h2")) {
+            return "jdbc:h2:mem:" + database + ";DB_CLOSE_DELAY=-1;USER=sa";
+        }
+        URI given = URI.create(serverUrl(kind));
+        String path = database == null ? given.getPath() : "/" + database;
+        String rest = "://" + given.getHost() + ":" + given.getPort() + path + "?user=" + given.getUserInfo();
+        switch (kind) {
+            case "mariadb":
+                return "jdbc:mariadb" + rest;
+            case "mysql":
+                return "jdbc:mysql" + rest + "&sslMode=DISABLED";
+            case "pgbouncer":
+                return "jdbc:postgresql" + rest + "&prepareThreshold=0";
+            default:
+                return "jdbc:postgresql" + rest;
+        }
+    }
+
+    private static JdbcTemplate connect(String url) {
+        return new JdbcTemplate(new DriverManagerDataSource(url));
+    }
+
+    /** Returns a new data source without a pool. */
+    DataSource source() {
+        return new DriverManagerDataSource(url);
+    }
+
+    void run(String... statements) {
+        jdbc.batchUpdate(statements);
+    }
+
+    int number(String query) {
+        return jdbc.queryForObject(query, Integer.class);
+    }
+
+    /** Sets the stock of both products, and deletes the sales and the fences. */
+    void reset(int stock) {
+        run("UPDATE product SET stock = " + stock, "DELETE FROM sale", "DELETE FROM fencelock_fence");
+    }
+
+    /** Returns the stock of product 1. */
+    int stock() {
+        return number("SELECT stock FROM product WHERE id = 1");
+    }
+
+    int sold() {
+        return number("SELECT count(*) FROM sale");
+    }
+
+    int fences() {
+        return number("SELECT count(*) FROM fencelock_fence");
+    }
+
+    /** Returns whether a session waits for a row. */
+    boolean hasWaiter() {
+        switch (server) {
+            case "postgresql":
+                return any("pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'");
+            case "h2":
+                return any("information_schema.sessions WHERE blocker_id IS NOT NULL");
+            default:
+                // InnoDB's list of waits is a cache, so look twice for a write that is still running.
+                String writes =
+                        "information_schema.processlist WHERE db = database() AND id <> connection_id()"
+                                + " AND info REGEXP 'INSERT|UPDATE'";
+                return any(writes) && any(writes);
+        }
+    }
+
+    private boolean any(String rows) {
+        return number("SELECT count(*) FROM " + rows) > 0;
+    }
+
+    /** Drops the database. Without PgBouncer or H2, this fails if a transaction is still open. */
+    @Override
+    public void close() {
+        String drop = "DROP DATABASE " + name;
+        if (kind.equals("h2")) {
+            jdbc.execute("SHUTDOWN");
+        } else if (server.equals("postgresql")) {
+            connect(url(server, null)).execute(kind.equals("pgbouncer") ? drop + " WITH (FORCE)" : drop);
+        } else {
+            connect(url(server, null) + "&sessionVariables=lock_wait_timeout=20").execute(drop);
+        }
+    }
+}
