@@ -1,28 +1,18 @@
 package dev.fencelock;
 
+import dev.fencelock.Fence.Session;
+import dev.fencelock.Fence.Start;
 import java.nio.charset.StandardCharsets;
-import java.sql.Connection;
-import java.sql.PreparedStatement;
-import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLTransientException;
-import java.sql.Statement;
 import java.time.Duration;
-import java.util.Locale;
+import java.util.Arrays;
 
 /**
  * One database transaction under a {@link Fence}. Verify it before its commit, and close it after
  * its end. It runs the statements that the core asks for.
  */
 public final class FencedTransaction implements AutoCloseable {
-    /** The origin of a transaction, in the order of the core's {@code Start}. */
-    enum Start {
-        OWN,
-        FOREIGN,
-        LATE,
-        JOINED
-    }
-
     /** The core's request to roll back and to begin again. */
     static final class Retry extends SQLTransientException {
         private static final long serialVersionUID = 1L;
@@ -38,7 +28,7 @@ public final class FencedTransaction implements AutoCloseable {
     }
 
     private final long handle;
-    private Connection connection;
+    private Session session;
 
     /** Starts the timeout. {@code owner} is the handle of a lease, or else of a lock. */
     FencedTransaction(long owner, boolean isLease, TransactionOptions options) {
@@ -56,24 +46,21 @@ public final class FencedTransaction implements AutoCloseable {
     }
 
     /** Fails if the open transaction reads from a snapshot. */
-    void checkJoin(Connection open) throws SQLException {
+    void checkJoin(Session open) throws SQLException {
         byte[] database = use(open);
         run((callId, out) -> Native.fenceCheckJoin(handle, database, out), null);
     }
 
-    void raise(Connection begun, long lease, Start start, int depth) throws SQLException {
+    void raise(Session begun, long lease, Start start, int depth) throws SQLException {
         byte[] database = use(begun);
-        if (begun.getAutoCommit()) {
-            throw autoCommitError();
-        }
         // On PostgreSQL, a foreign start only adds the checks for auto-commit and for a savepoint.
         // The second one would reject the savepoints of the driver's `autosave`.
-        boolean isPostgresql = "PostgreSQL".equals(begun.getMetaData().getDatabaseProductName());
+        boolean isPostgresql = "postgresql".equals(begun.database());
         int origin = (start == Start.FOREIGN && isPostgresql ? Start.OWN : start).ordinal();
         run((callId, out) -> Native.fenceRaise(handle, lease, database, origin, depth, out), null);
     }
 
-    void watch(Connection begun, int depth) throws SQLException {
+    void watch(Session begun, int depth) throws SQLException {
         byte[] database = use(begun);
         run((callId, out) -> Native.fenceWatch(handle, database, depth, out), null);
     }
@@ -104,11 +91,10 @@ public final class FencedTransaction implements AutoCloseable {
         Native.freeFence(handle);
     }
 
-    /** Remembers the connection, and returns the name of its database for the core. */
-    private byte[] use(Connection current) throws SQLException {
-        connection = current;
-        String product = current.getMetaData().getDatabaseProductName();
-        return Arguments.utf8(product.toLowerCase(Locale.ROOT), "database");
+    /** Remembers the session, and returns the name of its database for the core. */
+    private byte[] use(Session current) throws SQLException {
+        session = current;
+        return Arguments.utf8(current.database(), "database");
     }
 
     /** Sends an event to the core, and carries out its actions until the procedure ends. */
@@ -124,7 +110,8 @@ public final class FencedTransaction implements AutoCloseable {
                     throw new Retry(Long.parseLong(action[1]), action[2].equals("true"), lastError);
                 default:
                     try {
-                        byte[] value = Arguments.utf8(execute(action), "result");
+                        String[] values = Arrays.copyOfRange(action, 2, action.length);
+                        byte[] value = Arguments.utf8(session.execute(action[1], values), "result");
                         event = (callId, out) -> Native.fenceExecuted(handle, value, out);
                     } catch (SQLException error) {
                         lastError = error;
@@ -150,27 +137,5 @@ public final class FencedTransaction implements AutoCloseable {
         byte[] state = Arguments.utf8(error.getSQLState(), "SQLSTATE");
         byte[] message = String.valueOf(error.getMessage()).getBytes(StandardCharsets.UTF_8);
         return (callId, out) -> Native.fenceFailed(handle, state, error.getErrorCode(), message, out);
-    }
-
-    /** Runs the action's statement with its values. Returns the first value of the result, or null. */
-    private String execute(String[] action) throws SQLException {
-        // MySQL can't prepare a savepoint.
-        if (action.length == 2) {
-            try (Statement statement = connection.createStatement()) {
-                return statement.execute(action[1]) ? firstValue(statement) : null;
-            }
-        }
-        try (PreparedStatement statement = connection.prepareStatement(action[1])) {
-            for (int i = 2; i < action.length; i++) {
-                statement.setString(i - 1, action[i]);
-            }
-            return statement.execute() ? firstValue(statement) : null;
-        }
-    }
-
-    private static String firstValue(Statement statement) throws SQLException {
-        try (ResultSet rows = statement.getResultSet()) {
-            return rows.next() ? rows.getString(1) : null;
-        }
     }
 }

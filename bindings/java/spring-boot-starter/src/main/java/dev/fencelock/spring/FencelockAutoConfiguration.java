@@ -2,26 +2,26 @@ package dev.fencelock.spring;
 
 import dev.fencelock.ClientOptions;
 import dev.fencelock.Fencelock;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.config.AopConfigUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
-import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
+import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotationMetadata;
-import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.interceptor.TransactionAttributeSource;
 import org.springframework.util.StringUtils;
 
 /**
@@ -32,7 +32,9 @@ import org.springframework.util.StringUtils;
             "org.springframework.boot.autoconfigure.data.redis.RedisAutoConfiguration",
             "org.springframework.boot.autoconfigure.mongo.MongoAutoConfiguration",
             "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration",
+            "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
             // Spring Boot 4
+            "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration",
             "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration"
         })
 @EnableConfigurationProperties(FencelockProperties.class)
@@ -59,8 +61,8 @@ public class FencelockAutoConfiguration {
     Fencelock fencelock(FencelockProperties properties, ObjectProvider<DefaultUrl> defaults) {
         ClientOptions options = ClientOptions.defaults().lazy(true);
         String url =
-                StringUtils.hasText(properties.url())
-                        ? properties.url()
+                StringUtils.hasText(properties.getUrl())
+                        ? properties.getUrl()
                         : defaults.orderedStream().findFirst().map(DefaultUrl::get).orElse(null);
         if (url == null) {
             throw new InvalidConfigurationPropertyValueException(
@@ -74,35 +76,39 @@ public class FencelockAutoConfiguration {
     Locks locks(
             Fencelock client,
             ObjectProvider<PlatformTransactionManager> manager,
-            FencelockProperties properties) {
-        return new Locks(client, manager::getObject, properties);
+            FencelockProperties properties,
+            DataSourceProxies dataSources) {
+        return new Locks(client, manager::getObject, properties, dataSources);
     }
 
-    /** Runs the lock inside {@code @Async} and outside {@code @Transactional}. */
+    /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static DefaultPointcutAdvisor fencelockAdvisor(
-            ObjectProvider<Locks> locks, ObjectProvider<TransactionAttributeSource> transactions) {
+    static DefaultPointcutAdvisor fencelockAdvisor(ObjectProvider<Locks> locks, Environment environment) {
+        int order =
+                Binder.get(environment)
+                        .bind("fencelock.order", Integer.class)
+                        .orElse(FencelockProperties.DEFAULT_ORDER);
+        return advisor(new LockedInterceptor(locks::getObject), order);
+    }
+
+    /** Runs inside {@code @Transactional}, whose advisor has the same order and is defined earlier. */
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static DefaultPointcutAdvisor fencelockInnerAdvisor() {
+        return advisor(LockedInterceptor.INNER, Ordered.LOWEST_PRECEDENCE);
+    }
+
+    private static DefaultPointcutAdvisor advisor(MethodInterceptor advice, int order) {
         DefaultPointcutAdvisor advisor =
-                new DefaultPointcutAdvisor(
-                        new AnnotationMatchingPointcut(null, Locked.class, true),
-                        new LockedInterceptor(
-                                locks::getObject, () -> transactions.stream().toList()));
-        advisor.setOrder(Ordered.LOWEST_PRECEDENCE - 100);
+                new DefaultPointcutAdvisor(new AnnotationMatchingPointcut(null, Locked.class, true), advice);
+        advisor.setOrder(order);
         return advisor;
     }
 
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static BeanPostProcessor fencelockListeners() {
-        return new BeanPostProcessor() {
-            @Override
-            public Object postProcessAfterInitialization(Object bean, String name) {
-                if (bean instanceof ConfigurableTransactionManager manager) {
-                    manager.addListener(new FenceListener(manager));
-                }
-                return bean;
-            }
-        };
+    static DataSourceProxies fencelockDataSourceProxies(Environment environment) {
+        return new DataSourceProxies(environment);
     }
 }

@@ -1,50 +1,107 @@
 package dev.fencelock.spring;
 
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
-import org.springframework.boot.context.properties.bind.DefaultValue;
+import org.springframework.core.Ordered;
 
-/**
- * The properties of fencelock.
- *
- * @param url URL of the backend that keeps the locks, such as redis://localhost:6379. By default,
- *     the Redis or MongoDB that Spring Boot is configured for.
- * @param timeout Longest time that a method with @Locked waits for its lock.
- * @param ttl Time for which the backend keeps a lock after a crash. Locks are renewed meanwhile.
- * @param openTransaction Behavior if a transaction is already open when a lock is acquired.
- * @param jdbc Table of the fences.
- */
+/** The properties of fencelock. */
 @ConfigurationProperties("fencelock")
-public record FencelockProperties(
-        String url,
-        @DefaultValue("30s") Duration timeout,
-        @DefaultValue("30s") Duration ttl,
-        @DefaultValue("refuse") OpenTransaction openTransaction,
-        @DefaultValue Jdbc jdbc) {
-
-    /** The behavior if a transaction is already open when a lock is acquired. */
-    public enum OpenTransaction {
-        /**
-         * The call fails, because the transaction may have read values that are older than the
-         * lock.
-         */
-        REFUSE,
-        /**
-         * The transaction continues without a fence. Use this only for tests that roll back after
-         * each case.
-         */
-        JOIN
-    }
+class FencelockProperties {
+    static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 100;
 
     /**
-     * The table of the fences.
-     *
-     * @param initializeSchema Creates the table of the fences at the start if it is missing.
+     * URL of the backend that keeps the locks, such as redis://localhost:6379. By default, the
+     * Redis or MongoDB that Spring Boot is configured for.
      */
-    public record Jdbc(@DefaultValue("never") InitializeSchema initializeSchema) {}
+    private String url;
+
+    /** Longest time that a method with @Locked waits for its lock. */
+    private Duration timeout = Duration.ofSeconds(30);
+
+    /** Time for which the backend keeps a lock after a crash. Locks are renewed meanwhile. */
+    private Duration ttl = Duration.ofSeconds(30);
+
+    /** Order of the advice for @Locked. Advice with a lower order runs outside the lock. */
+    private int order = DEFAULT_ORDER;
+
+    /** Whether to end the database session of a holder that has lost its lock and blocks the fence. */
+    private boolean evictStale;
+
+    /** Names of the beans whose database is used without a fence, such as an audit log's DataSource. */
+    private List<String> unfenced = new ArrayList<>();
+
+    private final Jdbc jdbc = new Jdbc();
+
+    public String getUrl() {
+        return url;
+    }
+
+    public void setUrl(String url) {
+        this.url = url;
+    }
+
+    public Duration getTimeout() {
+        return timeout;
+    }
+
+    public void setTimeout(Duration timeout) {
+        this.timeout = timeout;
+    }
+
+    public Duration getTtl() {
+        return ttl;
+    }
+
+    public void setTtl(Duration ttl) {
+        this.ttl = ttl;
+    }
+
+    public int getOrder() {
+        return order;
+    }
+
+    public void setOrder(int order) {
+        this.order = order;
+    }
+
+    public boolean isEvictStale() {
+        return evictStale;
+    }
+
+    public void setEvictStale(boolean evictStale) {
+        this.evictStale = evictStale;
+    }
+
+    public List<String> getUnfenced() {
+        return unfenced;
+    }
+
+    public void setUnfenced(List<String> unfenced) {
+        this.unfenced = unfenced;
+    }
+
+    public Jdbc getJdbc() {
+        return jdbc;
+    }
+
+    /** The table of the fences. */
+    static class Jdbc {
+        /** Whether to create the table of the fences at the start if it is missing. */
+        private InitializeSchema initializeSchema = InitializeSchema.NEVER;
+
+        public InitializeSchema getInitializeSchema() {
+            return initializeSchema;
+        }
+
+        public void setInitializeSchema(InitializeSchema initializeSchema) {
+            this.initializeSchema = initializeSchema;
+        }
+    }
 
     /** The mode for creating the table of the fences at the start. */
-    public enum InitializeSchema {
+    enum InitializeSchema {
         /** Your migrations create the table. */
         NEVER,
         /** The table is created if it is missing. */

@@ -3,49 +3,21 @@ package dev.fencelock.spring;
 import dev.fencelock.Fencelock;
 import dev.fencelock.micrometer.FencelockMetrics;
 import io.micrometer.core.instrument.binder.MeterBinder;
-import dev.fencelock.spring.FencelockAutoConfiguration.DefaultUrl;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.boot.actuate.autoconfigure.health.ConditionalOnEnabledHealthIndicator;
 import org.springframework.boot.actuate.health.HealthIndicator;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandidate;
-import org.springframework.boot.autoconfigure.data.redis.RedisConnectionDetails;
-import org.springframework.boot.autoconfigure.data.redis.RedisProperties;
-import org.springframework.boot.autoconfigure.mongo.MongoConnectionDetails;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.core.annotation.Order;
 import org.springframework.integration.support.locks.LockRegistry;
 
 /** Configures beans for each library that the application has. */
 @Configuration(proxyBeanMethods = false)
 class IntegrationConfigurations {
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(RedisConnectionDetails.class)
-    static class Redis {
-        @Bean
-        @Order(1)
-        @ConditionalOnBean(RedisConnectionDetails.class)
-        DefaultUrl fencelockRedisUrl(RedisConnectionDetails redis, RedisProperties properties) {
-            return () -> RedisUrl.of(redis, properties);
-        }
-    }
-
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(MongoConnectionDetails.class)
-    static class MongoDb {
-        @Bean
-        @Order(2)
-        @ConditionalOnBean(MongoConnectionDetails.class)
-        DefaultUrl fencelockMongoUrl(MongoConnectionDetails mongo) {
-            return () -> mongo.getConnectionString().getConnectionString();
-        }
-    }
-
     @Configuration(proxyBeanMethods = false)
     static class Jdbc {
         @Bean

@@ -42,6 +42,14 @@ public @interface Locked {
     String timeout() default "";
 
     /**
+     * False for a lock without a fence: for work without a database, for JTA, and for databases
+     * that fencelock doesn't know. If such a lock is lost, the next holder doesn't wait for you.
+     *
+     * @return true if each database transaction of the method raises the fence
+     */
+    boolean fence() default true;
+
+    /**
      * The number of callers that may be in the method at the same time, over all processes. With
      * more than one, only read-only transactions can begin under the lock.
      *

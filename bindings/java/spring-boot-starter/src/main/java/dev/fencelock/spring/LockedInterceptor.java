@@ -5,6 +5,7 @@ import dev.fencelock.LockOptions;
 import dev.fencelock.UnsupportedException;
 import java.lang.reflect.Method;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletionStage;
@@ -28,24 +29,34 @@ import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.common.TemplateParserContext;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.scheduling.annotation.Async;
-import org.springframework.transaction.TransactionDefinition;
-import org.springframework.transaction.interceptor.TransactionAttributeSource;
 import org.springframework.util.function.SingletonSupplier;
 
 /** Runs methods with {@link Locked} under their lock. */
 final class LockedInterceptor implements MethodInterceptor {
+    /** The attribute of an invocation by which the outer advice passes its call to the inner one. */
+    private static final String CALL = LockedCall.class.getName();
+
+    /** Runs inside the method's transaction. */
+    static final MethodInterceptor INNER =
+            invocation -> {
+                ProxyMethodInvocation proxied = (ProxyMethodInvocation) invocation;
+                Object call = proxied.getUserAttribute(CALL);
+                if (call instanceof LockedCall) {
+                    return ((LockedCall) call).runBody(invocation::proceed);
+                }
+                // The order of the lock's advice has put it further inside.
+                proxied.setUserAttribute(CALL, Boolean.FALSE);
+                return invocation.proceed();
+            };
+
     private final Supplier<Locks> locks;
-    private final Supplier<List<TransactionAttributeSource>> transactions;
 
     private final SpelExpressionParser parser = new SpelExpressionParser();
     private final ParameterNameDiscoverer parameters = new DefaultParameterNameDiscoverer();
     private final Map<String, Expression> names = new ConcurrentHashMap<>();
 
-    LockedInterceptor(
-            Supplier<Locks> locks,
-            Supplier<List<TransactionAttributeSource>> transactions) {
+    LockedInterceptor(Supplier<Locks> locks) {
         this.locks = SingletonSupplier.of(locks);
-        this.transactions = SingletonSupplier.of(transactions);
     }
 
     @Override
@@ -59,14 +70,23 @@ final class LockedInterceptor implements MethodInterceptor {
                             + " end with it. Make it @Async, or acquire the lock with"
                             + " NamedLock.acquireAsync()");
         }
+        List<String> name = Collections.singletonList(name(locked.value(), call, method));
         return locks.get()
                 .<Object, Throwable>runLocked(
-                        name(locked.value(), call, method),
-                        settings(locked),
-                        beginsWithTransaction(method, type),
-                        // A call can proceed only once, but the work may have to begin again.
-                        () -> ((ProxyMethodInvocation) call).invocableClone().proceed(),
-                        call.getArguments());
+                        name, settings(locked), held -> proceed((ProxyMethodInvocation) call, held));
+    }
+
+    private static Object proceed(ProxyMethodInvocation invocation, LockedCall call) throws Throwable {
+        // An invocation can proceed only once, but the work may have to begin again.
+        if (Boolean.FALSE.equals(invocation.getUserAttribute(CALL))) {
+            return call.runBody(() -> invocation.invocableClone().proceed());
+        }
+        invocation.setUserAttribute(CALL, call);
+        try {
+            return invocation.invocableClone().proceed();
+        } finally {
+            invocation.setUserAttribute(CALL, null);
+        }
     }
 
     private static Locks.LockSettings settings(Locked locked) {
@@ -78,7 +98,7 @@ final class LockedInterceptor implements MethodInterceptor {
             options = options.limit(locked.limit());
         }
         boolean isShared = locked.shared() || locked.limit() != 1;
-        return new Locks.LockSettings(options, isShared, time(locked.timeout()));
+        return new Locks.LockSettings(options, isShared, locked.fence(), time(locked.timeout()));
     }
 
     private static Duration time(String text) {
@@ -96,24 +116,6 @@ final class LockedInterceptor implements MethodInterceptor {
                 || ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null;
     }
 
-    /**
-     * Returns true if the method does nothing before it begins a transaction that raises the fence.
-     */
-    private boolean beginsWithTransaction(Method method, Class<?> type) {
-        return transactions.get().stream()
-                .map(source -> source.getTransactionAttribute(method, type))
-                .anyMatch(found -> found != null && !found.isReadOnly() && beginsTransaction(found));
-    }
-
-    private static boolean beginsTransaction(TransactionDefinition transaction) {
-        return switch (transaction.getPropagationBehavior()) {
-            case TransactionDefinition.PROPAGATION_REQUIRED,
-                    TransactionDefinition.PROPAGATION_REQUIRES_NEW,
-                    TransactionDefinition.PROPAGATION_NESTED -> true;
-            default -> false;
-        };
-    }
-
     private String name(String template, MethodInvocation call, Method method) {
         Expression name =
                 names.computeIfAbsent(
@@ -122,8 +124,8 @@ final class LockedInterceptor implements MethodInterceptor {
                 new MethodBasedEvaluationContext(
                         call.getThis(), method, call.getArguments(), parameters);
         Expression[] parts =
-                name instanceof CompositeStringExpression composite
-                        ? composite.getExpressions()
+                name instanceof CompositeStringExpression
+                        ? ((CompositeStringExpression) name).getExpressions()
                         : new Expression[] {name};
         StringBuilder text = new StringBuilder();
         for (Expression part : parts) {

@@ -2,20 +2,23 @@ package dev.fencelock.spring;
 
 import dev.fencelock.Fence;
 import dev.fencelock.Fencelock;
-import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.FencelockException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import org.springframework.core.NestedRuntimeException;
 import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.TransactionCallback;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /**
@@ -23,52 +26,74 @@ import org.springframework.transaction.support.TransactionTemplate;
  * or for a part of a method. The bean is called {@code locks}.
  */
 public final class Locks {
-    /**
-     * The settings of {@link Locked}, apart from the name.
-     *
-     * @param isShared true if others can have the lock at the same time
-     * @param timeout the longest wait for the lock; null = the time from the properties
-     */
-    record LockSettings(LockOptions options, boolean isShared, Duration timeout) {
+    /** The settings of {@link Locked}, apart from the name. */
+    static final class LockSettings {
         private static final LockSettings DEFAULTS =
-                new LockSettings(LockOptions.defaults(), false, null);
+                new LockSettings(LockOptions.defaults(), false, true, null);
+
+        final LockOptions options;
+
+        /** True if others can have the lock at the same time. */
+        final boolean isShared;
+
+        final boolean isFenced;
+
+        /** The longest wait for the lock; null = the time from the properties. */
+        final Duration timeout;
+
+        LockSettings(LockOptions options, boolean isShared, boolean isFenced, Duration timeout) {
+            this.options = options;
+            this.isShared = isShared;
+            this.isFenced = isFenced;
+            this.timeout = timeout;
+        }
     }
 
-    /** Code that runs under a lock. */
+    /** The user's code. */
     @FunctionalInterface
-    interface LockedAction<T, E extends Throwable> {
+    interface Body<T, E extends Throwable> {
         T run() throws E;
+    }
+
+    /** Begins the transaction if there is one, and calls {@link LockedCall#runBody} in it. */
+    @FunctionalInterface
+    interface Work<T, E extends Throwable> {
+        T run(LockedCall call) throws E;
     }
 
     private final Fencelock client;
     private final Supplier<PlatformTransactionManager> manager;
     private final FencelockProperties properties;
+    private final DataSourceProxies dataSources;
 
     Locks(
             Fencelock client,
             Supplier<PlatformTransactionManager> manager,
-            FencelockProperties properties) {
+            FencelockProperties properties,
+            DataSourceProxies dataSources) {
         this.client = client;
         this.manager = manager;
         this.properties = properties;
+        this.dataSources = dataSources;
     }
 
     /**
      * Acquires a lock, runs a transaction and releases the lock after the commit. The body runs
-     * once at most.
+     * once at most. If a transaction is open, the body joins it, and the lock ends with it.
      *
      * @param <T> the type of the result
      * @param name the name of the lock
      * @param body the reads and writes
      * @return the result of the body
      * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} is over
-     * @throws InvalidArgumentException if a transaction is open
+     * @throws dev.fencelock.InvalidArgumentException if an open transaction reads from a snapshot
      */
     public <T> T inTransaction(String name, TransactionCallback<T> body) {
         TransactionTemplate template = new TransactionTemplate(manager.get());
+        Work<T, RuntimeException> work =
+                call -> template.execute(status -> call.runBody(() -> body.doInTransaction(status)));
         try {
-            return this.<T, RuntimeException>runLocked(
-                    name, LockSettings.DEFAULTS, true, () -> template.execute(body));
+            return runLocked(Collections.singletonList(name), LockSettings.DEFAULTS, work);
         } catch (SQLException error) {
             throw new CannotCreateTransactionException("The lock's fence was not raised", error);
         }
@@ -89,53 +114,80 @@ public final class Locks {
                 });
     }
 
-    /**
-     * Runs work under a lock. Its transactions raise the fence.
-     *
-     * @param repeatable true if the work does nothing before its first transaction
-     * @param arguments the arguments of the work
-     */
-    <T, E extends Throwable> T runLocked(
-            String name,
-            LockSettings settings,
-            boolean repeatable,
-            LockedAction<T, E> work,
-            Object... arguments)
+    /** Runs work under those names that the thread doesn't hold yet. */
+    <T, E extends Throwable> T runLocked(List<String> names, LockSettings settings, Work<T, E> work)
             throws E, SQLException {
-        if (HeldLock.isHeld(name)) {
-            return work.run();
-        }
-        NamedLock lock = client.lock(name, settings.options().ttl(properties.ttl()));
-        Duration timeout = settings.timeout() == null ? properties.timeout() : settings.timeout();
-        if (TransactionSynchronizationManager.isActualTransactionActive()) {
-            if (properties.openTransaction() == FencelockProperties.OpenTransaction.REFUSE) {
-                throw new InvalidArgumentException(
-                        "lock \"" + name + "\": a transaction is open, so what it has read may be"
-                                + " older than the lock. Take the lock where the transaction begins: put"
-                                + " @Locked on the outermost @Transactional method, and give"
-                                + " @EnableTransactionManagement no order");
-            }
-            try (RustLock held = lock.acquire(timeout)) {
-                return work.run();
+        List<String> missing = new ArrayList<>(names);
+        for (Fence fence : Fence.ofThisThread()) {
+            if (!fence.isShared()) {
+                missing.removeAll(fence.lock().tokens().keySet());
             }
         }
-        if (settings.isShared()) {
-            try (RustLock held = lock.acquire(timeout);
-                    HeldLock sharedLock = new HeldLock(name, null)) {
-                return work.run();
+        try {
+            if (missing.isEmpty()) {
+                return work.run(new LockedCall(names.get(0), settings, dataSources, null, null));
             }
+            LockOptions options = settings.options.ttl(properties.getTtl());
+            NamedLock lock =
+                    missing.size() == 1
+                            ? client.lock(missing.get(0), options)
+                            : client.lockAll(missing, options);
+            Duration timeout = settings.timeout == null ? properties.getTimeout() : settings.timeout;
+            OpenEntityManagers.beforeAcquire(lock.name());
+            return settings.isFenced && !settings.isShared
+                    ? runFenced(lock, timeout, settings, work)
+                    : runWithoutRow(lock.acquire(timeout), settings, work);
+        } catch (NestedRuntimeException error) {
+            throw unwrap(error);
         }
-        OpenEntityManagers.rejectStaleEntities(name, arguments);
-        OpenEntityManagers.disconnect();
+    }
+
+    private <T, E extends Throwable> T runFenced(
+            NamedLock lock, Duration timeout, LockSettings settings, Work<T, E> work)
+            throws E, SQLException {
         return Fence.<T, E>run(
                 lock,
-                TransactionOptions.defaults().timeout(timeout),
-                repeatable,
+                TransactionOptions.defaults().timeout(timeout).evictStale(properties.isEvictStale()),
                 fence -> {
-                    try (HeldLock held = new HeldLock(name, fence)) {
-                        OpenEntityManagers.clear();
-                        return work.run();
+                    LockedCall call = new LockedCall(lock.name(), settings, dataSources, fence.lock(), fence);
+                    try {
+                        return work.run(call);
+                    } finally {
+                        if (call.handOverToTransaction()) {
+                            fence.keep();
+                        }
                     }
                 });
+    }
+
+    private <T, E extends Throwable> T runWithoutRow(RustLock held, LockSettings settings, Work<T, E> work)
+            throws E {
+        LockedCall call = new LockedCall(held.name(), settings, dataSources, held, null);
+        Release release =
+                () -> {
+                    if (!call.handOverToTransaction()) {
+                        held.close();
+                    }
+                };
+        try (Release last = release;
+                Fence readsOnly = settings.isFenced ? Fence.shared(held) : null) {
+            return work.run(call);
+        }
+    }
+
+    /** A step whose exception doesn't hide the exception of the work. */
+    private interface Release extends AutoCloseable {
+        @Override
+        void close();
+    }
+
+    /** Returns the fence's own exception if Spring, JPA or MyBatis has wrapped it. */
+    private static RuntimeException unwrap(NestedRuntimeException error) {
+        for (Throwable cause = error; cause != null; cause = cause.getCause()) {
+            if (cause instanceof FencelockException) {
+                return (FencelockException) cause;
+            }
+        }
+        return error;
     }
 }

@@ -1,0 +1,44 @@
+package dev.fencelock;
+
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Locale;
+
+/** Runs the statements of the fence on a JDBC connection. */
+final class JdbcSession implements Fence.Session {
+    private final Connection connection;
+
+    JdbcSession(Connection connection) {
+        this.connection = connection;
+    }
+
+    @Override
+    public String database() throws SQLException {
+        return connection.getMetaData().getDatabaseProductName().toLowerCase(Locale.ROOT);
+    }
+
+    @Override
+    public String execute(String sql, String[] values) throws SQLException {
+        // MySQL can't prepare a savepoint.
+        if (values.length == 0) {
+            try (Statement statement = connection.createStatement()) {
+                return statement.execute(sql) ? firstValue(statement) : null;
+            }
+        }
+        try (PreparedStatement statement = connection.prepareStatement(sql)) {
+            for (int i = 0; i < values.length; i++) {
+                statement.setString(i + 1, values[i]);
+            }
+            return statement.execute() ? firstValue(statement) : null;
+        }
+    }
+
+    private static String firstValue(Statement statement) throws SQLException {
+        try (ResultSet rows = statement.getResultSet()) {
+            return rows.next() ? rows.getString(1) : null;
+        }
+    }
+}

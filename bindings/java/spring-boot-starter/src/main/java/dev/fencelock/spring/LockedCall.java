@@ -1,0 +1,185 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.Fence;
+import dev.fencelock.FencelockException;
+import dev.fencelock.RustLock;
+import dev.fencelock.UnsupportedException;
+import java.sql.SQLException;
+import javax.sql.DataSource;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.transaction.CannotCreateTransactionException;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * One call under a lock. It ties the lock to the transaction in which the body runs.
+ *
+ * <ul>
+ *   <li>If the call begins the transaction, the lock ends right after the commit, before other
+ *       callbacks run.
+ *   <li>If the call joins an open transaction, the lock ends with that transaction.
+ * </ul>
+ */
+final class LockedCall {
+    private static final Log LOG = LogFactory.getLog("dev.fencelock");
+
+    private final String name;
+    private final Locks.LockSettings settings;
+    private final DataSourceProxies dataSources;
+
+    /** The lock; null for a re-entry. */
+    private final RustLock lock;
+
+    /** The fence of an exclusive lock; null for a re-entry and for other locks. */
+    private final Fence fence;
+
+    /** The link to the transaction that was open before the call, or null. */
+    private final Link outer;
+
+    private boolean joins;
+    private boolean isReleased;
+
+    LockedCall(
+            String name,
+            Locks.LockSettings settings,
+            DataSourceProxies dataSources,
+            RustLock lock,
+            Fence fence) {
+        this.name = name;
+        this.settings = settings;
+        this.dataSources = dataSources;
+        this.lock = lock;
+        this.fence = fence;
+        this.outer = isInTransaction() ? new Link() : null;
+    }
+
+    private static boolean isInTransaction() {
+        return TransactionSynchronizationManager.isActualTransactionActive()
+                && TransactionSynchronizationManager.isSynchronizationActive();
+    }
+
+    /** Runs the body. Call this inside the method's transaction, if it has one. */
+    <T, E extends Throwable> T runBody(Locks.Body<T, E> body) throws E {
+        if (isReleased) {
+            // Advice inside the lock repeats the method after its commit.
+            lock.check();
+        }
+        joins = outer != null && !outer.isSuspended;
+        try {
+            if (settings.isFenced && TransactionSynchronizationManager.isActualTransactionActive()) {
+                checkTransaction();
+            }
+            if (isInTransaction() && !joins) {
+                new Link().endsLock = true;
+                if (fence != null) {
+                    fence.enter();
+                }
+            }
+        } catch (SQLException error) {
+            throw new CannotCreateTransactionException("The lock's fence was not raised", error);
+        }
+        OpenEntityManagers.afterEntry();
+        T result = body.run();
+        OpenEntityManagers.beforeExit();
+        return result;
+    }
+
+    /** Fails unless the open transaction uses connections that raise the fence. */
+    private void checkTransaction() throws SQLException {
+        boolean hasDatabase = false;
+        for (Object resource : TransactionSynchronizationManager.getResourceMap().keySet()) {
+            if (resource instanceof DataSource) {
+                hasDatabase = true;
+                if (!dataSources.isCovered((DataSource) resource)) {
+                    throw new UnsupportedException(
+                            "lock \"" + name + "\": the transaction uses a " + resource.getClass().getName()
+                                    + " that isn't a bean, so fencelock can't raise a fence there. Declare"
+                                    + " the DataSource as a bean, or use @Locked(fence = false)");
+                }
+            }
+        }
+        if (!hasDatabase) {
+            throw new UnsupportedException(
+                    "lock \"" + name + "\": the transaction's manager has no DataSource, so fencelock"
+                            + " can't raise a fence. Use a manager for JDBC or JPA, or @Locked(fence = false)");
+        }
+    }
+
+    /**
+     * Hands the lock to the transaction that the call has joined. Returns false if the caller must
+     * release the lock now.
+     */
+    boolean handOverToTransaction() {
+        if (lock == null || !joins || settings.isShared) {
+            return false;
+        }
+        outer.endsLock = fence == null || fence.isInOpenTransaction();
+        return outer.endsLock;
+    }
+
+    private void release() {
+        if (lock == null || isReleased) {
+            return;
+        }
+        isReleased = true;
+        try {
+            if (fence == null) {
+                lock.close();
+            } else {
+                fence.close();
+            }
+        } catch (FencelockException error) {
+            // The transaction has ended. An error here could make the caller repeat it.
+            LOG.warn(error.getMessage());
+        }
+    }
+
+    /** Follows the transaction that is open when this is created. */
+    private final class Link implements TransactionSynchronization {
+        boolean endsLock;
+        boolean isSuspended;
+
+        Link() {
+            TransactionSynchronizationManager.registerSynchronization(this);
+        }
+
+        @Override
+        public int getOrder() {
+            return HIGHEST_PRECEDENCE;
+        }
+
+        @Override
+        public void suspend() {
+            isSuspended = true;
+        }
+
+        @Override
+        public void resume() {
+            isSuspended = false;
+        }
+
+        /** Without a fence, the clock is the only check that the commit is still under the lock. */
+        @Override
+        public void beforeCommit(boolean readOnly) {
+            if (endsLock && lock != null && fence == null) {
+                lock.check();
+            }
+        }
+
+        @Override
+        public void afterCommit() {
+            if (endsLock) {
+                release();
+            }
+        }
+
+        /** After a rollback of its own transaction, the call keeps the lock for another attempt. */
+        @Override
+        public void afterCompletion(int status) {
+            if (endsLock && this == outer) {
+                release();
+            }
+        }
+    }
+}
