@@ -38,13 +38,11 @@ class FenceTest {
     private int fenceAndRead(Connection connection) throws SQLException {
         Fence.Body<Integer, RuntimeException> body =
                 fence -> {
-                    try (FencedTransaction transaction = fence.raise(connection, 0)) {
-                        int stock = Shop.stock(connection);
-                        transaction.verify();
-                        return stock;
-                    }
+                    Connection fenced = FencedConnection.wrap(connection, false);
+                    fence.enter();
+                    return Shop.stock(fenced);
                 };
-        return Fence.run(lock, DEFAULTS, true, body);
+        return Fence.run(lock, DEFAULTS, body);
     }
 
     private static boolean isWaitingAtRow(Connection observer) throws SQLException {
@@ -96,10 +94,10 @@ class FenceTest {
                     fence -> {
                         Thread.sleep(timeout.toMillis());
                         long start = System.nanoTime();
-                        assertThrows(LockTimeoutException.class, () -> fence.raise(later, 0));
+                        assertThrows(LockTimeoutException.class, () -> Shop.stock(FencedConnection.wrap(later, false)));
                         return System.nanoTime() - start;
                     };
-            assertTrue(Fence.run(lock, DEFAULTS.timeout(timeout), false, body) < timeout.toNanos());
+            assertTrue(Fence.run(lock, DEFAULTS.timeout(timeout), body) < timeout.toNanos());
         }
     }
 }

@@ -123,7 +123,7 @@ class H2Test {
                 fence -> {
                     try (Connection connection = shop.database.getConnection()) {
                         connection.setAutoCommit(false);
-                        try (FencedTransaction watched = fence.watch(connection, 0)) {
+                        try (FencedTransaction watched = fence.watch(new JdbcSession(connection), 0)) {
                             watched.verify();
                             connection.commit();
                             Shop.sell(connection);
@@ -132,6 +132,6 @@ class H2Test {
                         return number(connection, "SELECT count(*) FROM fencelock_fence");
                     }
                 };
-        assertEquals(0, Fence.run(lock, TransactionOptions.defaults(), true, body));
+        assertEquals(0, Fence.run(lock, TransactionOptions.defaults(), body));
     }
 }

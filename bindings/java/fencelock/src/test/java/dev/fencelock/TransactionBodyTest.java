@@ -135,15 +135,17 @@ class TransactionBodyTest {
 
     @ParameterizedTest
     @MethodSource(DATABASES)
-    void g11_writesThatBypassTheProxyAfterACommitAreNotCommitted(String kind) throws Exception {
+    void g11_anOvertakenBodyCommitsNoWritesThatBypassTheProxy(String kind) throws Exception {
         open(kind);
         fails(
-                UnfencedException.class,
+                LockLostException.class,
                 connection -> {
+                    Connection driver = connection.unwrap(Connection.class);
                     connection.commit();
-                    Shop.sell(connection.unwrap(Connection.class));
+                    overtake("outer");
+                    Shop.sell(driver);
                 });
-        assertEquals(100, shop.stock());
+        assertEquals(99, shop.stock());
     }
 
     @Test

@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
@@ -124,20 +126,19 @@ class TransactionTest {
         assertTrue(error.getMessage().contains("needs an exclusive lock"), error.getMessage());
     }
 
+    private static Connection ignoringSetAutoCommit(Connection connection) {
+        InvocationHandler handler =
+                (self, method, arguments) ->
+                        method.getName().equals("setAutoCommit") ? null : method.invoke(connection, arguments);
+        return (Connection) Proxy.newProxyInstance(Shop.class.getClassLoader(), new Class<?>[] {Connection.class}, handler);
+    }
+
     @Test
     void aConnectionThatCommitsEachStatementIsRejected() throws Exception {
         DataSource source = open("postgresql");
-        Fence.Body<Void, RuntimeException> body =
-                fence -> {
-                    try (Connection connection = source.getConnection()) {
-                        fence.raise(connection, 0);
-                    }
-                    return null;
-                };
+        DataSource stubborn = Shop.lending(() -> ignoringSetAutoCommit(source.getConnection()));
         InvalidArgumentException error =
-                assertThrows(
-                        InvalidArgumentException.class,
-                        () -> Fence.run(lock, TransactionOptions.defaults(), true, body));
+                assertThrows(InvalidArgumentException.class, () -> lock.runInTransaction(stubborn, Shop::sell));
         assertTrue(error.getMessage().contains("Turn autocommit off"), error.getMessage());
     }
 

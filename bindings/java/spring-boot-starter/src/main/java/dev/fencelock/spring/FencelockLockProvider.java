@@ -36,7 +36,7 @@ final class FencelockLockProvider implements LockProvider {
                     .join()
                     .map(held -> () -> held.releaseAsync().exceptionally(ignored -> null).join());
         } catch (CompletionException error) {
-            throw error.getCause() instanceof FencelockException cause ? cause : error;
+            throw error.getCause() instanceof FencelockException ? (FencelockException) error.getCause() : error;
         }
     }
 }
