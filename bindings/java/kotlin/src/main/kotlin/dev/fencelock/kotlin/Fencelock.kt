@@ -133,12 +133,12 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
 
     /** Connects clients. */
     public companion object {
-        init {
-            Library.load()
-        }
-
         /** The version of the native library. */
-        public val version: String get() = dev.fencelock.kotlin.ffi.version()
+        public val version: String
+            get() {
+                Library.load()
+                return dev.fencelock.kotlin.ffi.version()
+            }
 
         /**
          * Connects to a backend: `memory:`, `file:///dir`, `redis://…`, `mongodb://…`,
@@ -170,6 +170,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @throws UnsupportedException if this version can't use that kind of server
          * @throws AuthFailedException if the backend rejects the credentials
          * @throws UnavailableException if the backend doesn't reply within the connect timeout
+         * @throws UnsatisfiedLinkError if the native library can't be loaded; the message names the cure
          */
         public suspend fun connect(
             url: String? = null,
@@ -188,6 +189,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             sentinelUser: String? = null,
             sentinelPassword: String? = null,
         ): Fencelock {
+            Library.load()
             val textOptions = mapOf(
                 "lazy" to lazy?.toString(),
                 "prefix" to prefix,

@@ -19,7 +19,10 @@ import kotlin.time.DurationUnit
 internal object Library {
     val log: System.Logger = System.getLogger("dev.fencelock")
 
-    init {
+    /** If the initializer threw this error, later calls would get one without the reason. */
+    private val loadError = tryLoading(::installCallbacks)
+
+    private fun installCallbacks() {
         // The JVM would wait for an attached native thread before it exits, so these threads are
         // daemons. They stay attached until they end, because they will call again.
         for (callback in listOf<Callback>(
@@ -45,8 +48,10 @@ internal object Library {
         )
     }
 
-    /** Loads the library, once. */
-    fun load() = Unit
+    /** Loads the library, once. Each call throws an [UnsatisfiedLinkError] if that has failed. */
+    fun load() {
+        loadError?.let { throw UnsatisfiedLinkError(it.message).initCause(it.cause) }
+    }
 }
 
 /**

@@ -129,20 +129,10 @@ internal class RedisServer : AutoCloseable {
 }
 
 /** A separate JVM that runs one of the [Programs]. */
-internal class Program(vararg arguments: String) : AutoCloseable {
-    val process: Process
+internal class Program(command: List<String>) : AutoCloseable {
+    constructor(vararg arguments: String) : this(javaCommand(Programs::class.java) + arguments)
 
-    init {
-        val java = System.getProperty("java.home") + File.separator + "bin" + File.separator + "java"
-        val command = listOf(
-            // These options make the JVM start faster.
-            java, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx48m", "--enable-native-access=ALL-UNNAMED",
-            "-cp", System.getProperty("java.class.path"), "dev.fencelock.kotlin.Programs",
-        )
-        val builder = ProcessBuilder(command + arguments)
-        builder.environment().remove("FENCELOCK_URL")
-        process = builder.start()
-    }
+    val process: Process = ProcessBuilder(command).apply { environment().remove("FENCELOCK_URL") }.start()
 
     fun line(): String? = output.readLine()
 
@@ -167,6 +157,13 @@ internal class Program(vararg arguments: String) : AutoCloseable {
         process.destroyForcibly()
     }
 }
+
+internal fun javaCommand(main: Class<*>, vararg options: String): List<String> = listOf(
+    System.getProperty("java.home") + File.separator + "bin" + File.separator + "java",
+    // These options make the JVM start faster.
+    "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx48m", "--enable-native-access=ALL-UNNAMED",
+    *options, "-cp", System.getProperty("java.class.path"), main.name,
+)
 
 internal fun assertWithin(limit: Duration, found: Duration) {
     // The slack of 3 s is for busy machines.
