@@ -27,6 +27,9 @@ import java.util.concurrent.locks.ReadWriteLock;
  *
  * <p>Warnings, such as a lost lease, go to the {@code java.util.logging} logger {@code
  * dev.fencelock}.
+ *
+ * <p>If the native library can't be loaded, each attempt to connect throws an {@link
+ * UnsatisfiedLinkError} that names the cure.
  */
 public final class Fencelock implements AutoCloseable {
     final long handle;

@@ -45,9 +45,7 @@ final class Native {
     /** Throws an {@link UnsatisfiedLinkError} with the reason if the library is unusable. */
     static void checkLoaded() {
         if (LOAD_ERROR != null) {
-            UnsatisfiedLinkError error = new UnsatisfiedLinkError(LOAD_ERROR.getMessage());
-            error.initCause(LOAD_ERROR.getCause());
-            throw error;
+            throw new UnsatisfiedLinkError(LOAD_ERROR.getMessage());
         }
     }
 

@@ -1,54 +1,121 @@
 package dev.fencelock;
 
+import java.io.File;
+import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.io.OutputStream;
 import java.nio.file.Files;
-import java.nio.file.Path;
-import java.nio.file.StandardCopyOption;
+import java.nio.file.InvalidPathException;
+import java.nio.file.Paths;
+import java.nio.file.attribute.PosixFilePermission;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Locale;
+import java.util.Set;
+import java.util.StringJoiner;
 
 /** Loads the native library: from the library path, or else from the jar. */
 final class NativeLoader {
     private static final String NAME = "fencelock_java";
+    private static final String RESOURCE = "native/" + platform() + "/" + System.mapLibraryName(NAME);
 
     private NativeLoader() {}
 
     static void load() {
         try {
             System.loadLibrary(NAME);
-            return;
         } catch (UnsatisfiedLinkError notThere) {
             // The library path doesn't have the library, or another class loader has loaded it
             // already. This class loader then needs its own copy.
-        }
-        String resource = "native/" + classifier() + "/" + System.mapLibraryName(NAME);
-        try (InputStream bytes = NativeLoader.class.getResourceAsStream(resource)) {
-            if (bytes == null) {
-                throw new UnsatisfiedLinkError(
-                        "fencelock has no library for " + classifier() + " in this jar ("
-                                + resource + ") nor on java.library.path");
-            }
-            Path file = Files.createTempFile("fencelock-", ".library");
-            try {
-                Files.copy(bytes, file, StandardCopyOption.REPLACE_EXISTING);
-                System.load(file.toAbsolutePath().toString());
-            } finally {
-                // The loaded library no longer needs the file. Deleting it now leaves nothing
-                // behind, even after a crash.
-                Files.deleteIfExists(file);
-            }
-        } catch (IOException e) {
-            throw (UnsatisfiedLinkError) new UnsatisfiedLinkError(
-                            "fencelock's library could not be written to java.io.tmpdir: " + e)
-                    .initCause(e);
+            loadFromJar();
         }
     }
 
+    private static void loadFromJar() {
+        if (NativeLoader.class.getResource(RESOURCE) == null) {
+            throw new UnsatisfiedLinkError(
+                    "fencelock has no native library for " + platform() + " in this jar or on"
+                            + " java.library.path. On Linux or macOS, build the jar on this platform with"
+                            + " `make java`. Elsewhere, run your program in a Linux container or in WSL");
+        }
+        StringJoiner problems = new StringJoiner(" or ");
+        for (String folder : folders()) {
+            try {
+                loadCopy(folder);
+                return;
+            } catch (IOException | InvalidPathException e) {
+                problems.add(folder + " (not writable: " + e + ")");
+            } catch (UnsatisfiedLinkError e) {
+                problems.add(folder + " (" + e.getMessage() + ")");
+            }
+        }
+        throw new UnsatisfiedLinkError(
+                "fencelock can't load its native library from " + problems + ". Set the system property"
+                        + " fencelock.tmpdir to a writable folder that allows execution. Or extract"
+                        + " dev/fencelock/" + RESOURCE + " from the jar to a folder on java.library.path");
+    }
+
+    /** Returns the folders for the temporary copy, in the order in which to try them. */
+    private static List<String> folders() {
+        List<String> folders = new ArrayList<>();
+        String chosen = System.getProperty("fencelock.tmpdir");
+        folders.add(chosen != null ? chosen : System.getProperty("java.io.tmpdir"));
+        String home = System.getProperty("user.home");
+        if (chosen == null && onlyOwnerCanWrite(home)) {
+            folders.add(home);
+        }
+        return folders;
+    }
+
+    /** Returns false if other users could replace a file in the folder. */
+    private static boolean onlyOwnerCanWrite(String folder) {
+        try {
+            Set<PosixFilePermission> granted = Files.getPosixFilePermissions(Paths.get(folder));
+            return !granted.contains(PosixFilePermission.GROUP_WRITE)
+                    && !granted.contains(PosixFilePermission.OTHERS_WRITE);
+        } catch (IOException | RuntimeException e) {
+            return false;
+        }
+    }
+
+    private static void loadCopy(String folder) throws IOException {
+        File file = copyTo(folder);
+        try {
+            System.load(file.getAbsolutePath());
+        } catch (UnsatisfiedLinkError e) {
+            boolean isNoexec = file.setExecutable(true) && !file.canExecute();
+            throw new UnsatisfiedLinkError(
+                    isNoexec ? "mounted noexec" : e.getMessage() + "; on Linux, the library needs glibc");
+        } finally {
+            // The loaded library no longer needs the file. Deleting it now leaves nothing behind,
+            // even after a crash.
+            file.delete();
+        }
+    }
+
+    /** Copies the library into a new file, which only this user can read and write. */
+    static File copyTo(String folder) throws IOException {
+        File file = Files.createTempFile(Paths.get(folder), "fencelock-", ".library").toFile();
+        // `Files.copy` would replace the private file, and an interrupt would close a channel.
+        try (InputStream from = NativeLoader.class.getResourceAsStream(RESOURCE);
+                OutputStream to = new FileOutputStream(file)) {
+            byte[] buffer = new byte[1 << 16];
+            for (int count = from.read(buffer); count >= 0; count = from.read(buffer)) {
+                to.write(buffer, 0, count);
+            }
+        } catch (IOException e) {
+            file.delete();
+            throw e;
+        }
+        return file;
+    }
+
     /** Returns the system and the processor, such as {@code linux-x86_64}. */
-    private static String classifier() {
+    private static String platform() {
         String os = System.getProperty("os.name").toLowerCase(Locale.ROOT);
         String arch = System.getProperty("os.arch").toLowerCase(Locale.ROOT);
         String processor = arch.replace("amd64", "x86_64").replace("arm64", "aarch64");
-        return (os.startsWith("mac") ? "macos" : os) + "-" + processor;
+        return (os.startsWith("mac") ? "macos" : os.split(" ")[0]) + "-" + processor;
     }
 }

@@ -80,7 +80,7 @@ class DocsTest {
         Path folder = Files.createTempDirectory(directory, "page");
         Path source = Files.writeString(folder.resolve("Page.java"), TEMPLATE.formatted(body));
         String[] command = {
-            "-Xlint:all,-try", "-Werror", "-proc:none",
+            "--release", "8", "-Xlint:all,-try,-options", "-Werror", "-proc:none",
             "-cp", System.getProperty("java.class.path"),
             "-d", folder.toString(), source.toString()
         };

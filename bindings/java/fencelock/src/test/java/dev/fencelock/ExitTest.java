@@ -64,6 +64,14 @@ class ExitTest {
     }
 
     @Test
+    void aWarningDuringTheShutdownGoesToStandardError() throws Exception {
+        try (Support.Program jvm = new Support.Program("warning-in-hook", "memory:", "a")) {
+            String errors = new String(jvm.process.getErrorStream().readAllBytes());
+            assertTrue(errors.contains("a late warning"), errors);
+        }
+    }
+
+    @Test
     void g7ASignalReleases() throws Exception {
         String url = Support.url("redis", directory);
         try (Fencelock client = Fencelock.connect(url);

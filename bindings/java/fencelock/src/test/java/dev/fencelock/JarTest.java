@@ -13,6 +13,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.TimeUnit;
 import java.util.jar.Attributes;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
@@ -144,6 +145,46 @@ class JarTest {
         assertEquals(List.of(true, false), got);
         for (Object client : clients) {
             client.getClass().getMethod("close").invoke(client);
+        }
+    }
+
+    @Test
+    void worksOnJava8() throws Exception {
+        Process tools =
+                new ProcessBuilder("../../../tests/scripts/tools.sh", "jdk", "8")
+                        .redirectError(ProcessBuilder.Redirect.INHERIT)
+                        .start();
+        String java = tools.inputReader().readLine();
+        assertEquals(0, tools.waitFor());
+        // The optional dependencies and a database driver, but not this module's class folders.
+        String classPath =
+                Stream.of(System.getProperty("java.class.path").split(File.pathSeparator))
+                        .filter(entry -> entry.matches(".*(micrometer|opentelemetry|sqlite).*\\.jar"))
+                        .reduce(project + File.pathSeparator + JAR, (all, jar) -> all + File.pathSeparator + jar);
+        String source = "src/test/resources/OnJava8.java";
+        assertEquals(0, Support.run(java + "c", "-cp", classPath, "-d", project.toString(), source));
+
+        String url = Support.url("redis", project);
+        String database = "jdbc:sqlite:" + project.resolve("shop.db");
+        try (Fencelock client = Fencelock.connect(url);
+                Support.Program jvm =
+                        new Support.Program(List.of(java, "-cp", classPath, "OnJava8", url, database))) {
+            assertTrue(jvm.process.waitFor(60, TimeUnit.SECONDS), "it hangs");
+            assertEquals(
+                    """
+                    java: 1.8
+                    holds: 2
+                    timeout: true
+                    inherited: null
+                    handover: true
+                    loss: LOST
+                    committed: 7
+                    forgotten: true
+                    leases: 1.0
+                    hook: true""",
+                    jvm.end(0));
+            // The exit has released the locks, which would otherwise stay for 30 s.
+            assertEquals(List.of(), client.list());
         }
     }
 

@@ -3,6 +3,7 @@ package dev.fencelock;
 import static java.time.Duration.ofMillis;
 import static java.time.Duration.ofNanos;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -56,6 +57,15 @@ class JsonTest {
     void aGuaranteeHasEveryField() throws IOException {
         var expected = new Guarantee("restart", "risk", "Locks are lost.", "Turn on AOF.");
         assertEquals(expected, sample("guarantee", Guarantee.class));
+    }
+
+    @Test
+    void valuesCompareAndPrintAllTheirFields() {
+        var bucket = new Bucket(null, 7, ofMillis(1));
+        assertEquals(new Bucket(null, 7, ofMillis(1)).hashCode(), bucket.hashCode());
+        assertNotEquals(new Bucket(ofMillis(1), 7, ofMillis(1)), bucket);
+        assertNotEquals(new Bucket(null, 7, ofMillis(2)), bucket);
+        assertEquals("Bucket[upTo=null, count=7, sum=PT0.001S]", bucket.toString());
     }
 
     record TooLarge(String name) {

@@ -7,6 +7,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.logging.Logger;
 
 /**
  * The programs that {@link ExitTest} runs, each in a separate JVM. Their arguments are the program,
@@ -92,6 +93,8 @@ final class Programs {
                                             System.out.println("unlocked");
                                         }));
             }
+            case "warning-in-hook" ->
+                    Runtime.getRuntime().addShutdownHook(new Thread(Programs::warnWithoutHandlers));
             case "stopped" -> {
                 LockOptions shortTtl = LockOptions.defaults().ttl(Duration.ofMillis(500));
                 RustLock lease = client.lock(name, shortTtl).acquire();
@@ -115,6 +118,14 @@ final class Programs {
             default -> throw new IllegalArgumentException(arguments[0]);
         }
         printExitTime();
+    }
+
+    /** Logs a warning after the shutdown hook of {@code java.util.logging} has run. */
+    private static void warnWithoutHandlers() {
+        while (Logger.getLogger("").getHandlers().length > 0) {
+            Thread.yield();
+        }
+        Native.LOG.warning("a late warning");
     }
 
     /** Uses up all memory several times, while threads contend for the lock. */

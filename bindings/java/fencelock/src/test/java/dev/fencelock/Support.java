@@ -195,6 +195,18 @@ final class Support {
 
         Program(String classPath, List<String> options, String main, String... arguments)
                 throws IOException {
+            this(command(classPath, options, main, arguments));
+        }
+
+        Program(List<String> command) throws IOException {
+            ProcessBuilder builder = new ProcessBuilder(command);
+            builder.environment().remove("FENCELOCK_URL");
+            process = builder.start();
+            output = process.inputReader(StandardCharsets.UTF_8);
+        }
+
+        static List<String> command(
+                String classPath, List<String> options, String main, String... arguments) {
             List<String> command = new ArrayList<>();
             command.add(java("java"));
             // The JVM starts faster with these options, and the tests start many.
@@ -206,10 +218,7 @@ final class Support {
                 command.addAll(List.of("-cp", classPath, main));
             }
             command.addAll(List.of(arguments));
-            ProcessBuilder builder = new ProcessBuilder(command);
-            builder.environment().remove("FENCELOCK_URL");
-            process = builder.start();
-            output = process.inputReader(StandardCharsets.UTF_8);
+            return command;
         }
 
         String line() throws IOException {
