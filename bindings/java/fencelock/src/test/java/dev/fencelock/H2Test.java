@@ -42,7 +42,7 @@ class H2Test {
     }
 
     @Test
-    void g11_aRollbackToASavepointThatUndoesANestedFenceIsNoticed() throws Exception {
+    void g11_aNestedFenceIsRaisedAgainAfterARollbackToASavepoint() throws Exception {
         NamedLock inner = client.lock("product/2");
         TransactionBody.WithoutResult<SQLException> body =
                 connection -> {

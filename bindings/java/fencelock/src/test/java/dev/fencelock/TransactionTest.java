@@ -47,6 +47,14 @@ class TransactionTest {
         }
     }
 
+    /** Ends the lock, and lets a newer holder sell on another thread. */
+    private void overtake(DataSource source) {
+        assertTrue(other.forceRelease("product/1"));
+        Support.Threads threads = new Support.Threads();
+        threads.start(() -> other.lock("product/1").runInTransaction(source, Shop::sell));
+        join(threads);
+    }
+
     /** Returns a data source that does some work before it lends a connection. */
     private static DataSource before(DataSource source, Support.ThrowingRunnable work) {
         return Shop.lending(
@@ -169,8 +177,7 @@ class TransactionTest {
                         source,
                         () -> {
                             if (attempts.incrementAndGet() == 1) {
-                                assertTrue(other.forceRelease("product/1"));
-                                other.lock("product/1").runInTransaction(source, Shop::sell);
+                                overtake(source);
                             }
                         });
         AtomicInteger bodies = new AtomicInteger();
@@ -199,8 +206,7 @@ class TransactionTest {
                         source,
                         () -> {
                             if (attempts.incrementAndGet() == 1) {
-                                assertTrue(other.forceRelease("product/1"));
-                                other.lock("product/1").runInTransaction(source, Shop::sell);
+                                overtake(source);
                                 Support.awaitFree(other, "product/1");
                             }
                         });
