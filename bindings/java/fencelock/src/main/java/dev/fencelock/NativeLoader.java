@@ -1,13 +1,14 @@
 package dev.fencelock;
 
 import java.io.File;
-import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
+import java.nio.channels.ClosedByInterruptException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Paths;
+import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermission;
 import java.util.ArrayList;
 import java.util.List;
@@ -97,12 +98,21 @@ final class NativeLoader {
     /** Copies the library into a new file, which only this user can read and write. */
     static File copyTo(String folder) throws IOException {
         File file = Files.createTempFile(Paths.get(folder), "fencelock-", ".library").toFile();
-        // `Files.copy` would replace the private file, and an interrupt would close a channel.
+        // `Files.copy` would replace the private file with one that has the default permissions.
         try (InputStream from = NativeLoader.class.getResourceAsStream(RESOURCE);
-                OutputStream to = new FileOutputStream(file)) {
+                OutputStream to = Files.newOutputStream(file.toPath(), StandardOpenOption.WRITE)) {
             byte[] buffer = new byte[1 << 16];
             for (int count = from.read(buffer); count >= 0; count = from.read(buffer)) {
                 to.write(buffer, 0, count);
+            }
+        } catch (ClosedByInterruptException onJava8) {
+            // An interrupt must not leave the library unusable for all threads.
+            file.delete();
+            Thread.interrupted();
+            try {
+                return copyTo(folder);
+            } finally {
+                Thread.currentThread().interrupt();
             }
         } catch (IOException e) {
             file.delete();
