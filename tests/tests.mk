@@ -36,6 +36,7 @@ test: ## the quick tier, with real servers; the last line is the total
 test-all: ## all tests, also failovers, bounds on real time, sanitizers and packages
 	@tests/scripts/tools.sh rust python node java c packages docs redis mongodb zookeeper \
 		postgresql pgbouncer mariadb mysql mysqlclient
+	@tests/scripts/tools.sh jdk 8 >/dev/null && tests/scripts/tools.sh jdk 25 >/dev/null
 	@$(MAKE) steps TIER=all
 
 SETUP := rust-tests downloads
