@@ -240,7 +240,11 @@ public final class Fence implements AutoCloseable {
             releaseAndLogErrors();
             held = null;
         }
-        LockSupport.parkNanos(retry.delayNanos);
+        sleep(retry.delayNanos);
+    }
+
+    private static void sleep(long nanos) {
+        LockSupport.parkNanos(nanos);
         if (Thread.currentThread().isInterrupted()) {
             throw new CancelledException("the thread was interrupted");
         }
@@ -387,6 +391,40 @@ public final class Fence implements AutoCloseable {
         isEntering = false;
         wasRaised = true;
         return transaction;
+    }
+
+    /**
+     * Raises the fence in a database that aborts the transaction if the fence is busy, as MongoDB
+     * does. Unless the work can begin again, this call waits and retries by itself.
+     *
+     * @param session a transaction that has run no statement of the work
+     * @param start {@link Start#OWN} if the work can begin again, or else {@link Start#LATE}
+     * @param restart rolls the transaction back, and begins another one in the same session
+     * @return the transaction, which you must verify and close
+     * @throws SQLException if the database fails, or if the work must begin again
+     * @throws CancelledException if the thread is interrupted while it waits
+     */
+    public FencedTransaction raise(Session session, Start start, Runnable restart) throws SQLException {
+        if (isEntering && start == Start.OWN) {
+            return raise(session, start, 0);
+        }
+        FencedTransaction transaction = newTransaction(isEntering ? options.timeout(first.timeLeft()) : options);
+        isEntering = false;
+        try {
+            while (true) {
+                try {
+                    transaction.raise(session, held.lease().handle(), Start.OWN, 0);
+                    wasRaised = true;
+                    return transaction;
+                } catch (Retry signal) {
+                    sleep(signal.delayNanos);
+                    restart.run();
+                }
+            }
+        } catch (Throwable error) {
+            transaction.close();
+            throw error;
+        }
     }
 
     /** Fails if an earlier transaction has raised the fence, and the lease is known to be lost. */

@@ -111,4 +111,10 @@ public class FencelockAutoConfiguration {
     static DataSourceProxies fencelockDataSourceProxies(Environment environment) {
         return new DataSourceProxies(environment);
     }
+
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static MongoProxies fencelockMongoProxies(Environment environment) {
+        return new MongoProxies(environment);
+    }
 }

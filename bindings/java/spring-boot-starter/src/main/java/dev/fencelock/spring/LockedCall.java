@@ -74,6 +74,7 @@ final class LockedCall {
                 new Link().endsLock = true;
                 if (fence != null) {
                     fence.enter();
+                    MongoProxies.enter(fence);
                 }
             }
         } catch (SQLException error) {
@@ -87,7 +88,7 @@ final class LockedCall {
 
     /** Fails unless the open transaction uses connections that raise the fence. */
     private void checkTransaction() throws SQLException {
-        boolean hasDatabase = false;
+        boolean hasDatabase = MongoProxies.checkTransactions(name);
         for (Object resource : TransactionSynchronizationManager.getResourceMap().keySet()) {
             if (resource instanceof DataSource) {
                 hasDatabase = true;
@@ -102,7 +103,8 @@ final class LockedCall {
         if (!hasDatabase) {
             throw new UnsupportedException(
                     "lock \"" + name + "\": the transaction's manager has no DataSource, so fencelock"
-                            + " can't raise a fence. Use a manager for JDBC or JPA, or @Locked(fence = false)");
+                            + " can't raise a fence. Use a manager for JDBC, JPA or MongoDB, or"
+                            + " @Locked(fence = false)");
         }
     }
 
@@ -114,7 +116,7 @@ final class LockedCall {
         if (lock == null || !joins || settings.isShared) {
             return false;
         }
-        outer.endsLock = fence == null || fence.isInOpenTransaction();
+        outer.endsLock = fence == null || fence.isInOpenTransaction() || MongoProxies.isInOpenTransaction(fence);
         return outer.endsLock;
     }
 
