@@ -5,9 +5,9 @@ import dev.fencelock.Fencelock;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.config.AopConfigUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
-import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -84,12 +84,13 @@ public class FencelockAutoConfiguration {
     /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static DefaultPointcutAdvisor fencelockAdvisor(ObjectProvider<Locks> locks, Environment environment) {
+    static DefaultPointcutAdvisor fencelockAdvisor(
+            ConfigurableListableBeanFactory beans, Environment environment) {
         int order =
                 Binder.get(environment)
                         .bind("fencelock.order", Integer.class)
                         .orElse(FencelockProperties.DEFAULT_ORDER);
-        return advisor(new LockedInterceptor(locks::getObject), order);
+        return advisor(new LockedInterceptor(beans), order);
     }
 
     /** Runs inside {@code @Transactional}, whose advisor has the same order and is defined earlier. */
@@ -100,10 +101,15 @@ public class FencelockAutoConfiguration {
     }
 
     private static DefaultPointcutAdvisor advisor(MethodInterceptor advice, int order) {
-        DefaultPointcutAdvisor advisor =
-                new DefaultPointcutAdvisor(new AnnotationMatchingPointcut(null, Locked.class, true), advice);
+        DefaultPointcutAdvisor advisor = new DefaultPointcutAdvisor(new LockedPointcut(), advice);
         advisor.setOrder(order);
         return advisor;
+    }
+
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static LockedBeans fencelockLockedBeans() {
+        return new LockedBeans();
     }
 
     @Bean

@@ -9,7 +9,11 @@ import org.springframework.core.Ordered;
 /** The properties of fencelock. */
 @ConfigurationProperties("fencelock")
 class FencelockProperties {
-    static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 100;
+    /**
+     * The last order that is outside {@code @Transactional}, so a waiter holds no connection. Spring
+     * Retry 2 has the same order and is defined earlier, so it runs outside the lock.
+     */
+    static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 1;
 
     /**
      * URL of the backend that keeps the locks, such as redis://localhost:6379. By default, the

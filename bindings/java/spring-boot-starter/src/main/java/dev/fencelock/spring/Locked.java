@@ -16,11 +16,23 @@ import java.lang.annotation.Target;
  * public Order buy(long id) { … }
  * }</pre>
  *
- * <p>Other holders wait for the commit even if the lock is lost before. The method can also be
- * {@code @Async}, and it can call several transactional methods on its thread.
+ * <p>Other holders wait for the commit even if the lock is lost before. The method can call several
+ * transactional methods on its thread. You can also annotate the method in an interface or a
+ * superclass, or compose an annotation of your own.
  *
- * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same
- * object. Use {@link Locks} there.
+ * <p><b>The work must be done when the method returns.</b> So it can't return a future, a stream, a
+ * function or a reactive type. An {@code @Async} method locks on its own thread, and returns a
+ * completed future. An unfinished future keeps the lock until it ends. With a {@link #fence}, the
+ * call then fails with {@link dev.fencelock.UnfencedException}, because other threads have no fence.
+ *
+ * <p><b>Mistakes stop the start</b> with an {@link dev.fencelock.InvalidArgumentException} that lists
+ * them. This includes methods that Spring can't proxy.
+ *
+ * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same object.
+ * Such a call stops the start, unless the caller has the same lock. The check misses calls from
+ * inner classes, and from methods that also use another instance of the class. Use {@link Locks} there.
+ *
+ * <p>Each text can contain placeholders such as <code>${shop.name}</code>.
  */
 @Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
 @Retention(RetentionPolicy.RUNTIME)
@@ -28,18 +40,52 @@ import java.lang.annotation.Target;
 @Documented
 public @interface Locked {
     /**
-     * The name of the lock. Expressions in <code>#{…}</code> can use the method's parameters.
+     * The names of the lock, which are acquired together and in sorted order.
      *
-     * @return a name such as <code>product/#{#id}</code>
+     * <pre>{@code
+     * @Locked({"account/#{#from}", "account/#{#to}"})
+     * }</pre>
+     *
+     * <p>Expressions in <code>#{…}</code> can use parameters ({@code #id} or {@code #p0}) and beans
+     * ({@code @tenant.id()}). An argument's value is only text, and is never evaluated.
+     *
+     * <p>A collection or an array gives one name for each element. Each name can have one collection.
+     * If empty collections leave no name, the call fails.
+     *
+     * <p>A value must have the same text in all processes. Others, and null, fail the call with an
+     * {@link dev.fencelock.InvalidArgumentException}. These types are allowed:
+     *
+     * <ul>
+     *   <li>strings, characters, booleans, enums, {@code UUID} and {@code ObjectId}
+     *   <li>whole numbers, and {@code BigDecimal} without its trailing zeros
+     *   <li>{@code Instant}, {@code LocalDate}, {@code LocalDateTime}, {@code LocalTime}, {@code
+     *       YearMonth} and {@code Year}, in ISO 8601
+     * </ul>
+     *
+     * @return one or more names such as <code>product/#{#id}</code>
      */
-    String value();
+    String[] value();
 
     /**
-     * The longest wait for the lock.
+     * The longest wait for the lock. After it, the call throws {@link
+     * dev.fencelock.LockTimeoutException}.
      *
-     * @return a time such as {@code 5s}; empty = the property {@code fencelock.timeout}
+     * @return a time with a unit, such as {@code 5s}; empty = the property {@code fencelock.timeout}
      */
     String timeout() default "";
+
+    /**
+     * True to make one attempt, and to skip the method if the lock is taken. A skipped call returns
+     * null or an empty {@code Optional}, so the method can't return a primitive. With {@link #minHold},
+     * each tick of a scheduled job runs on only one instance.
+     *
+     * <p>An unreachable backend is still an error. The wait at the fence has {@code
+     * fencelock.timeout}, and you can't set {@link #timeout}. If the thread holds the lock, the method
+     * runs.
+     *
+     * @return true to skip instead of waiting
+     */
+    boolean skipIfLocked() default false;
 
     /**
      * False for a lock without a fence: for work without a database, for JTA, and for databases
@@ -51,7 +97,7 @@ public @interface Locked {
 
     /**
      * The number of callers that may be in the method at the same time, over all processes. With
-     * more than one, only read-only transactions can begin under the lock.
+     * more than one, the fence rejects each statement that writes.
      *
      * @return 1 to 1,000,000
      */
@@ -59,7 +105,7 @@ public @interface Locked {
 
     /**
      * True if the method only reads. Any number of readers run at the same time, and an exclusive
-     * lock excludes them. Only read-only transactions can begin under the lock.
+     * lock excludes them. The fence rejects each statement that writes.
      *
      * @return true for a reader
      */
@@ -67,9 +113,9 @@ public @interface Locked {
 
     /**
      * The shortest time for which the name stays taken, counted from the acquire. To run a short
-     * job on only one server, also set {@code timeout} to {@code 0s}.
+     * job on only one instance, also set {@link #skipIfLocked}.
      *
-     * @return a time such as {@code 1m}; empty = no such time
+     * @return a time with a unit, such as {@code 1m}; empty = no such time
      */
     String minHold() default "";
 }

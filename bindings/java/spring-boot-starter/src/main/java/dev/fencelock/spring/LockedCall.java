@@ -39,6 +39,7 @@ final class LockedCall {
 
     private boolean joins;
     private boolean isReleased;
+    private boolean isKeptAfterCommit;
 
     LockedCall(
             String name,
@@ -120,6 +121,11 @@ final class LockedCall {
         return outer.endsLock;
     }
 
+    /** Keeps the lock until the call returns, because its work continues after the commit. */
+    void keepAfterCommit() {
+        isKeptAfterCommit = true;
+    }
+
     private void release() {
         if (lock == null || isReleased) {
             return;
@@ -171,7 +177,7 @@ final class LockedCall {
 
         @Override
         public void afterCommit() {
-            if (endsLock) {
+            if (endsLock && !isKeptAfterCommit) {
                 release();
             }
         }

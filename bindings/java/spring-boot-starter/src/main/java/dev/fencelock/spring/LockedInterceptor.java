@@ -1,34 +1,24 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.InvalidArgumentException;
-import dev.fencelock.LockOptions;
-import dev.fencelock.UnsupportedException;
+import dev.fencelock.UnfencedException;
 import java.lang.reflect.Method;
-import java.time.Duration;
-import java.util.Collections;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletionStage;
+import java.util.Optional;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.ProxyMethodInvocation;
-import org.springframework.aop.support.AopUtils;
-import org.springframework.boot.convert.DurationStyle;
-import org.springframework.context.expression.MethodBasedEvaluationContext;
-import org.springframework.core.DefaultParameterNameDiscoverer;
-import org.springframework.core.KotlinDetector;
-import org.springframework.core.ParameterNameDiscoverer;
-import org.springframework.core.ReactiveAdapterRegistry;
-import org.springframework.core.annotation.AnnotatedElementUtils;
-import org.springframework.expression.EvaluationContext;
-import org.springframework.expression.Expression;
-import org.springframework.expression.common.CompositeStringExpression;
-import org.springframework.expression.common.TemplateParserContext;
-import org.springframework.expression.spel.standard.SpelExpressionParser;
-import org.springframework.scheduling.annotation.Async;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.core.MethodClassKey;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
 
 /** Runs methods with {@link Locked} under their lock. */
@@ -41,102 +31,115 @@ final class LockedInterceptor implements MethodInterceptor {
             invocation -> {
                 ProxyMethodInvocation proxied = (ProxyMethodInvocation) invocation;
                 Object call = proxied.getUserAttribute(CALL);
-                if (call instanceof LockedCall) {
-                    return ((LockedCall) call).runBody(invocation::proceed);
+                if (call instanceof MethodCall) {
+                    return ((MethodCall) call).runBody(invocation);
                 }
                 // The order of the lock's advice has put it further inside.
                 proxied.setUserAttribute(CALL, Boolean.FALSE);
                 return invocation.proceed();
             };
 
+    private final ConfigurableListableBeanFactory beans;
     private final Supplier<Locks> locks;
+    private final Map<MethodClassKey, LockedMethod> methods = new ConcurrentHashMap<>();
 
-    private final SpelExpressionParser parser = new SpelExpressionParser();
-    private final ParameterNameDiscoverer parameters = new DefaultParameterNameDiscoverer();
-    private final Map<String, Expression> names = new ConcurrentHashMap<>();
-
-    LockedInterceptor(Supplier<Locks> locks) {
-        this.locks = SingletonSupplier.of(locks);
+    LockedInterceptor(ConfigurableListableBeanFactory beans) {
+        this.beans = beans;
+        this.locks = SingletonSupplier.of(() -> beans.getBean(Locks.class));
     }
 
     @Override
-    public Object invoke(MethodInvocation call) throws Throwable {
-        Class<?> type = AopUtils.getTargetClass(call.getThis());
-        Method method = AopUtils.getMostSpecificMethod(call.getMethod(), type);
-        Locked locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
-        if (returnsBeforeCompletion(method, type)) {
-            throw new UnsupportedException(
-                    "@Locked on " + method + ": it returns before its work is done, and the lock would"
-                            + " end with it. Make it @Async, or acquire the lock with"
-                            + " NamedLock.acquireAsync()");
-        }
-        List<String> name = Collections.singletonList(name(locked.value(), call, method));
-        return locks.get()
-                .<Object, Throwable>runLocked(
-                        name, settings(locked), held -> proceed((ProxyMethodInvocation) call, held));
+    public Object invoke(MethodInvocation invocation) throws Throwable {
+        Class<?> type = invocation.getThis().getClass();
+        LockedMethod locked =
+                methods.computeIfAbsent(
+                        new MethodClassKey(invocation.getMethod(), type),
+                        key -> parse(invocation.getMethod(), ClassUtils.getUserClass(type)));
+        List<String> names = locked.names(invocation.getThis(), invocation.getArguments());
+        Locks.Work<Object, Throwable> work =
+                call -> new MethodCall(locked, names.get(0), call).proceed((ProxyMethodInvocation) invocation);
+        Object result = locks.get().runLocked(names, locked.settings, work);
+        boolean isEmpty =
+                result == null
+                        && locked.settings.skipsIfLocked
+                        && locked.method.getReturnType() == Optional.class;
+        return isEmpty ? Optional.empty() : result;
     }
 
-    private static Object proceed(ProxyMethodInvocation invocation, LockedCall call) throws Throwable {
-        // An invocation can proceed only once, but the work may have to begin again.
-        if (Boolean.FALSE.equals(invocation.getUserAttribute(CALL))) {
-            return call.runBody(() -> invocation.invocableClone().proceed());
+    /** Also rejects mistakes, because a call can come before the check at the end of the start. */
+    private LockedMethod parse(Method called, Class<?> type) {
+        LockedMethod locked = new LockedMethod(LockedPointcut.resolve(called, type), type, beans);
+        if (!locked.mistakes.isEmpty()) {
+            throw new InvalidArgumentException(
+                    LockedMethod.describe(LockedMethod.describe(locked.method), locked.mistakes));
         }
-        invocation.setUserAttribute(CALL, call);
-        try {
-            return invocation.invocableClone().proceed();
-        } finally {
-            invocation.setUserAttribute(CALL, null);
-        }
+        return locked;
     }
 
-    private static Locks.LockSettings settings(Locked locked) {
-        LockOptions options = LockOptions.defaults().minHold(time(locked.minHold()));
-        if (locked.shared()) {
-            options = options.shared();
-        }
-        if (locked.limit() != 1) {
-            options = options.limit(locked.limit());
-        }
-        boolean isShared = locked.shared() || locked.limit() != 1;
-        return new Locks.LockSettings(options, isShared, locked.fence(), time(locked.timeout()));
-    }
+    /** The part of an invocation that runs under the lock. */
+    private static final class MethodCall {
+        private final LockedMethod locked;
+        private final String name;
+        private final LockedCall call;
 
-    private static Duration time(String text) {
-        return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
-    }
+        /** A wait inside a transaction could last forever, if the other thread needs its rows. */
+        private final boolean canWait = !TransactionSynchronizationManager.isActualTransactionActive();
 
-    private static boolean returnsBeforeCompletion(Method method, Class<?> type) {
-        Class<?> result = method.getReturnType();
-        if (CompletionStage.class.isAssignableFrom(result) || Future.class.isAssignableFrom(result)) {
-            // The future of an @Async method is complete when the method ends.
-            return !AnnotatedElementUtils.hasAnnotation(method, Async.class)
-                    && !AnnotatedElementUtils.hasAnnotation(type, Async.class);
+        /** The futures that the method has returned before their end. */
+        private final List<Future<?>> unfinished = new ArrayList<>();
+
+        MethodCall(LockedMethod locked, String name, LockedCall call) {
+            this.locked = locked;
+            this.name = name;
+            this.call = call;
         }
-        return KotlinDetector.isSuspendingFunction(method)
-                || ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null;
-    }
 
-    private String name(String template, MethodInvocation call, Method method) {
-        Expression name =
-                names.computeIfAbsent(
-                        template, text -> parser.parseExpression(text, new TemplateParserContext()));
-        EvaluationContext context =
-                new MethodBasedEvaluationContext(
-                        call.getThis(), method, call.getArguments(), parameters);
-        Expression[] parts =
-                name instanceof CompositeStringExpression
-                        ? ((CompositeStringExpression) name).getExpressions()
-                        : new Expression[] {name};
-        StringBuilder text = new StringBuilder();
-        for (Expression part : parts) {
-            String value = part.getValue(context, String.class);
-            if (value == null) {
-                throw new InvalidArgumentException(
-                        "@Locked(\"" + template + "\"): " + part.getExpressionString() + " is null. If"
-                                + " there is such a parameter, compile with -parameters");
+        Object proceed(ProxyMethodInvocation invocation) throws Throwable {
+            Object earlier = invocation.getUserAttribute(CALL);
+            invocation.setUserAttribute(CALL, this);
+            try {
+                // An invocation can proceed only once, but the work may have to begin again.
+                MethodInvocation rest = invocation.invocableClone();
+                return Boolean.FALSE.equals(earlier) ? runBody(rest) : rest.proceed();
+            } finally {
+                invocation.setUserAttribute(CALL, earlier);
+                for (Future<?> future : unfinished) {
+                    await(future);
+                }
             }
-            text.append(value);
         }
-        return text.toString();
+
+        Object runBody(MethodInvocation rest) throws Throwable {
+            return call.runBody(() -> checkResult(rest.proceed()));
+        }
+
+        /** Fails inside the transaction if the result stands for work that isn't done. */
+        private Object checkResult(Object result) {
+            Object deferred = DeferredWork.findInValue(result);
+            if (deferred == null) {
+                return result;
+            }
+            if (locked.isAsync && canWait && deferred instanceof Future) {
+                unfinished.add((Future<?>) deferred);
+                call.keepAfterCommit();
+                if (!locked.settings.isFenced) {
+                    return result;
+                }
+                throw new UnfencedException(
+                        "lock \"" + name + "\": the method returned an unfinished future, and other threads"
+                                + " have no fence. Their writes may be stored. Do the work on the method's"
+                                + " own thread, and return a completed future");
+            }
+            throw new UnfencedException(
+                    "lock \"" + name + "\": " + DeferredWork.describe(deferred.getClass()));
+        }
+
+        private static void await(Future<?> future) throws InterruptedException {
+            try {
+                future.get();
+            } catch (ExecutionException | CancellationException ended) {
+                // Spring gets the outcome from the future itself.
+            }
+        }
     }
 }

@@ -3,6 +3,7 @@ package dev.fencelock.spring;
 import dev.fencelock.Fence;
 import dev.fencelock.Fencelock;
 import dev.fencelock.FencelockException;
+import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
@@ -10,10 +11,13 @@ import dev.fencelock.TransactionOptions;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.core.NestedRuntimeException;
 import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -29,7 +33,7 @@ public final class Locks {
     /** The settings of {@link Locked}, apart from the name. */
     static final class LockSettings {
         private static final LockSettings DEFAULTS =
-                new LockSettings(LockOptions.defaults(), false, true, null);
+                new LockSettings(LockOptions.defaults(), false, true, null, false);
 
         final LockOptions options;
 
@@ -41,11 +45,19 @@ public final class Locks {
         /** The longest wait for the lock; null = the time from the properties. */
         final Duration timeout;
 
-        LockSettings(LockOptions options, boolean isShared, boolean isFenced, Duration timeout) {
+        final boolean skipsIfLocked;
+
+        LockSettings(
+                LockOptions options,
+                boolean isShared,
+                boolean isFenced,
+                Duration timeout,
+                boolean skipsIfLocked) {
             this.options = options;
             this.isShared = isShared;
             this.isFenced = isFenced;
             this.timeout = timeout;
+            this.skipsIfLocked = skipsIfLocked;
         }
     }
 
@@ -60,6 +72,8 @@ public final class Locks {
     interface Work<T, E extends Throwable> {
         T run(LockedCall call) throws E;
     }
+
+    private static final Log LOG = LogFactory.getLog("dev.fencelock");
 
     private final Fencelock client;
     private final Supplier<PlatformTransactionManager> manager;
@@ -86,35 +100,63 @@ public final class Locks {
      * @param body the reads and writes
      * @return the result of the body
      * @throws dev.fencelock.LockTimeoutException if {@code fencelock.timeout} is over
-     * @throws dev.fencelock.InvalidArgumentException if an open transaction reads from a snapshot
+     * @throws InvalidArgumentException if an open transaction reads from a snapshot
      */
     public <T> T inTransaction(String name, TransactionCallback<T> body) {
+        return inTransaction(Collections.singletonList(name), body);
+    }
+
+    /**
+     * Does the same as {@link #inTransaction(String, TransactionCallback)} under several names. They
+     * are acquired together and in sorted order, so opposite transfers can't deadlock.
+     *
+     * @param <T> the type of the result
+     * @param names one or more names; duplicates count once
+     * @param body the reads and writes
+     * @return the result of the body
+     * @throws InvalidArgumentException if there is no name
+     */
+    public <T> T inTransaction(Collection<String> names, TransactionCallback<T> body) {
+        if (names.isEmpty()) {
+            throw new InvalidArgumentException("there is no name to lock; pass one or more names");
+        }
         TransactionTemplate template = new TransactionTemplate(manager.get());
         Work<T, RuntimeException> work =
                 call -> template.execute(status -> call.runBody(() -> body.doInTransaction(status)));
         try {
-            return runLocked(Collections.singletonList(name), LockSettings.DEFAULTS, work);
+            return runLocked(new ArrayList<>(names), LockSettings.DEFAULTS, work);
         } catch (SQLException error) {
             throw new CannotCreateTransactionException("The lock's fence was not raised", error);
         }
     }
 
     /**
-     * Does the same as {@link #inTransaction} for a body without a result.
+     * Does the same as {@link #inTransaction(String, TransactionCallback)} for a body without a result.
      *
      * @param name the name of the lock
      * @param body the reads and writes
      */
     public void runInTransaction(String name, Consumer<TransactionStatus> body) {
+        runInTransaction(Collections.singletonList(name), body);
+    }
+
+    /**
+     * Does the same as {@link #inTransaction(Collection, TransactionCallback)} for a body without a
+     * result.
+     *
+     * @param names one or more names
+     * @param body the reads and writes
+     */
+    public void runInTransaction(Collection<String> names, Consumer<TransactionStatus> body) {
         inTransaction(
-                name,
+                names,
                 status -> {
                     body.accept(status);
                     return null;
                 });
     }
 
-    /** Runs work under those names that the thread doesn't hold yet. */
+    /** Runs work under those names that the thread doesn't hold yet. Returns null for a skip. */
     <T, E extends Throwable> T runLocked(List<String> names, LockSettings settings, Work<T, E> work)
             throws E, SQLException {
         List<String> missing = new ArrayList<>(names);
@@ -127,19 +169,44 @@ public final class Locks {
             if (missing.isEmpty()) {
                 return work.run(new LockedCall(names.get(0), settings, dataSources, null, null));
             }
-            LockOptions options = settings.options.ttl(properties.getTtl());
-            NamedLock lock =
-                    missing.size() == 1
-                            ? client.lock(missing.get(0), options)
-                            : client.lockAll(missing, options);
-            Duration timeout = settings.timeout == null ? properties.getTimeout() : settings.timeout;
+            NamedLock lock = lock(missing, settings.options);
             OpenEntityManagers.beforeAcquire(lock.name());
-            return settings.isFenced && !settings.isShared
-                    ? runFenced(lock, timeout, settings, work)
-                    : runWithoutRow(lock.acquire(timeout), settings, work);
+            return settings.skipsIfLocked ? runOrSkip(lock, settings, work) : run(lock, settings, work);
         } catch (NestedRuntimeException error) {
             throw unwrap(error);
         }
+    }
+
+    /** Checks the names and the options, and returns their lock without acquiring it. */
+    NamedLock lock(List<String> names, LockOptions options) {
+        LockOptions withTtl = options.ttl(properties.getTtl());
+        return names.size() == 1 ? client.lock(names.get(0), withTtl) : client.lockAll(names, withTtl);
+    }
+
+    /** Makes the attempt on its own, so that no later timeout can pass for a taken lock. */
+    private <T, E extends Throwable> T runOrSkip(NamedLock lock, LockSettings settings, Work<T, E> work)
+            throws E, SQLException {
+        try (RustLock attempt = lock.tryAcquire().orElse(null)) {
+            if (attempt == null) {
+                LOG.debug("lock \"" + lock.name() + "\": taken, so the call is skipped");
+                return null;
+            }
+            Work<T, E> underOwnHold =
+                    call -> {
+                        // The call has re-entered the lock, and decides when it ends.
+                        attempt.close();
+                        return work.run(call);
+                    };
+            return run(lock, settings, underOwnHold);
+        }
+    }
+
+    private <T, E extends Throwable> T run(NamedLock lock, LockSettings settings, Work<T, E> work)
+            throws E, SQLException {
+        Duration timeout = settings.timeout == null ? properties.getTimeout() : settings.timeout;
+        return settings.isFenced && !settings.isShared
+                ? runFenced(lock, timeout, settings, work)
+                : runWithoutRow(lock.acquire(timeout), settings, work);
     }
 
     private <T, E extends Throwable> T runFenced(

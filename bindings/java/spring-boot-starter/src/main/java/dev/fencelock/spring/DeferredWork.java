@@ -1,0 +1,97 @@
+package dev.fencelock.spring;
+
+import java.lang.reflect.ParameterizedType;
+import java.util.Arrays;
+import java.util.HashSet;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.Future;
+import org.springframework.core.ReactiveAdapterRegistry;
+import org.springframework.core.ResolvableType;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/** Recognises results whose work can run after their method has returned. */
+final class DeferredWork {
+    /** These are names, because an application may lack the libraries. */
+    private static final Set<String> TYPES =
+            new HashSet<>(
+                    Arrays.asList(
+                            "java.lang.Runnable",
+                            "java.util.concurrent.Callable",
+                            "java.util.concurrent.CompletionStage",
+                            "java.util.concurrent.Flow$Publisher",
+                            "java.util.concurrent.Future",
+                            "java.util.stream.BaseStream",
+                            "kotlin.Function",
+                            "kotlin.sequences.Sequence",
+                            "kotlinx.coroutines.Job",
+                            "kotlinx.coroutines.flow.Flow",
+                            "org.reactivestreams.Publisher",
+                            "org.springframework.web.context.request.async.DeferredResult",
+                            "org.springframework.web.context.request.async.WebAsyncTask",
+                            "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
+                            "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody"));
+
+    private static final String HTTP_ENTITY = "org.springframework.http.HttpEntity";
+
+    private static final ClassValue<Boolean> IS_DEFERRED =
+            new ClassValue<Boolean>() {
+                @Override
+                protected Boolean computeValue(Class<?> type) {
+                    boolean isFunction =
+                            type.isAnnotationPresent(FunctionalInterface.class)
+                                    || type.isSynthetic() && type.getName().contains("$$Lambda");
+                    // Spring Data's Streamable is a functional interface that holds loaded rows.
+                    return isFunction && !Iterable.class.isAssignableFrom(type)
+                            || LockedPointcut.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
+                            || ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null;
+                }
+            };
+
+    private DeferredWork() {}
+
+    /** Returns the type itself or the type argument that stands for deferred work, or else null. */
+    static Class<?> findInType(ResolvableType type) {
+        if (type.isArray()) {
+            return findInType(type.getComponentType());
+        }
+        if (IS_DEFERRED.get(type.toClass())) {
+            return type.toClass();
+        }
+        if (type.getType() instanceof ParameterizedType && type.toClass() != Class.class) {
+            for (ResolvableType argument : type.getGenerics()) {
+                Class<?> found = findInType(argument);
+                if (found != null) {
+                    return found;
+                }
+            }
+        }
+        return null;
+    }
+
+    /** Returns the result itself or its content if that is unfinished work, or else null. */
+    static Object findInValue(Object result) {
+        if (result == null) {
+            return null;
+        }
+        if (result instanceof Future) {
+            return ((Future<?>) result).isDone() ? null : result;
+        }
+        if (result instanceof Optional) {
+            return findInValue(((Optional<?>) result).orElse(null));
+        }
+        for (Class<?> type = result.getClass(); type != null; type = type.getSuperclass()) {
+            if (type.getName().equals(HTTP_ENTITY)) {
+                return findInValue(
+                        ReflectionUtils.invokeMethod(ClassUtils.getMethod(type, "getBody"), result));
+            }
+        }
+        return IS_DEFERRED.get(result.getClass()) ? result : null;
+    }
+
+    static String describe(Class<?> deferred) {
+        return "the method returns a " + deferred.getName() + ", whose work can run after the lock has"
+                + " ended. Finish the work on the method's own thread, and return its result";
+    }
+}

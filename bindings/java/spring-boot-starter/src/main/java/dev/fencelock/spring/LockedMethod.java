@@ -1,0 +1,278 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.FencelockException;
+import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.LockOptions;
+import java.lang.reflect.Method;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.Future;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.convert.DurationStyle;
+import org.springframework.context.expression.BeanFactoryResolver;
+import org.springframework.core.DefaultParameterNameDiscoverer;
+import org.springframework.core.MethodParameter;
+import org.springframework.core.ResolvableType;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.expression.spel.support.StandardEvaluationContext;
+import org.springframework.expression.spel.support.StandardTypeLocator;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.scheduling.annotation.AsyncAnnotationBeanPostProcessor;
+import org.springframework.scheduling.config.TaskManagementConfigUtils;
+
+/** The parsed and checked {@link Locked} of one method. It can only be used if it has no mistakes. */
+final class LockedMethod {
+    final Method method;
+    final Locks.LockSettings settings;
+    final boolean isAsync;
+
+    /** The mistakes in the annotation and in the method's signature. */
+    final List<String> mistakes = new ArrayList<>();
+
+    private final ConfigurableListableBeanFactory beans;
+    private final List<NameTemplate> names = new ArrayList<>();
+
+    /** The index of the parameter for each variable. */
+    private final Map<String, Integer> variables = new LinkedHashMap<>();
+
+    /** Holds the parts that all calls share, because they cache their reflection. */
+    private final StandardEvaluationContext shared = new StandardEvaluationContext();
+
+    /** Parses one of the methods that {@link LockedPointcut#methodsOf} returns for the type. */
+    LockedMethod(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
+        this.method = method;
+        this.beans = beans;
+        isAsync =
+                AnnotatedElementUtils.hasAnnotation(method, Async.class)
+                        || AnnotatedElementUtils.hasAnnotation(type, Async.class);
+        shared.setBeanResolver(new BeanFactoryResolver(beans));
+        shared.setTypeConverter(new NameValues());
+        shared.setTypeLocator(new StandardTypeLocator(beans.getBeanClassLoader()));
+
+        List<Method> declarations = LockedPointcut.methodsOf(type).get(method);
+        Locked locked = findAnnotation(declarations);
+        findVariables(declarations);
+        parseNames(locked.value(), type);
+        settings = parseSettings(locked);
+        checkResult(type);
+    }
+
+    /** Returns the annotation that no subtype overrides. */
+    private Locked findAnnotation(List<Method> declarations) {
+        List<Locked> nearest =
+                declarations.stream()
+                        .filter(each -> declarations.stream().noneMatch(other -> overrides(other, each)))
+                        .flatMap(each -> AnnotatedElementUtils.getAllMergedAnnotations(each, Locked.class).stream())
+                        .distinct()
+                        .collect(Collectors.toList());
+        if (nearest.size() > 1) {
+            mistakes.add("the method has different @Locked annotations. Put all names in one of them");
+        }
+        return nearest.get(0);
+    }
+
+    private static boolean overrides(Method method, Method other) {
+        return method.getDeclaringClass() != other.getDeclaringClass()
+                && other.getDeclaringClass().isAssignableFrom(method.getDeclaringClass());
+    }
+
+    /** Prefers the names next to the annotation, because an implementation may rename parameters. */
+    private void findVariables(List<Method> declarations) {
+        for (int i = 0; i < method.getParameterCount(); i++) {
+            variables.put("p" + i, i);
+            variables.put("a" + i, i);
+        }
+        String[] parameters =
+                Stream.concat(declarations.stream(), Stream.of(method))
+                        .map(new DefaultParameterNameDiscoverer()::getParameterNames)
+                        .filter(Objects::nonNull)
+                        .findFirst()
+                        .orElse(new String[0]);
+        for (int i = 0; i < parameters.length; i++) {
+            variables.put(parameters[i], i);
+        }
+    }
+
+    private void parseNames(String[] sources, Class<?> type) {
+        if (sources.length == 0) {
+            mistakes.add("the annotation has no name. Write one like product/#{#id}");
+        }
+        Map<String, ResolvableType> types = new LinkedHashMap<>();
+        variables.forEach(
+                (name, index) ->
+                        types.put(name, ResolvableType.forMethodParameter(parameter(index, type))));
+        for (String source : sources) {
+            collect(
+                    mistakes,
+                    () -> {
+                        NameTemplate name = new NameTemplate(resolvePlaceholders(source));
+                        mistakes.addAll(name.findMistakes(types, beans));
+                        names.add(name);
+                    });
+        }
+    }
+
+    private MethodParameter parameter(int index, Class<?> type) {
+        return new MethodParameter(method, index).withContainingClass(type);
+    }
+
+    /** Only sees the annotation's own text, so an argument is never taken for a placeholder. */
+    private String resolvePlaceholders(String text) {
+        for (String name : variables.keySet()) {
+            // The environment has properties such as "user" and "path".
+            if (text.contains("${" + name + "}")) {
+                throw new InvalidArgumentException(
+                        "\"" + text + "\": ${" + name + "} is a property. Write #{#" + name
+                                + "} for the parameter");
+            }
+        }
+        String resolved;
+        try {
+            resolved = beans.resolveEmbeddedValue(text);
+        } catch (IllegalArgumentException unresolved) {
+            resolved = null;
+        }
+        if (resolved == null || resolved.contains("${")) {
+            throw new InvalidArgumentException(
+                    "\"" + text + "\": a placeholder can't be resolved. Set its property");
+        }
+        return resolved;
+    }
+
+    private Locks.LockSettings parseSettings(Locked locked) {
+        LockOptions options = LockOptions.defaults().minHold(parseTime("minHold", locked.minHold()));
+        if (locked.shared()) {
+            options = options.shared();
+        }
+        if (locked.limit() != 1) {
+            options = options.limit(locked.limit());
+        }
+        if (locked.skipIfLocked() && !locked.timeout().isEmpty()) {
+            mistakes.add("skipIfLocked makes one attempt, so it can't have a timeout. Remove one of them");
+        }
+        boolean isShared = locked.shared() || locked.limit() != 1;
+        Duration timeout = parseTime("timeout", locked.timeout());
+        return new Locks.LockSettings(options, isShared, locked.fence(), timeout, locked.skipIfLocked());
+    }
+
+    /** Returns null for an empty text, and for a mistake. */
+    private Duration parseTime(String attribute, String source) {
+        try {
+            String text = resolvePlaceholders(source).trim();
+            // Spring would take a bare number for milliseconds.
+            if (!text.matches("[+-]?0*[1-9]\\d*")) {
+                return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
+            }
+        } catch (InvalidArgumentException unresolved) {
+            mistakes.add(attribute + " " + unresolved.getMessage());
+            return null;
+        } catch (IllegalArgumentException malformed) {
+            // The message below also covers this.
+        }
+        mistakes.add(attribute + " \"" + source + "\" isn't a time with a unit, such as 500ms, 5s or 1m");
+        return null;
+    }
+
+    private void checkResult(Class<?> type) {
+        Class<?> declared = method.getReturnType();
+        if (settings.skipsIfLocked && declared.isPrimitive() && declared != void.class) {
+            mistakes.add("a skipped call has no " + declared + " to return. Return void or an Optional");
+        }
+        if (isAsync && beans.containsBean(TaskManagementConfigUtils.ASYNC_EXECUTION_ASPECT_BEAN_NAME)) {
+            mistakes.add(
+                    "in AspectJ mode, @Async starts its thread inside the lock. Move @Locked to a method of"
+                            + " another bean, and call that method");
+        }
+        ResolvableType result = ResolvableType.forMethodParameter(parameter(-1, type));
+        if (isAsync && Future.class.isAssignableFrom(declared)) {
+            if (beans.getBeanNamesForType(AsyncAnnotationBeanPostProcessor.class, true, false).length == 0) {
+                mistakes.add(
+                        "the method returns a future, and its @Async has no effect without @EnableAsync");
+            }
+            result = result.as(Future.class).getGeneric();
+        }
+        Class<?> deferred = DeferredWork.findInType(result);
+        if (deferred != null) {
+            mistakes.add(DeferredWork.describe(deferred));
+        }
+        if (Arrays.stream(method.getParameterTypes())
+                .anyMatch(parameter -> parameter.getName().equals("kotlin.coroutines.Continuation"))) {
+            mistakes.add(
+                    "a suspend function can continue on another thread, outside the lock. Move its work to"
+                            + " a function that blocks, and annotate that function");
+        }
+    }
+
+    /** Returns the names and options that the client rejects. This needs no I/O. */
+    List<String> checkRanges(Locks locks) {
+        List<String> rejected = new ArrayList<>();
+        for (String pattern : patterns()) {
+            collect(rejected, () -> locks.lock(Collections.singletonList(pattern), LockOptions.defaults()));
+        }
+        List<String> any = Collections.singletonList("*");
+        collect(rejected, () -> locks.lock(any, LockOptions.defaults().timeout(settings.timeout)));
+        collect(rejected, () -> locks.lock(any, settings.options));
+        return rejected;
+    }
+
+    private static void collect(List<String> mistakes, Runnable check) {
+        try {
+            check.run();
+        } catch (FencelockException mistake) {
+            mistakes.add(mistake.getMessage());
+        }
+    }
+
+    /** Returns true if this method's lock can stand in for that of a method that it calls. */
+    boolean covers(LockedMethod callee) {
+        return patterns().containsAll(callee.patterns())
+                && (!settings.isShared || callee.settings.isShared)
+                && (settings.isFenced || !callee.settings.isFenced);
+    }
+
+    private List<String> patterns() {
+        return names.stream().map(NameTemplate::pattern).collect(Collectors.toList());
+    }
+
+    /** Returns the names that a call locks, sorted and without duplicates. */
+    List<String> names(Object bean, Object[] arguments) {
+        StandardEvaluationContext context = new StandardEvaluationContext(bean);
+        context.setBeanResolver(shared.getBeanResolver());
+        context.setTypeConverter(shared.getTypeConverter());
+        context.setTypeLocator(shared.getTypeLocator());
+        context.setPropertyAccessors(shared.getPropertyAccessors());
+        variables.forEach((name, index) -> context.setVariable(name, arguments[index]));
+        Set<String> all = new TreeSet<>();
+        names.forEach(name -> all.addAll(name.evaluate(context)));
+        if (all.isEmpty()) {
+            throw new InvalidArgumentException(
+                    "lock \"" + patterns().get(0) + "\": the collection is empty, so " + describe(method)
+                            + " would run without a lock. Handle an empty collection before the call");
+        }
+        return new ArrayList<>(all);
+    }
+
+    static String describe(Method method) {
+        return Arrays.stream(method.getParameterTypes())
+                .map(Class::getSimpleName)
+                .collect(
+                        Collectors.joining(
+                                ", ", method.getDeclaringClass().getName() + "." + method.getName() + "(", ")"));
+    }
+
+    /** Returns the message for the mistakes of a method or a class. */
+    static String describe(String place, Collection<String> mistakes) {
+        return "@Locked on " + place + ":\n  - " + String.join("\n  - ", mistakes);
+    }
+}

@@ -1,0 +1,87 @@
+package dev.fencelock.spring;
+
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.aop.support.StaticMethodMatcherPointcut;
+import org.springframework.core.BridgeMethodResolver;
+import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Finds the methods with {@link Locked}, for the proxies and for the check at the start. Unlike
+ * Spring's own pointcut, it also finds an inherited method that implements an annotated interface.
+ */
+final class LockedPointcut extends StaticMethodMatcherPointcut {
+    private static final ClassValue<Map<Method, List<Method>>> METHODS =
+            new ClassValue<Map<Method, List<Method>>>() {
+                @Override
+                protected Map<Method, List<Method>> computeValue(Class<?> type) {
+                    Map<Method, List<Method>> methods = new HashMap<>();
+                    supertypes(type)
+                            .filter(each -> !each.getName().startsWith("java."))
+                            .flatMap(LockedPointcut::declaredMethods)
+                            .filter(method -> MergedAnnotations.from(method).isPresent(Locked.class))
+                            .forEach(
+                                    method ->
+                                            methods.computeIfAbsent(resolve(method, type), key -> new ArrayList<>())
+                                                    .add(method));
+                    return methods;
+                }
+            };
+
+    LockedPointcut() {
+        setClassFilter(type -> !methodsOf(type).isEmpty());
+    }
+
+    @Override
+    public boolean matches(Method method, Class<?> type) {
+        return methodsOf(type).containsKey(resolve(method, type));
+    }
+
+    /** Returns the locked methods of a class, each with its annotated declarations. */
+    static Map<Method, List<Method>> methodsOf(Class<?> type) {
+        return type == null ? Collections.emptyMap() : METHODS.get(ClassUtils.getUserClass(type));
+    }
+
+    /** Returns the method that a call runs. For a JDK proxy, such as a repository, it's abstract. */
+    static Method resolve(Method method, Class<?> type) {
+        if (!Proxy.isProxyClass(type)) {
+            return AopUtils.getMostSpecificMethod(method, type);
+        }
+        for (Class<?> each : type.getInterfaces()) {
+            Method found = ReflectionUtils.findMethod(each, method.getName(), method.getParameterTypes());
+            if (found != null) {
+                return BridgeMethodResolver.findBridgedMethod(found);
+            }
+        }
+        return method;
+    }
+
+    private static Stream<Method> declaredMethods(Class<?> type) {
+        try {
+            return Arrays.stream(type.getDeclaredMethods()).filter(method -> !method.isBridge());
+        } catch (LinkageError missingLibrary) {
+            // This is the type of a lazy bean, which Spring couldn't create either.
+            return Stream.empty();
+        }
+    }
+
+    /** Returns a type, and then its superclasses and interfaces. */
+    static Stream<Class<?>> supertypes(Class<?> type) {
+        if (type == null) {
+            return Stream.empty();
+        }
+        Stream<Class<?>> parents =
+                Stream.concat(Stream.of(type.getSuperclass()), Arrays.stream(type.getInterfaces()));
+        return Stream.concat(Stream.of(type), parents.flatMap(LockedPointcut::supertypes)).distinct();
+    }
+}
