@@ -41,7 +41,7 @@ test-all: ## all tests, also failovers, bounds on real time, sanitizers and pack
 
 SETUP := rust-tests downloads
 BUILDS := $(filter-out $(WITHOUT:%=dev-%),dev-java dev-python dev-node $(call tier,,dev-c dev-cli dev-uniffi))
-TESTS := $(filter-out $(WITHOUT:%=test-%),$(addprefix test-,core java python c node cli sales docs \
+TESTS := $(filter-out $(WITHOUT:%=test-%) $(if $(NO_JAVA),test-spring),$(addprefix test-,core java spring python c node cli sales docs \
 	$(call tier,,deployments languages examples uniffi packages)))
 
 # Runs two steps at a time, and continues after a failure. Builds come first, or they would slow the tests.
@@ -109,9 +109,11 @@ PYTEST = $(VENV)/python -m pytest $(if $(K),-k '$(K)') --junitxml=$(REPORTS)/pyt
 # Maven selects classes and methods. The conformance cases are neither, so they read a property.
 MVN_TEST = $(MVN) -Dtest.reports=$(REPORTS) $(if $(K),$(MVN_FILTER))
 MVN_FILTER := -Dtest="*$(K)*,\#*$(K)*,ConformanceTest\#cases" -Dcases="$(K)" -Dsurefire.failIfNoSpecifiedTests=false
+# $(call on-jdk,VERSION) makes Maven run the tests on that JDK.
+on-jdk = -Djvm="$$(tests/scripts/tools.sh jdk $(1) || echo missing)" -Dexpected.java=$(1)
 # This leaves out what takes long and doesn't depend on the JVM: the conformance cases, and the stress
 # tests except those of interrupts and virtual threads.
-ON_JDK_25 := -Djvm="$$(tests/scripts/tools.sh jdk 25 || echo missing)" -Dsurefire.reportNameSuffix=jdk25 \
+ON_JDK_25 := $(call on-jdk,25) -Dsurefire.reportNameSuffix=jdk25 \
 	-Dtest='!ConformanceTest,!StressTest\#g1*,!StressTest\#g7Random*,!StressTest\#memory*'
 # The C tests need a library with test hooks, which users don't get.
 C_LIBRARY := cargo rustc $(LOCKED) -p fencelock-c --features test-hooks --crate-type cdylib
@@ -135,9 +137,20 @@ test-node: $(call needs,dev-node) $(call tier,,target/tools/bin/bun $(NODE_ORMS)
 		--test-reporter=spec --test-reporter-destination=stdout \
 		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
 
-test-java: $(call needs,dev-java) ## the Java and Spring tests; again on Java 25
-	$(WITH_SERVERS) $(MVN_TEST) $(call tier,test,-Pexamples verify) -fae
+test-java: $(call needs,dev-java) ## the Java tests; again on Java 25
+	$(WITH_SERVERS) $(MVN_TEST) -P'!spring-tests' $(call tier,test,-Pexamples verify) -fae
 	$(if $(K)$(call tier,quick),,$(WITH_SERVERS) $(MVN_TEST) $(ON_JDK_25) -pl fencelock surefire:test)
+
+# Each version of Spring Boot, with the version of Java that it runs on.
+JDK_OF_BOOT2 := 8
+JDK_OF_BOOT3 := 17
+JDK_OF_BOOT4 := 25
+BOOT := $(call tier,3,2 3 4)
+test-spring: $(call needs,dev-java) ## the starter's tests on Spring Boot 2.7, 3 and 4; BOOT=2 selects one
+	$(WITH_SERVERS) $(MAKE) --keep-going REPORTS=$(REPORTS) $(BOOT:%=spring-boot%)
+
+spring-boot%:
+	$(MVN_TEST) -DskipTests -Pspring-tests,boot$* $(call tier,,$(call on-jdk,$(JDK_OF_BOOT$*))) test
 
 test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
 	$(SERVERS) redis $(MVN_TEST) -Pkotlin -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test

@@ -120,7 +120,7 @@
   </build>
 
   <profiles>
-    <!-- A build that skips the tests doesn't download three versions of Spring Boot. -->
+    <!-- A build that skips the tests, such as `make java`, doesn't download this module's libraries. -->
     <profile>
       <id>spring-tests</id>
       <activation>

@@ -57,20 +57,20 @@ CLAIMS = [
     Claim(
         "bindings/java/spring-boot-starter/README.md",
         ["java"],
-        "bindings/java/spring-boot-starter/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
         "README.md",
     ),
     Claim(
         "README.md",
         ["java"],
-        "bindings/java/spring-boot-starter/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
         "../../../README.md",
         "Sell the last unit once",
     ),
     Claim(
         "core/docs/recipes/webflux.md",
         ["java"],
-        "bindings/java/spring-boot-starter/src/test/java/dev/fencelock/spring/DocsTest.java",
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
         "webflux.md",
     ),
     Claim(

@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
 import org.springframework.boot.SpringBootVersion;
@@ -14,6 +15,7 @@ class VersionsTest {
     }
 
     @Test
+    @Tag("slow")
     @EnabledIfSystemProperty(named = "expected.java", matches = ".+")
     void javaHasTheRequestedVersion() {
         String version = System.getProperty("java.specification.version");
