@@ -5,6 +5,8 @@ import java.net.URI;
 import java.util.Locale;
 import java.util.Objects;
 import java.util.UUID;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -113,18 +115,21 @@ final class Database implements AutoCloseable {
 
     /** Returns whether a session waits for a row. */
     boolean hasWaiter() {
-        switch (server) {
-            case "postgresql":
-                return any("pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'");
-            case "h2":
-                return any("information_schema.sessions WHERE blocker_id IS NOT NULL");
-            default:
-                // InnoDB's list of waits is a cache, so look twice for a write that is still running.
-                String writes =
-                        "information_schema.processlist WHERE db = database() AND id <> connection_id()"
-                                + " AND info REGEXP 'INSERT|UPDATE'";
-                return any(writes) && any(writes);
+        if (server.equals("postgresql")) {
+            return any("pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'");
         }
+        // The other servers don't list all waits, so look twice for a write that is still running.
+        String writes =
+                server.equals("h2")
+                        ? "information_schema.sessions WHERE session_id <> session_id()"
+                                + " AND executing_statement REGEXP 'INSERT|UPDATE'"
+                        : "information_schema.processlist WHERE db = database() AND id <> connection_id()"
+                                + " AND info REGEXP 'INSERT|UPDATE'";
+        if (!any(writes)) {
+            return false;
+        }
+        LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(20));
+        return any(writes);
     }
 
     private boolean any(String rows) {

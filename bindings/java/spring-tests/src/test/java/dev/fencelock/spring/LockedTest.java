@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -19,6 +20,7 @@ import dev.fencelock.UnfencedException;
 import dev.fencelock.UnsupportedException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
@@ -39,16 +41,20 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.DefaultTransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Transactions under {@link Locked} and {@link Locks}, over JDBC. */
 class LockedTest {
     private static final String NAME = "product/1";
+    private static final String OVERTAKEN = "another holder has been in the database";
 
     private static final Map<String, Database> DATABASES = new HashMap<>();
     private static final Map<String, App> SHARED = new HashMap<>();
@@ -80,6 +86,7 @@ class LockedTest {
         awaitFree();
         assertTrue(TransactionSynchronizationManager.getResourceMap().isEmpty());
         assertFalse(TransactionSynchronizationManager.isSynchronizationActive());
+        assertTrue(Fence.ofThisThread().isEmpty());
         HikariDataSource pool = app.bean(DataSource.class).unwrap(HikariDataSource.class);
         assertEquals(0, pool.isRunning() ? pool.getHikariPoolMXBean().getActiveConnections() : 0);
         if (!SHARED.containsValue(app)) {
@@ -117,25 +124,29 @@ class LockedTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
-    void theLockIsHeldUntilAfterTheCommit(String kind) throws Exception {
-        start(kind);
-        List<Boolean> free = new ArrayList<>();
+    void theLockEndsBetweenTheCommitAndItsCallbacks(String kind) throws Exception {
+        use(kind, prepare(kind).beans(ObservedManager.class).start());
+        List<String> events = new ArrayList<>();
+        app.bean(ObservedManager.class).afterCommit = () -> events.add("commit, free: " + isFree());
         int stock =
                 shop.locked(
                         1,
                         () -> {
-                            TransactionSynchronizationManager.registerSynchronization(
-                                    new TransactionSynchronization() {
-                                        @Override
-                                        public void afterCompletion(int status) {
-                                            free.add(isFree());
-                                        }
-                                    });
+                            afterCommit(() -> events.add("callback, free: " + isFree()));
                             return shop.sell();
                         });
         assertEquals(100, stock);
-        assertEquals(Collections.singletonList(false), free);
-        assertTrue(isFree());
+        assertEquals(Arrays.asList("commit, free: false", "callback, free: true"), events);
+    }
+
+    private static void afterCommit(Runnable callback) {
+        TransactionSynchronizationManager.registerSynchronization(
+                new TransactionSynchronization() {
+                    @Override
+                    public void afterCommit() {
+                        callback.run();
+                    }
+                });
     }
 
     @ParameterizedTest
@@ -201,38 +212,25 @@ class LockedTest {
                             };
                     assertThrows(IllegalStateException.class, () -> shop.afterSavepoint(failing));
                     other.forceRelease(NAME);
-                    assertTrue(blocksNewerHolder());
+                    assertNewerHolderWaits();
                     return shop.sell();
                 });
         assertEquals(99, shop.stock());
     }
 
-    /** Returns true if a newer holder has to wait at the row. */
-    private boolean blocksNewerHolder() {
-        Callable<Boolean> attempt =
-                () -> {
-                    fails(
-                            LockTimeoutException.class,
-                            "an earlier holder is still open in",
-                            () -> shop.lockedSoon(1, shop::sell));
-                    return true;
-                };
-        return CompletableFuture.supplyAsync(
-                        () -> {
-                            try {
-                                return attempt.call();
-                            } catch (Exception e) {
-                                throw new IllegalStateException(e);
-                            }
-                        })
-                .join();
+    /** Fails unless a newer holder has to wait at the row. */
+    private void assertNewerHolderWaits() {
+        Throwable error = Race.spawn(() -> shop.lockedSoon(1, shop::sell)).join();
+        assertInstanceOf(LockTimeoutException.class, error);
+        assertTrue(error.getMessage().contains("an earlier holder is still open in"), error.getMessage());
     }
 
-    @Test
-    void aReadOnlyTransactionHasNoFence() throws Exception {
-        start("postgresql");
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void aReadOnlyTransactionRaisesTheFence(String kind) throws Exception {
+        start(kind);
         assertEquals(100, shop.lockedAndReadOnly(1, shop::stock));
-        assertEquals(0, shop.fences());
+        assertEquals(1, shop.fences());
     }
 
     // The errors.
@@ -245,14 +243,19 @@ class LockedTest {
         assertEquals(100, shop.stock());
     }
 
-    @Test
-    void anOpenTransactionIsRejected() throws Exception {
-        start("postgresql");
-        fails(
-                InvalidArgumentException.class,
-                "put @Locked on the outermost @Transactional method",
-                () -> shop.transactional(() -> shop.locked(1, shop::sell)));
-        assertEquals(100, shop.stock());
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void aLockInAnOpenTransactionEndsWithThatTransaction(String kind) throws Exception {
+        start(kind);
+        shop.transactional(
+                () -> {
+                    shop.locked(1, shop::sell);
+                    assertFalse(isFree());
+                    return null;
+                });
+        assertTrue(isFree());
+        assertEquals(99, shop.stock());
+        assertEquals(1, shop.fences());
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -260,28 +263,40 @@ class LockedTest {
     static class TransactionsFirst {}
 
     @Test
-    void aTransactionThatBeginsBeforeItsLockIsRejected() throws Exception {
+    void aTransactionThatBeginsBeforeItsLockIsFenced() throws Exception {
         use("postgresql", prepare("postgresql").beans(TransactionsFirst.class).start());
-        fails(
-                InvalidArgumentException.class,
-                "give @EnableTransactionManagement no order",
-                () -> shop.locked(1, shop::sell));
-        assertEquals(100, shop.stock());
+        Race race = Race.run(app, database, () -> shop.locked(1, shop::sell), () -> shop.locked(1, shop::sell));
+        assertEquals("A: ok; B: ok", race.toString());
+        assertEquals(1, database.sold());
     }
 
     @Test
     void aTestThatRollsBackMayJoin() throws Exception {
-        use("postgresql", prepare("postgresql").set("fencelock.open-transaction=join").start());
-        assertEquals(99, shop.transactional(() -> shop.locked(1, shop::sell) - 1));
-        assertEquals(99, shop.stock());
+        start("postgresql");
+        shop.transactional(
+                () -> {
+                    TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
+                    assertEquals(100, shop.locked(1, shop::sell));
+                    return shop.locked(1, shop::sell);
+                });
+        assertTrue(isFree());
+        assertEquals(100, shop.stock());
     }
 
-    /** A transaction manager that pauses before it begins a transaction. */
-    static class PausingManager extends DataSourceTransactionManager {
+    /** A transaction manager that pauses before it begins, and reports each commit. */
+    static class ObservedManager extends DataSourceTransactionManager {
         private static final long serialVersionUID = 1L;
 
-        PausingManager(DataSource source) {
+        transient Runnable afterCommit = () -> {};
+
+        ObservedManager(DataSource source) {
             super(source);
+        }
+
+        @Override
+        protected void doCommit(DefaultTransactionStatus status) {
+            super.doCommit(status);
+            afterCommit.run();
         }
 
         @Override
@@ -294,7 +309,7 @@ class LockedTest {
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void aHolderThatWasOvertakenBeforeItsTransactionRetries(String kind) throws Exception {
-        use(kind, prepare(kind).beans(PausingManager.class).start());
+        use(kind, prepare(kind).beans(ObservedManager.class).start());
         DataSource source = database.source();
         List<Integer> bodies = new ArrayList<>();
         Race race =
@@ -314,7 +329,7 @@ class LockedTest {
         start(kind);
         fails(
                 LockLostException.class,
-                "another holder has been in the database",
+                OVERTAKEN,
                 () ->
                         shop.lockedWithoutTransaction(
                                 1,
@@ -331,25 +346,17 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void aTransactionAfterTheCommitHasItsOwnFence(String kind) throws Exception {
         start(kind);
-        TransactionSynchronization after =
-                new TransactionSynchronization() {
-                    @Override
-                    public void afterCommit() {
-                        fails(
-                                LockLostException.class,
-                                "another holder has been in the database",
-                                () -> {
-                                    database.run("UPDATE fencelock_fence SET token = token + 1");
-                                    return shop.inNewTransaction(shop::sell);
-                                });
-                    }
-                };
-        shop.locked(
-                1,
+        Callable<Integer> overtaken =
                 () -> {
-                    TransactionSynchronizationManager.registerSynchronization(after);
+                    database.run("UPDATE fencelock_fence SET token = token + 1");
+                    return shop.inNewTransaction(shop::sell);
+                };
+        Callable<Integer> first =
+                () -> {
+                    afterCommit(() -> fails(LockLostException.class, OVERTAKEN, overtaken));
                     return shop.sell();
-                });
+                };
+        shop.lockedWithoutTransaction(1, () -> shop.transactional(first));
         assertEquals(99, shop.stock());
     }
 
@@ -360,12 +367,12 @@ class LockedTest {
         shop.locked(1, shop::sell);
         database.run("UPDATE fencelock_fence SET token = 9000000000000000000");
         shop.lockedAndReadOnly(
-                1,
+                2,
                 () -> {
                     fails(
                             LockLostException.class,
-                            "another holder has been in the database",
-                            () -> shop.inNewTransaction(shop::sell));
+                            OVERTAKEN,
+                            () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell)));
                     assertTrue(TransactionSynchronizationManager.isCurrentTransactionReadOnly());
                     return shop.stock();
                 });
@@ -380,7 +387,7 @@ class LockedTest {
                 1,
                 () -> {
                     other.forceRelease(NAME);
-                    assertTrue(blocksNewerHolder());
+                    assertNewerHolderWaits();
                     return shop.sell();
                 });
         assertEquals(99, shop.stock());
@@ -431,18 +438,35 @@ class LockedTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
-    void aTransactionThatHasEndedInsideTheMethodDoesNotCommit(String kind) throws Exception {
+    void sqlThatEndsTheTransactionIsRejected(String kind) throws Exception {
         start(kind);
         Callable<Integer> body =
                 () -> {
                     shop.sell();
-                    DataSourceUtils.getConnection(app.bean(DataSource.class)).rollback();
+                    app.bean(JdbcTemplate.class).execute("ROLLBACK");
                     return shop.sell();
                 };
-        String says = "ended the fenced transaction";
+        String says = "would bypass the fence";
         fails(UnfencedException.class, says, () -> shop.locked(1, body));
         fails(UnfencedException.class, says, () -> shop.locked(1, () -> shop.inNewTransaction(body)));
         assertEquals(100, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void workAfterARollbackInsideTheMethodHasANewFence(String kind) throws Exception {
+        start(kind);
+        Callable<Integer> body =
+                () -> {
+                    int stock = shop.stock();
+                    DataSourceUtils.getConnection(app.bean(DataSource.class)).rollback();
+                    Race.pause();
+                    shop.write(stock);
+                    return stock;
+                };
+        Race race = Race.run(app, database, () -> shop.locked(1, body), () -> shop.locked(1, shop::sell));
+        assertInstanceOf(LockLostException.class, race.a, race.toString());
+        assertEquals(1, database.sold());
     }
 
     @ParameterizedTest
@@ -474,7 +498,7 @@ class LockedTest {
     }
 
     @Test
-    void readersAndSemaphoresRunTogetherButProtectNoTransaction() throws Exception {
+    void readersAndSemaphoresRunTogetherButProtectNoWrite() throws Exception {
         start("postgresql");
         LockOptions reader = LockOptions.defaults().shared();
         int stock =
@@ -492,7 +516,7 @@ class LockedTest {
                     other.lock(NAME, LockOptions.defaults().limit(2)).acquire(Duration.ZERO).close();
                     fails(
                             InvalidArgumentException.class,
-                            "can't protect a transaction",
+                            "can't protect a write",
                             () -> shop.transactional(shop::sell));
                     return null;
                 });
