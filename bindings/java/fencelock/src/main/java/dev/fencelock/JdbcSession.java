@@ -32,8 +32,16 @@ final class JdbcSession implements Fence.Session {
             for (int i = 0; i < values.length; i++) {
                 statement.setString(i + 1, values[i]);
             }
-            return statement.execute() ? firstValue(statement) : null;
+            return hideTimeoutFromPool(statement).execute() ? firstValue(statement) : null;
         }
+    }
+
+    /**
+     * H2 ends each wait at the row with a {@code SQLTimeoutException}. Older versions of HikariCP
+     * then close the connection, and the failed rollback would replace the fence's retry.
+     */
+    private PreparedStatement hideTimeoutFromPool(PreparedStatement statement) throws SQLException {
+        return database().equals("h2") ? statement.unwrap(PreparedStatement.class) : statement;
     }
 
     private static String firstValue(Statement statement) throws SQLException {

@@ -122,7 +122,7 @@ final class Database implements AutoCloseable {
         String writes =
                 server.equals("h2")
                         ? "information_schema.sessions WHERE session_id <> session_id()"
-                                + " AND executing_statement REGEXP 'INSERT|UPDATE'"
+                                + " AND executing_statement REGEXP 'INSERT|UPDATE|DELETE'"
                         : "information_schema.processlist WHERE db = database() AND id <> connection_id()"
                                 + " AND info REGEXP 'INSERT|UPDATE'";
         if (!any(writes)) {
