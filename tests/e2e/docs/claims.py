@@ -77,6 +77,15 @@ CLAIMS = [
         "core/docs/recipes/nestjs.md", ["ts"], "bindings/node/tests/nestjs.test.mjs", "nestjs.md"
     ),
     Claim("core/docs/recipes/node-orms.md", ["js"], "bindings/node/tests/orms.test.mjs", "orms.md"),
+    *(
+        Claim(
+            f"core/docs/migrate/{page}",
+            ["java"],
+            "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/MigrationPagesTest.java",
+            page,
+        )
+        for page in ["redis.md", "mongodb.md", "zookeeper.md"]
+    ),
     Claim("core/docs/migrate/*.md", ["java"], "tests/e2e/interop/test_java_pages.py", "migrate"),
     Claim("core/docs/migrate/*.md", ["js"], "bindings/node/tests/migrate.test.mjs", "migrate"),
     Claim(

@@ -49,14 +49,6 @@ public final class Nightly {
     %s
 }
 """,
-    "zookeeper.md": """
-public final class ZooKeeper {
-    public static NamedLock lock() {
-        %s
-        return lock;
-    }
-}
-""",
 }
 
 
@@ -68,9 +60,6 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
     for page, template in TEMPLATES.items():
         text = (ROOT / "core" / "docs" / "migrate" / page).read_text(encoding="utf-8")
         (code,) = re.findall(r"^```java\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-        code = code.replace("127.0.0.1:2181", ZOOKEEPER).replace(
-            "fl.root=/locks", f"fl.root=/{NAME}"
-        )
         title = re.findall(r"class (\w+)", template)[0]
         (sources / f"{title}.java").write_text(IMPORTS + template % code)
     path = f"{JAR}:{libraries}:{built}"
@@ -122,4 +111,4 @@ def test_g1_shedlock_is_replaced_in_two_releases(classes: str) -> None:
 
 
 def test_g1_curator_is_replaced_in_one_release(classes: str) -> None:
-    assert run(classes, "CuratorPage", ZOOKEEPER, f"/{NAME}/product-123") == ["lost: 0"]
+    assert run(classes, "CuratorPage", ZOOKEEPER, f"/{NAME}") == ["lost: 0"]

@@ -1,10 +1,11 @@
+import dev.fencelock.Fencelock;
 import dev.fencelock.NamedLock;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.ExponentialBackoffRetry;
 
-/** Runs Curator's lock next to the one from the page on ZooKeeper: HOSTS PATH. */
+/** Runs Curator's lock next to fencelock's on one path, as the page on ZooKeeper says: HOSTS ROOT. */
 final class CuratorPage {
     private CuratorPage() {}
 
@@ -13,8 +14,9 @@ final class CuratorPage {
                 CuratorFrameworkFactory.newClient(
                         arguments[0], new ExponentialBackoffRetry(100, 3));
         curator.start();
-        InterProcessMutex old = new InterProcessMutex(curator, arguments[1]);
-        NamedLock lock = page.ZooKeeper.lock();
+        InterProcessMutex old = new InterProcessMutex(curator, arguments[1] + "/product-123");
+        String url = "zookeeper://" + arguments[0] + "/?fl.root=" + arguments[1];
+        NamedLock lock = Fencelock.connect(url).lock("product-123");
         Runnable before =
                 () -> {
                     try {

@@ -1,0 +1,125 @@
+package dev.fencelock.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.net.URL;
+import java.net.URLClassLoader;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.Paths;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import javax.tools.ToolProvider;
+import org.springframework.beans.factory.config.YamlPropertiesFactoryBean;
+import org.springframework.core.io.ByteArrayResource;
+import org.springframework.core.io.DefaultResourceLoader;
+import org.springframework.util.ClassUtils;
+
+/** One version of a service, which is built from the Java and YAML blocks of a page on migration. */
+final class Release implements AutoCloseable {
+    private static final Pattern CLASS = Pattern.compile("^public class (\\w+)", Pattern.MULTILINE);
+
+    /** The imports that the pages leave out. */
+    private static final String IMPORTS =
+            Stream.of(
+                            "java.time.*",
+                            "java.util.*",
+                            "java.util.concurrent.*",
+                            "java.util.concurrent.locks.Condition",
+                            "java.util.concurrent.locks.Lock",
+                            "java.util.function.*",
+                            "org.I0Itec.zkclient.*",
+                            "org.bson.Document",
+                            "org.springframework.beans.factory.annotation.*",
+                            "org.springframework.context.annotation.*",
+                            "org.springframework.data.mongodb.*",
+                            "org.springframework.data.mongodb.core.*",
+                            "org.springframework.data.mongodb.core.query.*",
+                            "org.springframework.data.redis.core.*",
+                            "org.springframework.data.redis.core.script.*",
+                            "org.springframework.jdbc.core.*",
+                            "org.springframework.stereotype.*",
+                            "org.springframework.transaction.annotation.*",
+                            "org.springframework.transaction.support.*")
+                    .collect(Collectors.joining("; import ", "import ", ";\n"));
+
+    private final List<String> classes = new ArrayList<>();
+    private final List<App> instances = new ArrayList<>();
+    private final List<String> settings;
+    private final URLClassLoader loader;
+
+    /**
+     * Compiles the blocks of a text for Java 8. Each block is one bean, and the first one with a name
+     * hides later ones.
+     */
+    Release(Path parent, String text) throws IOException {
+        Path folder = Files.createTempDirectory(parent, "release");
+        List<String> command = new ArrayList<>(Arrays.asList("-parameters", "-proc:none", "-nowarn"));
+        Collections.addAll(command, "-cp", System.getProperty("java.class.path"), "-d", folder.toString());
+        if (!System.getProperty("java.specification.version").equals("1.8")) {
+            Collections.addAll(command, "--release", "8", "-Xlint:-options");
+        }
+        for (String code : blocks(text, "java")) {
+            Matcher name = CLASS.matcher(code);
+            assertTrue(name.find(), code);
+            if (!classes.contains(name.group(1))) {
+                classes.add(name.group(1));
+                Path file = folder.resolve(name.group(1) + ".java");
+                command.add(Files.write(file, (IMPORTS + code).getBytes(UTF_8)).toString());
+            }
+        }
+        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, command.toArray(new String[0])));
+        loader = new URLClassLoader(new URL[] {folder.toUri().toURL()}, getClass().getClassLoader());
+
+        YamlPropertiesFactoryBean yaml = new YamlPropertiesFactoryBean();
+        yaml.setResources(new ByteArrayResource(String.join("", blocks(text, "yaml")).getBytes(UTF_8)));
+        settings = yaml.getObject().entrySet().stream().map(Object::toString).collect(Collectors.toList());
+    }
+
+    /** Returns the text of a page from the heading that begins with these words to the next heading. */
+    static String section(String page, String heading) throws IOException {
+        String text = new String(Files.readAllBytes(Paths.get("../../../core/docs/migrate", page)), UTF_8);
+        return Stream.of(text.split("\n#+ "))
+                .filter(section -> section.startsWith(heading))
+                .findFirst()
+                .orElseThrow(() -> new AssertionError(page + " has no heading " + heading));
+    }
+
+    /** Replaces a part, which the text must have. */
+    static String replace(String text, String part, String replacement) {
+        assertTrue(text.contains(part), "the page no longer has " + part);
+        return text.replace(part, replacement);
+    }
+
+    private static List<String> blocks(String text, String language) {
+        Matcher block = Pattern.compile("(?ms)^```" + language + "\n(.*?)^```").matcher(text);
+        List<String> found = new ArrayList<>();
+        while (block.find()) {
+            found.add(block.group(1));
+        }
+        return found;
+    }
+
+    /** Starts an instance with the page's beans and settings, and then with these settings. */
+    App start(App app, String... overrides) {
+        instances.add(app);
+        classes.forEach(name -> app.beans(ClassUtils.resolveClassName(name, loader)));
+        app.customize(builder -> builder.resourceLoader(new DefaultResourceLoader(loader)));
+        return app.set(settings.toArray(new String[0])).set(overrides).start();
+    }
+
+    @Override
+    public void close() throws IOException {
+        instances.forEach(App::close);
+        loader.close();
+    }
+}
