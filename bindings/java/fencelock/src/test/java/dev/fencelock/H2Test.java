@@ -51,8 +51,11 @@ class H2Test {
                     connection.rollback(beforeFence);
                     inner.runInTransaction(shop.database, Shop::sell);
                 };
-        assertThrows(UnfencedException.class, () -> lock.runInTransaction(shop.database, body));
-        assertEquals(100, shop.stock());
+        lock.runInTransaction(shop.database, body);
+        assertEquals(99, shop.stock());
+        try (Connection connection = shop.database.getConnection()) {
+            assertEquals(2, number(connection, "SELECT count(*) FROM fencelock_fence"));
+        }
     }
 
     /** The earlier holder's second transaction leaves the token as it is. */
