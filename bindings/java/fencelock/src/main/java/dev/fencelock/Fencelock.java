@@ -305,6 +305,20 @@ public final class Fencelock implements AutoCloseable {
     }
 
     /**
+     * Does the same as {@link #close}, unless this client holds a lock. Use this at a shutdown if work may
+     * still run under a lock. The locks of an open client are released when the JVM exits.
+     *
+     * @return false if a lock is held; the client then stays open
+     */
+    public boolean closeIfIdle() {
+        if (!holdRegistry.closeIfIdle()) {
+            return false;
+        }
+        close();
+        return true;
+    }
+
+    /**
      * Returns true if {@link #close} was called.
      *
      * @return true once the client is closed

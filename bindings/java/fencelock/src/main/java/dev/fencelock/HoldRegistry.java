@@ -170,6 +170,9 @@ final class HoldRegistry {
 
     private int nextSweepSize = MIN_SWEEP_SIZE;
 
+    /** True if the client is about to release all leases, so that no new one may reach the program. */
+    private boolean closed;
+
     /**
      * Returns one more hold if the current thread holds the lock, or else null. A fixed
      * lease that has ended doesn't count, so its thread can acquire the lock anew.
@@ -210,6 +213,10 @@ final class HoldRegistry {
 
     /** Adds the first hold on a new lease, for the current thread or for no thread. */
     synchronized Hold register(NativeLease lease, boolean ofThread, boolean forUnlock) {
+        if (closed) {
+            lease.abandon();
+            throw new ClosedException("lock \"" + lease.name + "\": the client is closed");
+        }
         if (leases.size() >= nextSweepSize) {
             sweep();
         }
@@ -262,6 +269,12 @@ final class HoldRegistry {
     synchronized int count(LockScope scope) {
         OwnedLease owned = ofThisThread(scope);
         return owned == null ? 0 : owned.holds.size();
+    }
+
+    /** Rejects all new leases and returns true, unless a lease is held. */
+    synchronized boolean closeIfIdle() {
+        closed = closed || leases.values().stream().noneMatch(owned -> owned.lease.isHeld());
+        return closed;
     }
 
     /** Removes ended leases that no thread is expected to unlock. */

@@ -126,6 +126,19 @@ class ClientTest {
         }
     }
 
+    @Test
+    void onlyAnIdleClientClosesIfIdle() {
+        try (Fencelock client = Fencelock.connect("memory:")) {
+            try (RustLock held = client.acquire("a")) {
+                assertFalse(client.closeIfIdle());
+                assertTrue(held.isHeld());
+                client.acquire("b").release();
+            }
+            assertTrue(client.closeIfIdle());
+            assertThrows(ClosedException.class, () -> client.acquire("a"));
+        }
+    }
+
     @ParameterizedTest
     @MethodSource("dev.fencelock.Support#backends")
     void asyncLocksBelongToNoThread(String backend) throws Exception {

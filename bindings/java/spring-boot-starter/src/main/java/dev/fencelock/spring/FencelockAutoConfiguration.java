@@ -1,6 +1,5 @@
 package dev.fencelock.spring;
 
-import dev.fencelock.ClientOptions;
 import dev.fencelock.Fencelock;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.config.AopConfigUtils;
@@ -9,28 +8,30 @@ import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
-import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.AutoConfigureAfter;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
+import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
+import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.util.StringUtils;
 
 /**
  * Configures the client, {@link Locked}, {@link Locks}, and beans for the application's libraries.
  */
-@AutoConfiguration(
-        afterName = {
-            "org.springframework.boot.autoconfigure.data.redis.RedisAutoConfiguration",
-            "org.springframework.boot.autoconfigure.mongo.MongoAutoConfiguration",
+// Not `@AutoConfiguration`: Spring Boot before 2.7 would ignore that annotation, and so the order.
+@Configuration(proxyBeanMethods = false)
+@AutoConfigureAfter(
+        name = {
             "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration",
             "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
             // Spring Boot 4
@@ -38,14 +39,8 @@ import org.springframework.util.StringUtils;
             "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration"
         })
 @EnableConfigurationProperties(FencelockProperties.class)
-@Import({FencelockAutoConfiguration.ProxyCreator.class, IntegrationConfigurations.class})
+@Import({FencelockAutoConfiguration.ProxyCreator.class, IntegrationConfigurations.class, HealthRegistrar.class})
 public class FencelockAutoConfiguration {
-    /** Provides the URL of the backend if {@code fencelock.url} is not set. */
-    @FunctionalInterface
-    interface DefaultUrl {
-        String get();
-    }
-
     /** Enables proxies, even in applications that don't use them otherwise. */
     static final class ProxyCreator implements ImportBeanDefinitionRegistrar {
         @Override
@@ -55,23 +50,32 @@ public class FencelockAutoConfiguration {
         }
     }
 
-    /** Connects with the first request, so the application can start before the backend. */
-    @Bean(destroyMethod = "close")
+    /** Isn't lazy, so that a wrong setting stops the start. */
+    @Bean
+    @Lazy(false)
     @ConditionalOnMissingBean
-    Fencelock fencelock(FencelockProperties properties, ObjectProvider<DefaultUrl> defaults) {
-        ClientOptions options = ClientOptions.defaults().lazy(true);
-        String url =
-                StringUtils.hasText(properties.getUrl())
-                        ? properties.getUrl()
-                        : defaults.orderedStream().findFirst().map(DefaultUrl::get).orElse(null);
-        if (url == null) {
-            throw new InvalidConfigurationPropertyValueException(
-                    "fencelock.url", null, "Set it to where the locks are kept, such as redis://host/");
-        }
-        return Fencelock.connect(url, options);
+    Fencelock fencelock(
+            FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment) {
+        return new ClientFactory(beans, environment).create(properties);
     }
 
     @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static ClientCloser fencelockClientCloser() {
+        return new ClientCloser();
+    }
+
+    @Bean
+    @Lazy(false)
+    @DependsOnDatabaseInitialization
+    @Conditional(FenceTableInitializer.IsNeeded.class)
+    FenceTableInitializer fenceTableInitializer(ConfigurableListableBeanFactory beans, FencelockProperties properties) {
+        return new FenceTableInitializer(beans, properties);
+    }
+
+    /** Isn't lazy, because Spring creates no beans during a shutdown, when running methods may still lock. */
+    @Bean
+    @Lazy(false)
     @ConditionalOnMissingBean
     Locks locks(
             Fencelock client,

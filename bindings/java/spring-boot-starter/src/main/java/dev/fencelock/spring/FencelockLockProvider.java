@@ -1,42 +1,196 @@
 package dev.fencelock.spring;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
 import dev.fencelock.Fencelock;
 import dev.fencelock.FencelockException;
+import dev.fencelock.LockLostException;
 import dev.fencelock.LockOptions;
+import dev.fencelock.RustLock;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import net.javacrumbs.shedlock.core.AbstractSimpleLock;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
-import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 
-/** Keeps the locks of ShedLock. {@code lockAtMostFor} can be up to 24 h. */
-final class FencelockLockProvider implements LockProvider {
-    private static final Duration MIN_TTL = Duration.ofMillis(100);
+/**
+ * Keeps the locks of ShedLock. The starter has such a bean; create your own to wrap it in a {@code
+ * KeepAliveLockProvider}. These locks raise no fence.
+ *
+ * <p>The server keeps a lock for {@code lockAtMostFor} and {@code lockAtLeastFor}, each up to 24 h.
+ * Longer times and extensions need this process to keep running.
+ */
+public final class FencelockLockProvider implements ExtensibleLockProvider {
+    private static final Log LOG = LogFactory.getLog(FencelockLockProvider.class);
+    private static final long MIN_TTL_MILLIS = 100;
+    private static final long MAX_TTL_MILLIS = TimeUnit.HOURS.toMillis(24);
+    private static final ScheduledThreadPoolExecutor TIMER = newTimer();
 
     private final Fencelock client;
 
-    FencelockLockProvider(Fencelock client) {
+    /**
+     * Creates a provider.
+     *
+     * @param client the client that acquires the locks
+     */
+    public FencelockLockProvider(Fencelock client) {
         this.client = client;
+    }
+
+    private static ScheduledThreadPoolExecutor newTimer() {
+        ScheduledThreadPoolExecutor timer =
+                new ScheduledThreadPoolExecutor(
+                        1,
+                        task -> {
+                            Thread thread = new Thread(task, "fencelock-shedlock");
+                            thread.setDaemon(true);
+                            return thread;
+                        });
+        timer.setRemoveOnCancelPolicy(true);
+        timer.setKeepAliveTime(1, TimeUnit.MINUTES);
+        timer.allowCoreThreadTimeOut(true);
+        return timer;
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        Duration atMost = configuration.getLockAtMostFor();
-        Duration ttl = atMost.compareTo(MIN_TTL) < 0 ? MIN_TTL : atMost;
+        long start = now();
+        long ttl = Math.max(MIN_TTL_MILLIS, Math.min(configuration.getLockAtMostFor().toMillis(), MAX_TTL_MILLIS));
+        long minHold = Math.min(configuration.getLockAtLeastFor().toMillis(), MAX_TTL_MILLIS);
         LockOptions options =
-                LockOptions.defaults()
-                        .ttl(ttl)
-                        .renew(false)
-                        .minHold(configuration.getLockAtLeastFor());
+                LockOptions.defaults().ttl(Duration.ofMillis(ttl)).renew(false).minHold(Duration.ofMillis(minHold));
+        // The lock belongs to no thread, so the same thread can't acquire it twice.
+        return join(client.lock(configuration.getName(), options).tryAcquireAsync())
+                .map(held -> new Lease(held, start, ttl, minHold).handleFor(configuration, start));
+    }
+
+    private static <T> T join(CompletableFuture<T> future) {
         try {
-            // The lock belongs to no thread, so the same thread can't acquire it twice.
-            return client.lock(configuration.getName(), options)
-                    .tryAcquireAsync()
-                    .join()
-                    .map(held -> () -> held.releaseAsync().exceptionally(ignored -> null).join());
+            return future.join();
         } catch (CompletionException error) {
             throw error.getCause() instanceof FencelockException ? (FencelockException) error.getCause() : error;
+        }
+    }
+
+    private static long now() {
+        return TimeUnit.NANOSECONDS.toMillis(System.nanoTime());
+    }
+
+    /** ShedLock's view of a lease. Each extension makes a new handle, and invalidates the old one. */
+    private static final class Handle extends AbstractSimpleLock {
+        private final Lease lease;
+
+        Handle(LockConfiguration configuration, Lease lease) {
+            super(configuration);
+            this.lease = lease;
+        }
+
+        @Override
+        protected void doUnlock() {
+            lease.unlock();
+        }
+
+        @Override
+        protected Optional<SimpleLock> doExtend(LockConfiguration configuration) {
+            return lease.extend(configuration);
+        }
+    }
+
+    /**
+     * A fixed lease that a timer renews until ShedLock's time is over. A lease's ttl can't change, so
+     * the timer also ends the lease early. All times are milliseconds of {@link #now}.
+     */
+    private static final class Lease {
+        private final RustLock held;
+        private final long ttl;
+        private final long minHoldEnd;
+        private long ttlEnd;
+        private long atLeastUntil;
+        private long atMostUntil;
+        private Future<?> nextCheck = CompletableFuture.completedFuture(null);
+
+        Lease(RustLock held, long start, long ttl, long minHold) {
+            this.held = held;
+            this.ttl = ttl;
+            this.minHoldEnd = start + minHold;
+            this.ttlEnd = start + ttl;
+        }
+
+        synchronized SimpleLock handleFor(LockConfiguration configuration, long start) {
+            atLeastUntil = start + configuration.getLockAtLeastFor().toMillis();
+            atMostUntil = start + configuration.getLockAtMostFor().toMillis();
+            scheduleCheck();
+            return new Handle(configuration, this);
+        }
+
+        synchronized Optional<SimpleLock> extend(LockConfiguration configuration) {
+            long start = now();
+            if (start >= atMostUntil || !held.isHeld()) {
+                release();
+                return Optional.empty();
+            }
+            try {
+                renew();
+            } catch (LockLostException lost) {
+                release();
+                return Optional.empty();
+            } catch (FencelockException error) {
+                // The lease is still valid, and the timer tries again.
+                LOG.warn(error.getMessage());
+            }
+            return Optional.of(handleFor(configuration, start));
+        }
+
+        synchronized void unlock() {
+            if (atLeastUntil <= Math.max(now(), minHoldEnd)) {
+                release();
+            } else {
+                atMostUntil = atLeastUntil;
+                scheduleCheck();
+            }
+        }
+
+        private synchronized void check() {
+            if (now() >= atMostUntil || !held.isHeld()) {
+                release();
+                return;
+            }
+            try {
+                if (atMostUntil > ttlEnd) {
+                    renew();
+                }
+            } catch (FencelockException error) {
+                LOG.warn(error.getMessage());
+            }
+            scheduleCheck();
+        }
+
+        private void scheduleCheck() {
+            nextCheck.cancel(false);
+            long untilRenewal = Math.max((ttlEnd - now()) / 3, MIN_TTL_MILLIS / 10);
+            long untilEnd = atMostUntil - now();
+            long delay = atMostUntil > ttlEnd ? Math.min(untilRenewal, untilEnd) : untilEnd;
+            nextCheck = TIMER.schedule(this::check, delay, MILLISECONDS);
+        }
+
+        private void renew() {
+            long start = now();
+            held.renew();
+            ttlEnd = start + ttl;
+        }
+
+        private void release() {
+            nextCheck.cancel(false);
+            // ShedLock expects no error here. The lease ends with its ttl at the latest.
+            held.releaseAsync().exceptionally(ignored -> null).join();
         }
     }
 }

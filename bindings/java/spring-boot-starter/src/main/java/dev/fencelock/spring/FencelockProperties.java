@@ -17,9 +17,12 @@ class FencelockProperties {
 
     /**
      * URL of the backend that keeps the locks, such as redis://localhost:6379. By default, the
-     * Redis or MongoDB that Spring Boot is configured for.
+     * server of the application's RedisConnectionFactory or MongoClient bean.
      */
     private String url;
+
+    /** Name of the Redis or MongoDB bean whose server keeps the locks, if there are several and no URL. */
+    private String serverBean;
 
     /** Longest time that a method with @Locked waits for its lock. */
     private Duration timeout = Duration.ofSeconds(30);
@@ -44,6 +47,14 @@ class FencelockProperties {
 
     public void setUrl(String url) {
         this.url = url;
+    }
+
+    public String getServerBean() {
+        return serverBean;
+    }
+
+    public void setServerBean(String serverBean) {
+        this.serverBean = serverBean;
     }
 
     public Duration getTimeout() {
@@ -93,7 +104,7 @@ class FencelockProperties {
     /** The table of the fences. */
     static class Jdbc {
         /** Whether to create the table of the fences at the start if it is missing. */
-        private InitializeSchema initializeSchema = InitializeSchema.NEVER;
+        private InitializeSchema initializeSchema = InitializeSchema.EMBEDDED;
 
         public InitializeSchema getInitializeSchema() {
             return initializeSchema;
@@ -108,7 +119,9 @@ class FencelockProperties {
     enum InitializeSchema {
         /** Your migrations create the table. */
         NEVER,
-        /** The table is created if it is missing. */
+        /** The table is created in each H2 database that is in memory. */
+        EMBEDDED,
+        /** The table is created in each fenced database that lacks it. */
         ALWAYS
     }
 }

@@ -3,14 +3,10 @@ package dev.fencelock.spring;
 import dev.fencelock.Fencelock;
 import dev.fencelock.micrometer.FencelockMetrics;
 import io.micrometer.core.instrument.binder.MeterBinder;
-import javax.sql.DataSource;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockProvider;
-import org.springframework.boot.actuate.autoconfigure.health.ConditionalOnEnabledHealthIndicator;
-import org.springframework.boot.actuate.health.HealthIndicator;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandidate;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.integration.support.locks.LockRegistry;
@@ -18,27 +14,6 @@ import org.springframework.integration.support.locks.LockRegistry;
 /** Configures beans for each library that the application has. */
 @Configuration(proxyBeanMethods = false)
 class IntegrationConfigurations {
-    @Configuration(proxyBeanMethods = false)
-    static class Jdbc {
-        @Bean
-        @ConditionalOnSingleCandidate(DataSource.class)
-        @ConditionalOnProperty(name = "fencelock.jdbc.initialize-schema", havingValue = "always")
-        FenceTableInitializer fenceTableInitializer(DataSource source) {
-            return new FenceTableInitializer(source);
-        }
-    }
-
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass({HealthIndicator.class, ConditionalOnEnabledHealthIndicator.class})
-    static class Actuator {
-        @Bean
-        @ConditionalOnMissingBean(name = "fencelockHealthIndicator")
-        @ConditionalOnEnabledHealthIndicator("fencelock")
-        HealthIndicator fencelockHealthIndicator(Fencelock client) {
-            return new FencelockHealthIndicator(client);
-        }
-    }
-
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(MeterBinder.class)
     static class Micrometer {
@@ -60,11 +35,11 @@ class IntegrationConfigurations {
     }
 
     @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(LockProvider.class)
+    @ConditionalOnClass(ExtensibleLockProvider.class)
     static class ShedLock {
         @Bean
-        @ConditionalOnMissingBean
-        LockProvider fencelockProvider(Fencelock client) {
+        @ConditionalOnMissingBean(LockProvider.class)
+        FencelockLockProvider fencelockProvider(Fencelock client) {
             return new FencelockLockProvider(client);
         }
     }

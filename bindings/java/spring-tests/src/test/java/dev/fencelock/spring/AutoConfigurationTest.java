@@ -1,17 +1,16 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
-import dev.fencelock.LockInfo;
 import dev.fencelock.RustLock;
-import dev.fencelock.UnsupportedException;
 import dev.fencelock.spring.BareApplication.Service;
-import dev.fencelock.spring.FencelockAutoConfiguration.DefaultUrl;
+import io.micrometer.core.instrument.MeterRegistry;
 import java.io.File;
 import java.io.InputStream;
 import java.net.URL;
@@ -25,11 +24,8 @@ import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.TimeUnit;
-import java.util.regex.Pattern;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -47,7 +43,6 @@ import reactor.core.publisher.Mono;
 /** Tests the beans for different properties and libraries. */
 class AutoConfigurationTest {
     private static final String REDIS = System.getenv("FENCELOCK_TEST_REDIS_URL");
-    private static final String REDIS_PREFIX = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
 
     private final ApplicationContextRunner application =
             new ApplicationContextRunner()
@@ -81,13 +76,9 @@ class AutoConfigurationTest {
     /** Hides all optional libraries from the application. */
     @Test
     void noOtherLibraryIsNeeded() throws Exception {
-        Pattern needed =
-                Pattern.compile(
-                        "(test-)?classes|fencelock|spring-(?!jdbc|orm|data|integ|web|boot-act)"
-                                + "|micrometer|log|slf4j|jakarta.annotation|snakeyaml");
         List<URL> urls = new ArrayList<>();
         for (String file : System.getProperty("java.class.path").split(File.pathSeparator)) {
-            if (needed.matcher(Paths.get(file).getFileName().toString()).lookingAt()) {
+            if (BareApplication.NEEDED.matcher(Paths.get(file).getFileName().toString()).lookingAt()) {
                 urls.add(Paths.get(file).toUri().toURL());
             }
         }
@@ -96,52 +87,9 @@ class AutoConfigurationTest {
                 new URLClassLoader(urls.toArray(new URL[0]), ClassLoader.getSystemClassLoader().getParent())) {
             Class<?> type = bare.loadClass(BareApplication.class.getName());
             String outcome = (String) type.getMethod("run").invoke(null);
-            assertTrue(outcome.startsWith("HELD, fencelock can't raise a fence"), outcome);
+            assertTrue(outcome.startsWith("HELD, ") && outcome.contains("can't raise a fence"), outcome);
         } finally {
             Thread.currentThread().setContextClassLoader(before);
-        }
-    }
-
-    @Test
-    @Tag("slow")
-    void withoutAUrlTheLocksAreInTheRedisOfSpringBoot() {
-        String name = "spring-" + UUID.randomUUID();
-        try (App app = new App().with(App.REDIS).set("fencelock.url", REDIS_PREFIX + "url=" + REDIS).start();
-                Fencelock other = Fencelock.connect(REDIS);
-                RustLock held = other.lock(name).acquire()) {
-            assertEquals(LockInfo.State.HELD, app.bean(Fencelock.class).inspect(name).state());
-        }
-    }
-
-    @ParameterizedTest
-    @CsvSource(
-            delimiter = '|',
-            value = {
-                "host=a port=7000 database=2                    | redis://a:7000/2",
-                "host=a password=p@ss/1                         | redis://:p%40ss%2F1@a:6379/0",
-                "host=a username=shop password=b ssl.enabled=on | rediss://shop:b@a:6379/0",
-                "url=rediss://shop:b@a:7000/2                   | rediss://shop:b@a:7000/2",
-                "cluster.nodes=a:1,b:2                          | redis-cluster://a:1,b:2",
-                "sentinel.nodes=a:1,b:2 sentinel.master=shop    | redis-sentinel://a:1,b:2/shop/0"
-            })
-    void everyKindOfRedisHasItsUrl(String settings, String url) {
-        String named = App.BOOT == 2 ? settings.replace("ssl.enabled", "ssl") : settings;
-        String[] properties = named.replaceAll("(^| )", "$1" + REDIS_PREFIX).split(" ");
-        assertDefaultUrl(url, new App().with(App.REDIS).set(properties));
-    }
-
-    @Test
-    void withoutAUrlAndRedisTheLocksAreInTheMongoDbOfSpringBoot() {
-        String url = "mongodb://shop:secret@127.0.0.1/?replicaSet=rs0";
-        String key = App.BOOT == 4 ? "spring.mongodb.uri" : "spring.data.mongodb.uri";
-        assertDefaultUrl(url, new App().with("Mongo").set(key + "=" + url));
-    }
-
-    private static void assertDefaultUrl(String url, App prepared) {
-        try (App app = prepared.set("fencelock.url").start()) {
-            // The client has already read the URL.
-            assertEquals(1, app.context().getBeansOfType(Fencelock.class).size());
-            assertEquals(url, app.bean(DefaultUrl.class).get());
         }
     }
 
@@ -168,6 +116,30 @@ class AutoConfigurationTest {
                 .run(context -> assertEquals("DOWN", health(context)));
     }
 
+    @Test
+    void actuatorShowsTheIndicatorUnlessItIsDisabled() {
+        App prepared = new App().with(App.HEALTH).set("management.endpoints.web.exposure.include=health");
+        try (App app = prepared.set("spring.jmx.enabled=true").start()) {
+            Object endpoint = app.context().getBean("healthEndpoint");
+            Object health = ReflectionTestUtils.invokeMethod(endpoint, "healthForPath", (Object) new String[] {"fencelock"});
+            assertEquals("UP", ReflectionTestUtils.invokeGetterMethod(health, "status").toString());
+        }
+        application
+                .withPropertyValues(memory(), "management.health.fencelock.enabled=false")
+                .run(context -> assertFalse(context.containsBean("fencelockHealthIndicator")));
+    }
+
+    @Test
+    void micrometerGetsTheMetrics() {
+        try (App app = new App().with("Metrics|SimpleMetricsExport").start();
+                RustLock held = app.bean(Fencelock.class).acquire("product/1")) {
+            MeterRegistry registry = app.bean(MeterRegistry.class);
+            Race.await(
+                    "a meter",
+                    () -> registry.getMeters().stream().anyMatch(each -> each.getId().getName().startsWith("fencelock")));
+        }
+    }
+
     /** Uses reflection, because Spring Boot 4 has moved the types. */
     private static String health(ApplicationContext context) {
         Object health = ReflectionTestUtils.invokeMethod(context.getBean("fencelockHealthIndicator"), "health");
@@ -184,7 +156,7 @@ class AutoConfigurationTest {
                             InvalidArgumentException error =
                                     assertThrows(
                                             InvalidArgumentException.class, () -> service.state(null));
-                            assertTrue(error.getMessage().contains("#name is null"), error.getMessage());
+                            assertTrue(error.getMessage().contains("can't contain null"), error.getMessage());
                         });
     }
 
@@ -193,12 +165,7 @@ class AutoConfigurationTest {
         application
                 .withPropertyValues(memory())
                 .withBean(ReactiveService.class)
-                .run(
-                        context -> {
-                            ReactiveService service = context.getBean(ReactiveService.class);
-                            assertThrows(UnsupportedException.class, service::later);
-                            assertThrows(UnsupportedException.class, service::future);
-                        });
+                .run(context -> assertInstanceOf(InvalidArgumentException.class, context.getStartupFailure()));
     }
 
     @Test
@@ -244,7 +211,7 @@ class AutoConfigurationTest {
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
             for (String name :
-                    Arrays.asList("url", "timeout", "ttl", "jdbc.initialize-schema")) {
+                    Arrays.asList("url", "server-bean", "timeout", "ttl", "jdbc.initialize-schema")) {
                 assertTrue(text.contains("\"fencelock." + name + "\""), name);
             }
             assertTrue(text.contains("URL of the backend"), text);

@@ -3,6 +3,7 @@ package dev.fencelock.spring;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo;
 import dev.fencelock.UnsupportedException;
+import java.util.regex.Pattern;
 import org.springframework.boot.SpringBootConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
@@ -17,6 +18,16 @@ import org.springframework.transaction.support.DefaultTransactionStatus;
 @EnableAutoConfiguration
 @Import({BareApplication.Service.class, BareApplication.OtherTransactions.class})
 public class BareApplication {
+    /** Matches the start of the names of the files that this application needs on its class path. */
+    static final Pattern NEEDED =
+            Pattern.compile(
+                    "(test-)?classes|fencelock|spring-(?!jdbc|orm|data|integ|web|boot-(act|health))"
+                            + "|micrometer|(commons-)?log|slf4j|jakarta.annotation|snakeyaml");
+
+    public static void main(String[] arguments) {
+        System.out.println(run());
+    }
+
     public static class Service {
         private final Fencelock client;
 

@@ -6,15 +6,15 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo;
 import java.time.Duration;
-import net.javacrumbs.shedlock.core.LockProvider;
-import net.javacrumbs.shedlock.test.support.AbstractLockProviderIntegrationTest;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Runs ShedLock's own tests for lock providers. */
 @Tag("slow")
-class ShedLockTest extends AbstractLockProviderIntegrationTest {
+class ShedLockTest extends AbstractExtensibleLockProviderIntegrationTest {
     private static final Fencelock CLIENT =
             Fencelock.connect(System.getenv("FENCELOCK_TEST_REDIS_URL"));
 
@@ -24,7 +24,7 @@ class ShedLockTest extends AbstractLockProviderIntegrationTest {
     }
 
     @Override
-    protected LockProvider getLockProvider() {
+    protected ExtensibleLockProvider getLockProvider() {
         return new FencelockLockProvider(CLIENT);
     }
 

@@ -1,0 +1,80 @@
+package dev.fencelock.spring;
+
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.SpringBootVersion;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationContextInitializer;
+import org.springframework.context.ApplicationListener;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.event.ContextRefreshedEvent;
+import org.springframework.util.ClassUtils;
+
+/**
+ * Stops the start if {@link Locked} would have no effect, because Spring Boot is too old or a context lacks
+ * the auto-configuration. Every {@code SpringApplication} runs this class, even in a test slice.
+ */
+final class StarterGuard implements ApplicationContextInitializer<ConfigurableApplicationContext> {
+    /** A class that is new in Spring Boot 2.3. A repackaged jar may not know its version. */
+    private static final String SINCE_BOOT_2_3 = "org.springframework.boot.availability.ApplicationAvailability";
+
+    @Override
+    public void initialize(ConfigurableApplicationContext context) {
+        if (!ClassUtils.isPresent(SINCE_BOOT_2_3, SpringBootVersion.class.getClassLoader())) {
+            throw new IllegalStateException(
+                    "fencelock's starter needs Spring Boot 2.3 or later, and this is " + SpringBootVersion.getVersion()
+                            + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
+        }
+        context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
+        context.addApplicationListener(new ChildCheck(context));
+    }
+
+    /** Checks the beans as Spring creates them, which leaves out the mocks of a test. */
+    private static void checkNewBeans(ConfigurableListableBeanFactory beans) {
+        if (isConfigured(beans)) {
+            return;
+        }
+        beans.addBeanPostProcessor(
+                new BeanPostProcessor() {
+                    @Override
+                    public Object postProcessBeforeInitialization(Object bean, String name) {
+                        rejectIfLocked(name, bean.getClass());
+                        return bean;
+                    }
+                });
+    }
+
+    /** Checks the child contexts that no {@code SpringApplication} has started, such as a servlet's. */
+    private static final class ChildCheck implements ApplicationListener<ContextRefreshedEvent> {
+        private final ApplicationContext parent;
+
+        ChildCheck(ApplicationContext parent) {
+            this.parent = parent;
+        }
+
+        @Override
+        public void onApplicationEvent(ContextRefreshedEvent event) {
+            ApplicationContext child = event.getApplicationContext();
+            if (child != parent && !isConfigured(child)) {
+                for (String name : child.getBeanDefinitionNames()) {
+                    rejectIfLocked(name, child.getType(name, false));
+                }
+            }
+        }
+    }
+
+    private static boolean isConfigured(ListableBeanFactory beans) {
+        return beans.getBeanNamesForType(FencelockAutoConfiguration.class, false, false).length > 0;
+    }
+
+    private static void rejectIfLocked(String name, Class<?> type) {
+        if (!LockedPointcut.methodsOf(type).isEmpty()) {
+            throw new IllegalStateException(
+                    "The bean \"" + name + "\" has @Locked, but its application context lacks fencelock's"
+                            + " auto-configuration, so it would take no lock. Add"
+                            + " @ImportAutoConfiguration(FencelockAutoConfiguration.class) to that context."
+                            + " In a test, also set fencelock.url=memory:");
+        }
+    }
+}

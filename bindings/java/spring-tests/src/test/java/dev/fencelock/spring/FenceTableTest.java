@@ -1,0 +1,157 @@
+package dev.fencelock.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.fencelock.Fence;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Collections;
+import java.util.UUID;
+import javax.sql.DataSource;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.context.support.GenericApplicationContext;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+
+/** Tests {@code fencelock.jdbc.initialize-schema}. */
+class FenceTableTest {
+    private static final String ALWAYS = "fencelock.jdbc.initialize-schema=always";
+    private static final String LAZY = "spring.main.lazy-initialization=true";
+
+    private static Database withoutTable(String kind) {
+        Database database = new Database(kind);
+        database.run("DROP TABLE fencelock_fence");
+        return database;
+    }
+
+    private static boolean hasTable(Database database) {
+        return Race.errorOf(database::fences) == null;
+    }
+
+    private static App withSource(App app, String name, DataSource source) {
+        return app.customize(
+                builder ->
+                        builder.initializers(
+                                context ->
+                                        ((GenericApplicationContext) context)
+                                                .registerBean(name, DataSource.class, () -> source)));
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "REGULAR",
+                "PostgreSQL;DATABASE_TO_LOWER=TRUE",
+                "MySQL;DATABASE_TO_LOWER=TRUE;CASE_INSENSITIVE_IDENTIFIERS=TRUE",
+                "Oracle",
+                "MSSQLServer;DATABASE_TO_UPPER=FALSE"
+            })
+    void h2WorksWithoutAnySetting(String mode) throws Exception {
+        String url = "spring.datasource.url=jdbc:h2:mem:" + UUID.randomUUID() + ";MODE=" + mode;
+        try (App app = new App().with(App.JDBC).beans(Shop.class).set(url).start()) {
+            JdbcTemplate jdbc = app.bean(JdbcTemplate.class);
+            for (int call = 0; call < 2; call++) {
+                app.bean(Shop.class).locked(1, () -> jdbc.queryForList("SELECT 1"));
+            }
+            assertEquals(1, jdbc.queryForObject("SELECT count(*) FROM fencelock_fence", Integer.class));
+        }
+    }
+
+    @Test
+    void theMigrationsComeFirstEvenIfTheyAreLazy(@TempDir Path folder) throws Exception {
+        Path script = Files.write(folder.resolve("schema.sql"), Collections.singleton(Fence.createTable("h2") + ";"));
+        App prepared = new App().with(App.JDBC, "(Sql|DataSource)Initialization").beans(Shop.class);
+        try (App app = prepared.set(LAZY, "spring.sql.init.schema-locations=" + script.toUri()).start()) {
+            assertEquals(0, app.bean(Shop.class).fences());
+        }
+    }
+
+    @Test
+    void neverLeavesH2Alone() {
+        try (Database h2 = withoutTable("h2");
+                App app = new App(h2).set("fencelock.jdbc.initialize-schema=never").start()) {
+            assertFalse(hasTable(h2));
+        }
+    }
+
+    @Test
+    void aServerOnlyGetsTheTableWithAlways() {
+        try (Database database = withoutTable("postgresql")) {
+            new App(database).start().close();
+            assertFalse(hasTable(database));
+            new App(database).set(ALWAYS, LAZY, "spring.datasource.hikari.auto-commit=false").start().close();
+            assertTrue(hasTable(database));
+            new App(database).set(ALWAYS).start().close();
+        }
+    }
+
+    @ParameterizedTest
+    @Tag("slow")
+    @ValueSource(strings = {"mariadb", "mysql"})
+    void mySqlGetsTheTable(String kind) throws Exception {
+        try (Database database = withoutTable(kind);
+                App app = new App(database).beans(Shop.class).set(ALWAYS).start()) {
+            Shop shop = app.bean(Shop.class);
+            shop.locked(1, shop::sell);
+            assertEquals(1, database.fences());
+        }
+    }
+
+    @Test
+    void everyFencedDatabaseGetsTheTable() {
+        try (Database second = withoutTable("h2");
+                Database route = withoutTable("h2");
+                Database fallback = withoutTable("h2");
+                Database audit = withoutTable("h2")) {
+            AbstractRoutingDataSource router =
+                    new AbstractRoutingDataSource() {
+                        @Override
+                        protected Object determineCurrentLookupKey() {
+                            return null;
+                        }
+                    };
+            router.setTargetDataSources(Collections.singletonMap("route", route.source()));
+            router.setDefaultTargetDataSource(fallback.source());
+            router.afterPropertiesSet();
+            App app = new App().set(ALWAYS, "fencelock.unfenced=audit");
+            withSource(app, "main", new LazyConnectionDataSourceProxy(router));
+            withSource(app, "second", second.source());
+            withSource(app, "audit", audit.source()).start().close();
+            assertTrue(hasTable(second));
+            assertTrue(hasTable(route));
+            assertTrue(hasTable(fallback));
+            assertFalse(hasTable(audit));
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void aReplicaIsSkipped() {
+        try (Database primary = withoutTable("postgresql")) {
+            DataSource replica = new DriverManagerDataSource(Database.url("postgresql_replica", primary.name));
+            JdbcTemplate jdbc = new JdbcTemplate(replica);
+            String count = "SELECT count(*) FROM product WHERE to_regclass('fencelock_fence') IS NULL";
+            Race.await(
+                    "the replica",
+                    () -> Race.errorOf(() -> assertEquals(2, jdbc.queryForObject(count, Integer.class))) == null);
+            withSource(new App().set(ALWAYS), "replica", replica).start().close();
+        }
+    }
+
+    @Test
+    void aDatabaseThatIsDownOnlyStopsTheStartWithAlways() {
+        DataSource down = new DriverManagerDataSource("jdbc:postgresql://127.0.0.1:1/shop");
+        withSource(new App(), "down", down).start().close();
+        Exception error = assertThrows(IllegalStateException.class, withSource(new App(), "down", down).set(ALWAYS)::start);
+        assertTrue(error.getMessage().contains("in the data source \"down\""), error.getMessage());
+    }
+}
