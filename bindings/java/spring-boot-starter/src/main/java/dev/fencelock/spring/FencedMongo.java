@@ -16,7 +16,6 @@ import org.bson.BsonDocument;
 import org.bson.codecs.configuration.CodecRegistry;
 import org.bson.conversions.Bson;
 import org.springframework.aop.framework.ProxyFactory;
-import org.springframework.util.ReflectionUtils;
 
 /**
  * Wraps a MongoDB client, and the databases, collections and queries that it leads to. Outside a
@@ -61,23 +60,19 @@ final class FencedMongo extends MongoProxy {
         return handlerOf(target) == null ? new FencedMongo(target, bean).newProxy() : target;
     }
 
-    /** Does the same as {@link #wrap}, but keeps a class of the application, which it may inject. */
+    /**
+     * Wraps a bean in one of Spring's proxies, whose target other code can find. The proxy keeps a
+     * class of the application, which may inject that class.
+     */
     static Object wrapBean(Object target, String bean) {
-        Class<?> type = target.getClass();
-        if (handlerOf(target) != null
-                || type.getName().startsWith("com.mongodb.")
-                || Modifier.isFinal(type.getModifiers())) {
-            return wrap(target, bean);
+        if (handlerOf(target) != null) {
+            return target;
         }
-        FencedMongo handler = new FencedMongo(target, bean);
+        Class<?> type = target.getClass();
+        boolean isOwnClass = !type.getName().startsWith("com.mongodb.");
         ProxyFactory factory = new ProxyFactory(target);
-        factory.setProxyTargetClass(true);
-        factory.addAdvice(
-                (org.aopalliance.intercept.MethodInterceptor)
-                        call -> {
-                            ReflectionUtils.makeAccessible(call.getMethod());
-                            return handler.intercept(target, call.getMethod(), call.getArguments(), null);
-                        });
+        factory.setProxyTargetClass(isOwnClass && !Modifier.isFinal(type.getModifiers()));
+        factory.addAdvice(new FencedMongo(target, bean));
         return factory.getProxy();
     }
 

@@ -138,6 +138,9 @@ final class FencedMongoSession extends MongoProxy {
                 arguments[0] = (TransactionBody<?>) () -> runAttempt(body);
                 return end(method, arguments, true);
             case "abortTransaction":
+                // If the body has ended the transaction, the driver's exception would hide the fence's.
+                boolean hasEnded = !isInTransaction() && !Fence.ofThisThread().isEmpty();
+                return hasEnded ? null : end(method, arguments, false);
             case "close":
                 return end(method, arguments, false);
             default:

@@ -3,19 +3,24 @@ package dev.fencelock.spring;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
+import java.util.Set;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.Advisor;
+import org.springframework.aop.framework.Advised;
 import org.springframework.cglib.proxy.Enhancer;
 import org.springframework.cglib.proxy.Factory;
 import org.springframework.cglib.proxy.MethodInterceptor;
 import org.springframework.cglib.proxy.MethodProxy;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /**
  * Handles the calls of a proxy that has all interfaces of a driver's object.
  *
- * <p>A JDK proxy can't do this job. Spring Data takes such a collection for its own, and then runs
+ * <p>A collection must not be a JDK proxy. Spring Data would take it for its own proxy, and run
  * its operations outside the transaction.
  */
-abstract class MongoProxy implements MethodInterceptor {
+abstract class MongoProxy implements MethodInterceptor, org.aopalliance.intercept.MethodInterceptor {
     /** The superclass of the proxies, which puts their classes into this package. */
     static class Base {}
 
@@ -24,14 +29,7 @@ abstract class MongoProxy implements MethodInterceptor {
             new ClassValue<Factory>() {
                 @Override
                 protected Factory computeValue(Class<?> type) {
-                    Enhancer enhancer = new Enhancer();
-                    enhancer.setSuperclass(Base.class);
-                    enhancer.setInterfaces(
-                            ClassUtils.getAllInterfacesForClassAsSet(type, Base.class.getClassLoader()).stream()
-                                    .filter(each -> Modifier.isPublic(each.getModifiers()) && each != Factory.class)
-                                    .toArray(Class<?>[]::new));
-                    enhancer.setCallback((MethodInterceptor) (proxy, method, arguments, unused) -> null);
-                    return (Factory) enhancer.create();
+                    return newPrototype(type);
                 }
             };
 
@@ -41,14 +39,34 @@ abstract class MongoProxy implements MethodInterceptor {
         this.target = target;
     }
 
+    private static Factory newPrototype(Class<?> type) {
+        Set<Class<?>> interfaces = ClassUtils.getAllInterfacesForClassAsSet(type, Base.class.getClassLoader());
+        interfaces.removeIf(each -> !Modifier.isPublic(each.getModifiers()) || each == Factory.class);
+        Enhancer enhancer = new Enhancer();
+        enhancer.setSuperclass(Base.class);
+        enhancer.setInterfaces(ClassUtils.toClassArray(interfaces));
+        enhancer.setCallback((MethodInterceptor) (proxy, method, arguments, unused) -> null);
+        return (Factory) enhancer.create();
+    }
+
     /** Returns the handler of a proxy, or null for any other object. */
     static MongoProxy handlerOf(Object object) {
-        return object instanceof Base ? (MongoProxy) ((Factory) object).getCallback(0) : null;
+        if (object instanceof Base) {
+            return (MongoProxy) ((Factory) object).getCallback(0);
+        } else if (object instanceof Advised) {
+            for (Advisor advisor : ((Advised) object).getAdvisors()) {
+                if (advisor.getAdvice() instanceof MongoProxy) {
+                    return (MongoProxy) advisor.getAdvice();
+                }
+            }
+        }
+        return null;
     }
 
     /** Returns the target of a proxy, and any other object as it is. */
     static Object unwrap(Object object) {
-        return object instanceof Base ? handlerOf(object).target : object;
+        MongoProxy handler = handlerOf(object);
+        return handler == null ? object : handler.target;
     }
 
     final Object newProxy() {
@@ -61,7 +79,15 @@ abstract class MongoProxy implements MethodInterceptor {
         if (method.getDeclaringClass() != Object.class) {
             return handle(method, arguments);
         }
-        return method.getName().equals("equals") ? target.equals(unwrap(arguments[0])) : passOn(method, arguments);
+        boolean isEquals = method.getName().equals("equals");
+        return isEquals ? target.equals(unwrap(arguments[0])) : passOn(method, arguments);
+    }
+
+    /** Handles a call of a bean, which is one of Spring's own proxies. */
+    @Override
+    public final Object invoke(MethodInvocation call) throws Throwable {
+        ReflectionUtils.makeAccessible(call.getMethod());
+        return intercept(null, call.getMethod(), call.getArguments(), null);
     }
 
     /** Handles a method of an interface. */
