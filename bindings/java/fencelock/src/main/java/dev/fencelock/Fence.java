@@ -226,6 +226,11 @@ public final class Fence implements AutoCloseable {
         return new FencedTransaction(held.lease().handle(), true, limits);
     }
 
+    /** The first transaction gets the rest of the timeout, and each later one gets all of it. */
+    private FencedTransaction newLateTransaction() {
+        return newTransaction(isEntering ? options.timeout(first.timeLeft()) : options);
+    }
+
     private boolean isCausedByRetry(Throwable error) {
         Throwable cause = error;
         while (cause != null && cause != retry) {
@@ -375,7 +380,7 @@ public final class Fence implements AutoCloseable {
         boolean canRestart = isEntering && (start == Start.OWN || start == Start.FOREIGN);
         FencedTransaction transaction = first;
         if (!canRestart) {
-            transaction = newTransaction(isEntering ? options.timeout(first.timeLeft()) : options);
+            transaction = newLateTransaction();
         }
         try {
             Start origin = canRestart || start == Start.JOINED ? start : Start.LATE;
@@ -408,7 +413,7 @@ public final class Fence implements AutoCloseable {
         if (isEntering && start == Start.OWN) {
             return raise(session, start, 0);
         }
-        FencedTransaction transaction = newTransaction(isEntering ? options.timeout(first.timeLeft()) : options);
+        FencedTransaction transaction = newLateTransaction();
         isEntering = false;
         try {
             while (true) {

@@ -28,8 +28,10 @@ import org.springframework.aop.framework.ProxyFactory;
  * </ul>
  */
 final class FencedMongo extends MongoProxy {
-    private static final Pattern SCHEMA_OPERATIONS = Pattern.compile("list.*|createCollection|createIndex(es)?");
-    private static final Pattern READS = Pattern.compile("find|countDocuments|estimatedDocumentCount|distinct|watch");
+    private static final Pattern SCHEMA_OPERATIONS =
+            Pattern.compile("list.*|createCollection|createIndex(es)?");
+    private static final Pattern READS =
+            Pattern.compile("find|countDocuments|estimatedDocumentCount|distinct|watch");
 
     /** The name of the bean that the user can list in {@code fencelock.unfenced}. */
     private final String bean;
@@ -52,7 +54,9 @@ final class FencedMongo extends MongoProxy {
     }
 
     static boolean isDriverObject(Object bean) {
-        return bean instanceof MongoClient || bean instanceof MongoDatabase || bean instanceof MongoCollection;
+        return bean instanceof MongoClient
+                || bean instanceof MongoDatabase
+                || bean instanceof MongoCollection;
     }
 
     /** Wraps a client, a database or a collection. A wrapper is returned as it is. */
@@ -142,8 +146,8 @@ final class FencedMongo extends MongoProxy {
             if (fence.isShared()) {
                 if (!isRead()) {
                     throw new InvalidArgumentException(
-                            lock + "others can have it at the same time, so it can't protect MongoDB's " + name
-                                    + ". Use an exclusive lock, or @Locked(fence = false)");
+                            lock + "others can have it at the same time, so it can't protect MongoDB's "
+                                    + name + ". Use an exclusive lock, or @Locked(fence = false)");
                 }
             } else if (database() == null) {
                 throw new UnfencedException(
@@ -151,11 +155,11 @@ final class FencedMongo extends MongoProxy {
                                 + name + " on each collection");
             } else if (!isInTransaction) {
                 throw new UnfencedException(
-                        lock + "MongoDB's " + name + " on \"" + namespace() + "\" has no transaction, so it can't"
-                                + " be fenced. Use @Transactional with a MongoTransactionManager on the template's"
-                                + " factory, or pass a session to the driver. To lock without a fence, use"
-                                + " @Locked(fence = false). If this data needs no fence, add \"" + bean
-                                + "\" to fencelock.unfenced");
+                        lock + "MongoDB's " + name + " on \"" + namespace() + "\" has no transaction, so it"
+                                + " can't be fenced. Use @Transactional with a MongoTransactionManager on the"
+                                + " template's factory, or pass a transaction's session to the driver. To lock"
+                                + " without a fence, use @Locked(fence = false). If this data needs no fence,"
+                                + " add \"" + bean + "\" to fencelock.unfenced");
             }
         }
 

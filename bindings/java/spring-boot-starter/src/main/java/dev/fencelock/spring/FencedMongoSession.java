@@ -46,7 +46,8 @@ final class FencedMongoSession extends MongoProxy {
     private static final Set<Entry> OPEN = ConcurrentHashMap.newKeySet();
 
     /** The databases of each client in which fencelock has tried to create the collection. */
-    private static final Map<MongoClient, Set<String>> PREPARED = Collections.synchronizedMap(new WeakHashMap<>());
+    private static final Map<MongoClient, Set<String>> PREPARED =
+            Collections.synchronizedMap(new WeakHashMap<>());
 
     /** A fence in one database of the open transaction. */
     private final class Entry {
@@ -176,7 +177,7 @@ final class FencedMongoSession extends MongoProxy {
     private void raiseAll(List<Fence> fences, String database, Fence entering) throws SQLException {
         checkFailure();
         for (Fence fence : fences) {
-            if (fence.isShared() || entries.stream().anyMatch(entry -> entry.isFor(fence, client, database))) {
+            if (fence.isShared() || hasEntry(fence, database)) {
                 continue;
             }
             checkSnapshot(fence);
@@ -189,6 +190,11 @@ final class FencedMongoSession extends MongoProxy {
         }
     }
 
+    private boolean hasEntry(Fence fence, String database) {
+        return entries.stream().anyMatch(entry -> entry.isFor(fence, client, database));
+    }
+
+    /** Fails if the transaction may read data that is older than the lock. */
     private void checkSnapshot(Fence fence) {
         String lock = "lock \"" + fence.lock().name() + "\": ";
         if (fencesAtSnapshot != null && !fencesAtSnapshot.contains(fence)) {
@@ -217,10 +223,11 @@ final class FencedMongoSession extends MongoProxy {
                             ? fence.raise(commands, start, this::restart)
                             : fence.raise(commands, Start.JOINED, 0);
             add(new Entry(fence, database, transaction));
-        } catch (UnsupportedException error) {
-            Throwable cause = error.getCause();
-            throw (UnsupportedException)
-                    new UnsupportedException(error.getMessage() + ", or use @Locked(fence = false)").initCause(cause);
+        } catch (UnsupportedException standalone) {
+            UnsupportedException error =
+                    new UnsupportedException(standalone.getMessage() + ", or use @Locked(fence = false)");
+            error.initCause(standalone.getCause());
+            throw error;
         }
     }
 
@@ -330,8 +337,10 @@ final class FencedMongoSession extends MongoProxy {
 
     /** Commits the token, so that an older holder can't overwrite the other session's work. */
     private void storeToken(Entry entry) {
+        TransactionOptions options =
+                TransactionOptions.builder().readPreference(ReadPreference.primary()).build();
         try (ClientSession other = client.startSession()) {
-            other.startTransaction(TransactionOptions.builder().readPreference(ReadPreference.primary()).build());
+            other.startTransaction(options);
             entry.fence.raise(new Commands(other, entry.database), Start.LATE, 0).close();
             other.commitTransaction();
         } catch (SQLException | MongoException | FencelockException overtaken) {
@@ -367,8 +376,8 @@ final class FencedMongoSession extends MongoProxy {
         @Override
         public String execute(String command, String[] values) throws SQLException {
             try {
-                BsonDocument reply =
-                        client.getDatabase(database).runCommand(open, BsonDocument.parse(command), BsonDocument.class);
+                BsonDocument request = BsonDocument.parse(command);
+                BsonDocument reply = client.getDatabase(database).runCommand(open, request, BsonDocument.class);
                 return reply.getDocument("value").getString("fencelock").getValue();
             } catch (MongoException error) {
                 throw new SQLException(error.getMessage(), null, error.getCode(), error);

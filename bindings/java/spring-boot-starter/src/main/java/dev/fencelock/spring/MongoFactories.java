@@ -55,11 +55,16 @@ final class MongoFactories {
             replaceClient(((MongoTransactionManager) bean).getResourceFactory(), name, isUnfenced);
         } else if (bean instanceof MongoDatabaseFactory) {
             replaceClient(bean, name, isUnfenced);
-            if (bean.getClass() != SimpleMongoClientDatabaseFactory.class && !UNFENCED.contains(bean)) {
+            if (mayRoute(bean) && !UNFENCED.contains(bean)) {
                 return proxy(bean, name);
             }
         }
         return bean;
+    }
+
+    /** Returns true if the factory may choose its client or database for each call. */
+    private static boolean mayRoute(Object factory) {
+        return factory.getClass() != SimpleMongoClientDatabaseFactory.class;
     }
 
     private static void replaceClient(Object factory, String name, boolean isUnfenced) {
@@ -134,7 +139,8 @@ final class MongoFactories {
     static void enter(Fence fence) throws SQLException {
         for (Map.Entry<MongoDatabaseFactory, Object> open : sessions().entrySet()) {
             FencedMongoSession session = FencedMongoSession.of(open.getValue());
-            if (session != null && session.hasJustBegunUnder(fence)) {
+            // The body may choose the route, so a routing factory's fence waits for the first operation.
+            if (session != null && session.hasJustBegunUnder(fence) && !mayRoute(open.getKey())) {
                 session.enter(fence, open.getKey().getMongoDatabase().getName());
             }
         }
@@ -143,13 +149,15 @@ final class MongoFactories {
     /** Returns the sessions that Spring has bound to this thread. */
     private static Map<MongoDatabaseFactory, Object> sessions() {
         Map<MongoDatabaseFactory, Object> sessions = new IdentityHashMap<>();
-        for (Map.Entry<Object, Object> bound : TransactionSynchronizationManager.getResourceMap().entrySet()) {
+        Map<Object, Object> resources = TransactionSynchronizationManager.getResourceMap();
+        for (Map.Entry<Object, Object> bound : resources.entrySet()) {
             if (bound.getKey() instanceof MongoDatabaseFactory) {
                 // The holder's class isn't public.
                 Object holder = bound.getValue();
                 Method getter = ReflectionUtils.findMethod(holder.getClass(), "getRequiredSession");
                 ReflectionUtils.makeAccessible(getter);
-                sessions.put((MongoDatabaseFactory) bound.getKey(), ReflectionUtils.invokeMethod(getter, holder));
+                Object session = ReflectionUtils.invokeMethod(getter, holder);
+                sessions.put((MongoDatabaseFactory) bound.getKey(), session);
             }
         }
         return sessions;

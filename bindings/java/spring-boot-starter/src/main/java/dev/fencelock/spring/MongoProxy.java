@@ -40,7 +40,8 @@ abstract class MongoProxy implements MethodInterceptor, org.aopalliance.intercep
     }
 
     private static Factory newPrototype(Class<?> type) {
-        Set<Class<?>> interfaces = ClassUtils.getAllInterfacesForClassAsSet(type, Base.class.getClassLoader());
+        Set<Class<?>> interfaces =
+                ClassUtils.getAllInterfacesForClassAsSet(type, Base.class.getClassLoader());
         interfaces.removeIf(each -> !Modifier.isPublic(each.getModifiers()) || each == Factory.class);
         Enhancer enhancer = new Enhancer();
         enhancer.setSuperclass(Base.class);

@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.mongodb.ClientSessionOptions;
 import com.mongodb.client.ClientSession;
@@ -90,9 +91,20 @@ class MongoSetupsTest {
         public ClientSession getSession(ClientSessionOptions options) {
             return shop.client.startSession(options);
         }
+    }
+
+    /** Has one client, and a database for each tenant. */
+    static class RoutingFactory extends SimpleMongoClientDatabaseFactory {
+        static final ThreadLocal<String> TENANT = new ThreadLocal<>();
+
+        RoutingFactory() {
+            super(shop.client, "unused");
+        }
 
         @Override
-        public void destroy() {}
+        public MongoDatabase getMongoDatabase() {
+            return getMongoDatabase(TENANT.get());
+        }
     }
 
     private static MongoShop shop;
@@ -127,8 +139,8 @@ class MongoSetupsTest {
         try (App app = shop.app().beans(Service.class).start()) {
             assertThatThrownBy(() -> buy(app))
                     .isInstanceOf(UnfencedException.class)
-                    .hasMessageContainingAll(
-                            Race.NAME, "MongoTransactionManager", "fence = false", "\"mongo\" to fencelock.unfenced");
+                    .hasMessageContainingAll(Race.NAME, "MongoTransactionManager", "fence = false")
+                    .hasMessageContaining("\"mongo\" to fencelock.unfenced");
             assertEquals(0, shop.sold());
         }
     }
@@ -166,8 +178,8 @@ class MongoSetupsTest {
 
     @Test
     void anExemptClientCanHaveTransactions() {
-        try (App app = shop.app().set("fencelock.unfenced=mongo").beans(Service.class, MongoShop.Manager.class)) {
-            buy(app.start());
+        try (App app = shop.app().beans(Service.class, MongoShop.Manager.class)) {
+            buy(app.set("fencelock.unfenced=mongo").start());
             assertEquals(1, shop.sold());
             assertEquals(0, shop.fences());
         }
@@ -175,8 +187,8 @@ class MongoSetupsTest {
 
     @Test
     void g11_aClientThatOnlyItsFactoryKnowsIsFenced() {
-        try (App app = new App().beans(ClientInsideTheFactory.class, MongoShop.Manager.class, Service.class)) {
-            buy(app.start());
+        try (App app = new App().beans(Service.class, MongoShop.Manager.class)) {
+            buy(app.beans(ClientInsideTheFactory.class).start());
             assertEquals(1, shop.sold());
             assertEquals(1, shop.fences());
         }
@@ -184,8 +196,8 @@ class MongoSetupsTest {
 
     @Test
     void g11_anExemptionOnlyCoversTheBeanThatItNames() {
-        try (App app = new App().set("fencelock.unfenced=audit").beans(SeveralTemplates.class, Service.class)) {
-            app.start();
+        try (App app = new App().beans(SeveralTemplates.class, Service.class)) {
+            app.set("fencelock.unfenced=audit").start();
             assertUnfenced(app, "ownClient", () -> MongoShop.buy(template(app, "ownClient")));
             assertUnfenced(app, "client", () -> MongoShop.buy(template(app, "orders")));
             assertUnfenced(app, "database", () -> app.bean(MongoDatabase.class).getCollection("sale").drop());
@@ -199,6 +211,20 @@ class MongoSetupsTest {
     }
 
     @Test
+    void g11_aDatabaseThatTheBodyChoosesIsFenced() {
+        try (App app = new App().beans(RoutingFactory.class, MongoShop.Manager.class, Service.class).start()) {
+            Runnable body =
+                    () -> {
+                        RoutingFactory.TENANT.set(shop.name);
+                        MongoShop.buy(new MongoTemplate(app.bean(RoutingFactory.class)));
+                    };
+            app.bean(Service.class).transactional(body);
+            assertEquals(1, shop.sold());
+            assertEquals(1, shop.fences());
+        }
+    }
+
+    @Test
     void g11_aFactoryWithClientsOfItsOwnIsRejected() {
         try (App app = new App().beans(TenantFactory.class, MongoShop.Manager.class, Service.class).start()) {
             MongoTemplate mongo = new MongoTemplate(app.bean(TenantFactory.class));
@@ -206,9 +232,10 @@ class MongoSetupsTest {
             TransactionTemplate transactions =
                     app.bean(TransactionTemplate.class);
             Runnable buy = () -> transactions.executeWithoutResult(status -> MongoShop.buy(mongo));
-            assertThatThrownBy(() -> service.bare(() -> MongoShop.buy(mongo))).isInstanceOf(UnfencedException.class);
+            assertThrows(UnfencedException.class, () -> service.bare(() -> MongoShop.buy(mongo)));
             assertThatThrownBy(() -> service.bare(buy)).hasMessageContaining("Declare the client as a bean");
-            assertThatThrownBy(() -> service.transactional(() -> {})).hasMessageContaining("Declare the client");
+            assertThatThrownBy(() -> service.transactional(() -> {}))
+                    .hasMessageContaining("Declare the client as a bean");
             assertEquals(0, shop.sold());
             buy.run();
             assertEquals(1, shop.sold());

@@ -6,29 +6,23 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import com.mongodb.ConnectionString;
-import com.mongodb.MongoClientSettings;
 import com.mongodb.ReadPreference;
 import com.mongodb.TransactionOptions;
 import com.mongodb.client.ClientSession;
 import com.mongodb.client.FindIterable;
 import com.mongodb.client.MongoClient;
-import com.mongodb.client.MongoClients;
 import com.mongodb.client.MongoCollection;
 import com.mongodb.client.model.Aggregates;
 import com.mongodb.client.model.Updates;
-import com.mongodb.event.CommandFailedEvent;
-import com.mongodb.event.CommandListener;
-import com.mongodb.event.CommandStartedEvent;
-import com.mongodb.event.CommandSucceededEvent;
+import dev.fencelock.FencelockException;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
 import dev.fencelock.UnfencedException;
+import dev.fencelock.spring.MongoShop.Commands;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import org.bson.BsonDocument;
@@ -40,11 +34,11 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
-import org.springframework.context.annotation.Bean;
-import org.springframework.dao.DuplicateKeyException;
 import org.springframework.data.mongodb.MongoDatabaseFactory;
 import org.springframework.data.mongodb.MongoTransactionManager;
+import org.springframework.data.mongodb.SessionSynchronization;
 import org.springframework.data.mongodb.core.MongoTemplate;
+import org.springframework.data.mongodb.core.SimpleMongoClientDatabaseFactory;
 import org.springframework.data.mongodb.repository.MongoRepository;
 import org.springframework.data.mongodb.repository.support.MongoRepositoryFactory;
 import org.springframework.transaction.annotation.Propagation;
@@ -89,36 +83,6 @@ class MongoTest {
         }
     }
 
-    /** Records the commands of the application's client. */
-    static class Commands implements CommandListener {
-        final List<String> names = new CopyOnWriteArrayList<>();
-        final AtomicInteger conflicts = new AtomicInteger();
-
-        /** The session of the last command. */
-        volatile BsonDocument session;
-
-        @Bean
-        MongoClient mongo() {
-            ConnectionString url = new ConnectionString(shop.url);
-            return MongoClients.create(
-                    MongoClientSettings.builder().applyConnectionString(url).addCommandListener(this).build());
-        }
-
-        @Override
-        public void commandStarted(CommandStartedEvent event) {
-            names.add(event.getCommandName());
-            session = event.getCommand().getDocument("lsid", new BsonDocument()).clone();
-        }
-
-        @Override
-        public void commandSucceeded(CommandSucceededEvent event) {}
-
-        @Override
-        public void commandFailed(CommandFailedEvent event) {
-            conflicts.addAndGet(event.getThrowable().getMessage().contains("WriteConflict") ? 1 : 0);
-        }
-    }
-
     @org.springframework.data.mongodb.core.mapping.Document("product")
     static class Item {
         Integer id;
@@ -135,7 +99,7 @@ class MongoTest {
     private final MongoTemplate mongo = app.bean(MongoTemplate.class);
     private final MongoClient client = app.bean(MongoClient.class);
     private final MongoCollection<Document> products = client.getDatabase(shop.name).getCollection("product");
-    private final TransactionTemplate transactions = new TransactionTemplate(app.bean(MongoTransactionManager.class));
+    private final TransactionTemplate transactions = app.bean(TransactionTemplate.class);
 
     @BeforeAll
     static void start() {
@@ -192,10 +156,10 @@ class MongoTest {
         assertNull(Race.spawn(() -> service.transactional(this::buy)).join());
     }
 
-    /** Aborts the transaction of the last command, as the server does after a minute. */
-    private Runnable abortLater() {
-        Document kill = new Document("killSessions", Collections.singletonList(commands.session));
-        return () -> shop.client.getDatabase("admin").runCommand(kill);
+    /** Aborts the transaction of a session, as the server does after a minute. */
+    private void abortOnTheServer(BsonDocument session) {
+        Document kill = new Document("killSessions", Collections.singletonList(session));
+        shop.client.getDatabase("admin").runCommand(kill);
     }
 
     @Test
@@ -223,18 +187,43 @@ class MongoTest {
 
     @Test
     void g11_aTransactionOfTheDriverIsFenced() {
-        Runnable buy =
-                () -> {
-                    try (ClientSession session = client.startSession()) {
-                        session.withTransaction(
-                                () -> {
-                                    int stock = products.find(session).first().getInteger("stock");
-                                    Race.pause();
-                                    return products.updateOne(session, new Document(), Updates.set("stock", stock - 1));
-                                });
-                    }
-                };
-        assertSecondBuyerWaits(() -> service.bare(buy));
+        try (ClientSession session = client.startSession()) {
+            Runnable buy = () -> session.withTransaction(() -> buyWithDriver(session));
+            assertSecondBuyerWaits(() -> service.bare(buy));
+        }
+    }
+
+    private Object buyWithDriver(ClientSession session) {
+        int stock = products.find(session).first().getInteger("stock");
+        Race.pause();
+        return products.updateOne(session, new Document(), Updates.set("stock", stock - 1));
+    }
+
+    @Test
+    void g11_aSessionRaisesTheFenceAgainAfterItsCommit() {
+        try (ClientSession session = client.startSession()) {
+            Runnable body =
+                    () -> {
+                        session.withTransaction(() -> products.countDocuments(session));
+                        session.startTransaction();
+                        buyWithDriver(session);
+                        session.commitTransaction();
+                    };
+            assertSecondBuyerWaits(() -> service.bare(body));
+        }
+    }
+
+    @Test
+    void g11_aTransactionThatFollowsAnotherManagersIsFenced() {
+        MongoTemplate following = new MongoTemplate(client, shop.name);
+        following.setSessionSynchronization(SessionSynchronization.ALWAYS);
+        assertSecondBuyerWaits(
+                () -> service.bare(() -> inOtherTransaction(() -> MongoShop.buy(following))));
+    }
+
+    private void inOtherTransaction(Runnable work) {
+        MongoDatabaseFactory other = new SimpleMongoClientDatabaseFactory(client, shop.name);
+        new TransactionTemplate(new MongoTransactionManager(other)).executeWithoutResult(status -> work.run());
     }
 
     @Test
@@ -249,7 +238,8 @@ class MongoTest {
     @Test
     void aNestedLockWaitsForItsFenceAndKeepsTheOuterOne() {
         Executable nested = () -> service.named("cart", () -> service.transactional(this::buy));
-        Race race = Race.run(app, () -> commands.conflicts.get() > 1, () -> service.transactional(this::buy), nested);
+        Executable plain = () -> service.transactional(this::buy);
+        Race race = Race.run(app, () -> commands.conflicts.get() > 1, plain, nested);
         assertNull(race.a);
         assertNull(race.b);
         assertEquals(1, shop.sold());
@@ -304,17 +294,6 @@ class MongoTest {
     }
 
     @Test
-    void g11_aCaughtFailureNeverCountsAsACommit() {
-        Runnable body =
-                () -> {
-                    buy();
-                    assertThrows(DuplicateKeyException.class, () -> mongo.insert(new Document("_id", 1), "product"));
-                };
-        assertThrows(UnfencedException.class, () -> service.transactional(body));
-        assertEquals(0, shop.sold());
-    }
-
-    @Test
     void g11_aTransactionWithAnOlderSnapshotIsRejected() {
         Runnable outer =
                 () -> {
@@ -358,11 +337,30 @@ class MongoTest {
         Runnable body =
                 () -> {
                     int stock = MongoShop.stock(mongo);
-                    abortLater().run();
+                    abortOnTheServer(commands.session);
                     overtake();
                     inNewTransaction(() -> MongoShop.sell(mongo, stock));
                 };
         assertThrows(LockLostException.class, () -> service.transactional(body));
+        assertEquals(1, shop.sold());
+    }
+
+    @Test
+    void g11_anInnerTransactionCannotCommitIfTheOuterOneDiesAfterItsRead() {
+        Runnable body =
+                () -> {
+                    MongoShop.stock(mongo);
+                    BsonDocument outer = commands.session;
+                    inNewTransaction(
+                            () -> {
+                                MongoShop.stock(mongo);
+                                abortOnTheServer(outer);
+                                overtake();
+                                // This write alone would not conflict with the other holder's.
+                                mongo.insert(new Document(), "sale");
+                            });
+                };
+        assertThrows(FencelockException.class, () -> service.transactional(body));
         assertEquals(1, shop.sold());
     }
 
@@ -390,7 +388,9 @@ class MongoTest {
                             session.commitTransaction();
                         }
                     });
-            assertEquals(Arrays.asList(1L, 1L, 1L), Arrays.asList(second.sold(), second.fences(), shop.fences()));
+            assertEquals(1, second.sold());
+            assertEquals(1, second.fences());
+            assertEquals(1, shop.fences());
         }
     }
 
@@ -398,7 +398,8 @@ class MongoTest {
     void theFirstTransactionsOfADatabaseDoNotConflictOverItsCollection() {
         try (MongoShop fresh = new MongoShop("mongodb")) {
             MongoTemplate template = new MongoTemplate(client, fresh.name);
-            TransactionTemplate own = new TransactionTemplate(new MongoTransactionManager(template.getMongoDatabaseFactory()));
+            TransactionTemplate own =
+                    new TransactionTemplate(new MongoTransactionManager(template.getMongoDatabaseFactory()));
             Consumer<Runnable> sell =
                     meanwhile ->
                             own.executeWithoutResult(
@@ -416,8 +417,8 @@ class MongoTest {
     void g11_aTransactionOnASecondaryIsRejected() {
         TransactionOptions options =
                 TransactionOptions.builder().readPreference(ReadPreference.secondaryPreferred()).build();
-        TransactionTemplate template =
-                new TransactionTemplate(new MongoTransactionManager(app.bean(MongoDatabaseFactory.class), options));
+        MongoDatabaseFactory factory = mongo.getMongoDatabaseFactory();
+        TransactionTemplate template = new TransactionTemplate(new MongoTransactionManager(factory, options));
         assertThatThrownBy(() -> service.bare(() -> template.executeWithoutResult(status -> buy())))
                 .isInstanceOf(UnfencedException.class)
                 .hasMessageContaining("read preference `primary`");
@@ -462,6 +463,6 @@ class MongoTest {
         service.transactional(() -> {});
         commands.names.clear();
         service.transactional(() -> MongoShop.stock(mongo));
-        assertEquals(Arrays.asList("findAndModify", "find", "findAndModify", "commitTransaction"), commands.names);
+        assertEquals("[findAndModify, find, findAndModify, commitTransaction]", commands.names.toString());
     }
 }

@@ -107,6 +107,8 @@ class ScenarioTest {
                 return new SqlTarget.Jpa().start(kind);
             case "Spring: MyBatis":
                 return new SqlTarget.MyBatis().start(kind);
+            case "Spring: MongoTemplate":
+                return new MongoTarget();
             default:
                 return fail("unknown target: " + row);
         }
