@@ -7,6 +7,7 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.DatabaseMetaData;
+import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLTransactionRollbackException;
@@ -643,7 +644,9 @@ public final class FencedConnection {
                 return proxy;
             } else if (Statement.class.isAssignableFrom(type)) {
                 String sql = firstArgument instanceof String ? (String) firstArgument : null;
-                return newProxy(type, new Handler(result, sql));
+                // Hibernate casts the result of ResultSet.getStatement().
+                boolean isPrepared = type == Statement.class && result instanceof PreparedStatement;
+                return newProxy(isPrepared ? PreparedStatement.class : type, new Handler(result, sql));
             }
             // Code without a lock reads its rows at the driver's own speed.
             boolean isLocked = scope != null && !scope.fences.isEmpty();

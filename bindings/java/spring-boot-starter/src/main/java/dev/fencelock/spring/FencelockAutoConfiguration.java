@@ -81,8 +81,9 @@ public class FencelockAutoConfiguration {
             Fencelock client,
             ObjectProvider<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DataSourceProxies dataSources) {
-        return new Locks(client, manager::getObject, properties, dataSources);
+            DataSourceProxies dataSources,
+            OrmFactories orms) {
+        return new Locks(client, manager::getObject, properties, dataSources, orms);
     }
 
     /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */
@@ -126,5 +127,11 @@ public class FencelockAutoConfiguration {
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
     static MongoProxies fencelockMongoProxies(Environment environment) {
         return new MongoProxies(environment);
+    }
+
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static OrmFactories fencelockOrmFactories() {
+        return new OrmFactories();
     }
 }

@@ -37,6 +37,9 @@ final class LockedCall {
     /** The link to the transaction that was open before the call, or null. */
     private final Link outer;
 
+    /** Null for a re-entry. */
+    private OrmScope orm;
+
     private boolean joins;
     private boolean isReleased;
     private boolean isKeptAfterCommit;
@@ -53,6 +56,11 @@ final class LockedCall {
         this.lock = lock;
         this.fence = fence;
         this.outer = isInTransaction() ? new Link() : null;
+    }
+
+    LockedCall with(OrmScope scope) {
+        orm = scope;
+        return this;
     }
 
     private static boolean isInTransaction() {
@@ -73,7 +81,8 @@ final class LockedCall {
             }
             if (isInTransaction() && !joins) {
                 new Link().endsLock = true;
-                if (fence != null) {
+                // A retry needs a rollback, which would detach the caller's entities.
+                if (fence != null && !orm.holdsEntities()) {
                     fence.enter();
                     MongoProxies.enter(fence);
                 }
@@ -81,10 +90,7 @@ final class LockedCall {
         } catch (SQLException error) {
             throw new CannotCreateTransactionException("The lock's fence was not raised", error);
         }
-        OpenEntityManagers.afterEntry();
-        T result = body.run();
-        OpenEntityManagers.beforeExit();
-        return result;
+        return orm == null ? body.run() : orm.run(body, joins);
     }
 
     /** Fails unless the open transaction uses connections that raise the fence. */

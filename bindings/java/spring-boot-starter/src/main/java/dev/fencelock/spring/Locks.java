@@ -79,16 +79,19 @@ public final class Locks {
     private final Supplier<PlatformTransactionManager> manager;
     private final FencelockProperties properties;
     private final DataSourceProxies dataSources;
+    private final OrmFactories orms;
 
     Locks(
             Fencelock client,
             Supplier<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DataSourceProxies dataSources) {
+            DataSourceProxies dataSources,
+            OrmFactories orms) {
         this.client = client;
         this.manager = manager;
         this.properties = properties;
         this.dataSources = dataSources;
+        this.orms = orms;
     }
 
     /**
@@ -170,8 +173,9 @@ public final class Locks {
                 return work.run(new LockedCall(names.get(0), settings, dataSources, null, null));
             }
             NamedLock lock = lock(missing, settings.options);
-            OpenEntityManagers.beforeAcquire(lock.name());
-            return settings.skipsIfLocked ? runOrSkip(lock, settings, work) : run(lock, settings, work);
+            orms.check(lock.name());
+            Work<T, E> fresh = new OrmScope(lock.name(), settings.isShared).around(work);
+            return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);
         } catch (NestedRuntimeException error) {
             throw unwrap(error);
         }

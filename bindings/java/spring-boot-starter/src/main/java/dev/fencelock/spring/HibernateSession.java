@@ -1,0 +1,259 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.UnfencedException;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Supplier;
+import org.hibernate.FlushMode;
+import org.hibernate.Hibernate;
+import org.hibernate.LockMode;
+import org.hibernate.Session;
+import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer;
+import org.hibernate.collection.spi.PersistentCollection;
+import org.hibernate.engine.spi.EntityEntry;
+import org.hibernate.engine.spi.PersistenceContext;
+import org.hibernate.engine.spi.SessionImplementor;
+import org.hibernate.engine.spi.Status;
+import org.hibernate.persister.entity.EntityPersister;
+import org.hibernate.type.Type;
+import org.springframework.dao.OptimisticLockingFailureException;
+import org.springframework.dao.support.DataAccessUtils;
+import org.springframework.orm.ObjectRetrievalFailureException;
+import org.springframework.orm.jpa.vendor.HibernateJpaDialect;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** A session of Hibernate 5.6, 6 or 7 that was open before a lock was acquired. */
+final class HibernateSession {
+    /** The fields in which Hibernate's collections keep their elements. */
+    private static final String[] ELEMENT_FIELDS = {"bag", "collection", "list", "map", "set", "values"};
+
+    private final SessionImplementor session;
+    private final PersistenceContext context;
+    private final OrmScope scope;
+
+    HibernateSession(Object session, OrmScope scope) {
+        this.session = (SessionImplementor) session;
+        this.context = this.session.getPersistenceContext();
+        this.scope = scope;
+    }
+
+    static boolean isSession(Object delegate) {
+        return delegate instanceof SessionImplementor;
+    }
+
+    boolean isIn(List<Object> sessions) {
+        return sessions.stream().anyMatch(other -> other == session);
+    }
+
+    /** Returns true if the session has neither entities nor lazy proxies. */
+    boolean isEmpty() {
+        // Newer versions keep the proxies in the map of the entities.
+        String field = Reflection.hasField(context, "proxiesByKey") ? "proxiesByKey" : "entitiesByKey";
+        Map<?, ?> proxies = (Map<?, ?>) Reflection.field(context, field);
+        return context.getNumberOfManagedEntities() == 0 && (proxies == null || proxies.isEmpty());
+    }
+
+    private boolean canFlush() {
+        return session.isTransactionInProgress() && session.getHibernateFlushMode() != FlushMode.MANUAL;
+    }
+
+    void beforeAcquire(boolean flushesNow) {
+        if (!TransactionSynchronizationManager.isActualTransactionActive()) {
+            rejectOlderChanges();
+            disconnect();
+        } else if (flushesNow && canFlush()) {
+            flushOlderChanges();
+        }
+    }
+
+    /** Returns an idle connection. Otherwise, the threads that wait for a lock could use up the pool. */
+    void disconnect() {
+        if (!TransactionSynchronizationManager.isActualTransactionActive()
+                && session.isOpen()
+                && !session.isTransactionInProgress()) {
+            session.getJdbcCoordinator().getLogicalConnection().manualDisconnect();
+        }
+    }
+
+    private void rejectOlderChanges() {
+        if (session.isDirty()) {
+            throw new InvalidArgumentException(
+                    scope.message("entities were changed before the lock was acquired, so they may be"
+                            + " based on old values. Load and change them under the lock"));
+        }
+    }
+
+    /**
+     * Writes the changes that an outer transaction has made. An update writes all columns, so it
+     * could undo the work of the last holder. Without a version, the row must still be as it was read.
+     */
+    private void flushOlderChanges() {
+        for (Map.Entry<Object, EntityEntry> each : entities()) {
+            if (isDirty(each.getKey(), each.getValue()) && isOutdated(each.getKey(), each.getValue())) {
+                session.markForRollbackOnly();
+                throw new OptimisticLockingFailureException(
+                        scope.message("a " + each.getValue().getEntityName() + " was changed before the"
+                                + " lock was acquired, and another transaction has changed its row. Load"
+                                + " and change it under the lock"));
+            }
+        }
+        translateErrors(session::flush);
+    }
+
+    private boolean isDirty(Object entity, EntityEntry entry) {
+        return entry.getStatus() == Status.MANAGED && entry.isExistsInDatabase() && differs(entity, entry);
+    }
+
+    private boolean isOutdated(Object entity, EntityEntry entry) {
+        if (entry.getPersister().isVersioned() || entry.getLockMode() == LockMode.WRITE) {
+            return false;
+        }
+        // A second session loads the row, because Hibernate 6's database snapshot shows false changes.
+        Object builder = Reflection.call(Reflection.call(session, "sessionWithOptions"), "connection");
+        try (Session probe = (Session) Reflection.call(builder, "openSession")) {
+            Object now = probe.find(entity.getClass(), Reflection.call(entry, "getId"));
+            return now == null || differs(Hibernate.unproxy(now), entry);
+        }
+    }
+
+    /** Compares the columns of an entity with those that the entry has loaded. */
+    private boolean differs(Object entity, EntityEntry entry) {
+        EntityPersister persister = entry.getPersister();
+        int[] dirty = persister.findDirty(persister.getPropertyValues(entity), entry.getLoadedState(), entity, session);
+        return dirty != null && Arrays.stream(dirty).anyMatch(i -> !persister.getPropertyTypes()[i].isCollectionType());
+    }
+
+    /** Reads all entities again. The caller's references to them and their parts stay valid. */
+    void refresh() {
+        if (canFlush()) {
+            flushOlderChanges();
+        } else {
+            rejectOlderChanges();
+        }
+        List<Runnable> repairs = new ArrayList<>();
+        List<Map.Entry<Object, EntityEntry>> entities = entities();
+        entities.forEach(each -> keepValues(each.getKey(), each.getValue().getPersister(), repairs));
+        Map<Object, PersistentCollection> oldCollections = collections();
+        try {
+            for (Map.Entry<Object, EntityEntry> each : entities) {
+                // A new entry shows that a cascade has refreshed the entity.
+                if (context.getEntry(each.getKey()) == each.getValue()) {
+                    translateErrors(() -> session.refresh(each.getKey()));
+                }
+            }
+        } catch (ObjectRetrievalFailureException deleted) {
+            throw new OptimisticLockingFailureException(
+                    scope.message("an entity was loaded before the lock was acquired, and its row has been"
+                            + " deleted. Retry the request, or only load the entity under the lock"),
+                    deleted);
+        } finally {
+            repairs.forEach(Runnable::run);
+            collections().forEach((key, successor) -> forward(oldCollections.get(key), successor));
+        }
+    }
+
+    /**
+     * Adds the steps that give an entity its embedded objects and other mutable values back, which a
+     * refresh replaces. An outdated value can't go back, so a change of that value would be lost.
+     */
+    private void keepValues(Object entity, EntityPersister persister, List<Runnable> repairs) {
+        Type[] types = persister.getPropertyTypes();
+        Object[] values = persister.getPropertyValues(entity);
+        for (int i = 0; i < types.length; i++) {
+            int index = i;
+            if (types[i].isMutable() && values[i] != null && isFetched(values[i])) {
+                repairs.add(
+                        () -> {
+                            if (isEqual(types[index], values[index], persister.getPropertyValue(entity, index))) {
+                                persister.setPropertyValue(entity, index, values[index]);
+                            } else {
+                                watch(types[index], () -> values[index]);
+                            }
+                        });
+            }
+        }
+    }
+
+    /** Turns a collection that a refresh has replaced into a view of its successor. */
+    private void forward(PersistentCollection old, PersistentCollection successor) {
+        if (old != null && successor != old) {
+            for (String field : ELEMENT_FIELDS) {
+                if (Reflection.hasField(old, field)) {
+                    Reflection.setField(old, field, successor);
+                }
+            }
+            Reflection.setField(old, "initialized", true);
+            // A flush now fails if the view is assigned to an entity, and doesn't use its old snapshot.
+            old.setCurrentSession(session);
+        }
+    }
+
+    /** Rejects changes in this suspended session, whose transaction would write them after the release. */
+    void watchEntities() {
+        for (Map.Entry<Object, EntityEntry> each : entities()) {
+            EntityPersister persister = each.getValue().getPersister();
+            Type[] types = persister.getPropertyTypes();
+            Object[] values = persister.getPropertyValues(each.getKey());
+            for (int i = 0; i < types.length; i++) {
+                int index = i;
+                if (isFetched(values[i])) {
+                    watch(types[i], () -> persister.getPropertyValue(each.getKey(), index));
+                }
+            }
+        }
+        collections().values().forEach(collection -> scope.rejectLater(collection::isDirty));
+    }
+
+    private void watch(Type type, Supplier<Object> value) {
+        Object copy = type.deepCopy(value.get(), session.getFactory());
+        scope.rejectLater(() -> !isEqual(type, copy, value.get()));
+    }
+
+    void afterBody(boolean joins) {
+        if (canFlush()) {
+            if (joins) {
+                translateErrors(session::flush);
+            }
+        } else if (session.isDirty()) {
+            throw new UnfencedException(
+                    scope.message("the method changed entities outside a writing transaction, so a later"
+                            + " one would store them without the lock. Make the method @Transactional"));
+        }
+    }
+
+    private boolean isEqual(Type type, Object one, Object other) {
+        return one == other || one != null && other != null && type.isEqual(one, other, session.getFactory());
+    }
+
+    private static boolean isFetched(Object value) {
+        return value != LazyPropertyInitializer.UNFETCHED_PROPERTY;
+    }
+
+    private List<Map.Entry<Object, EntityEntry>> entities() {
+        List<Map.Entry<Object, EntityEntry>> loaded = new ArrayList<>();
+        for (Map.Entry<Object, EntityEntry> each : context.reentrantSafeEntityEntries()) {
+            if (Hibernate.isInitialized(each.getKey())) {
+                loaded.add(each);
+            }
+        }
+        return loaded;
+    }
+
+    @SuppressWarnings({"unchecked", "deprecation"})
+    private Map<Object, PersistentCollection> collections() {
+        return new HashMap<>((Map<Object, PersistentCollection>) context.getCollectionsByKey());
+    }
+
+    /** Throws the same exceptions as a repository or a commit. */
+    private static void translateErrors(Runnable work) {
+        try {
+            work.run();
+        } catch (RuntimeException error) {
+            throw DataAccessUtils.translateIfNecessary(error, new HibernateJpaDialect());
+        }
+    }
+}
