@@ -149,8 +149,9 @@ BOOT := $(call tier,3,2 3 4)
 test-spring: $(call needs,dev-java) ## the starter's tests on Spring Boot 2.7, 3 and 4; BOOT=2 selects one
 	$(WITH_SERVERS) $(MAKE) --keep-going REPORTS=$(REPORTS) $(BOOT:%=spring-boot%)
 
+# Each run uses the classes that `dev-java` has built, and skips the tests of the other modules.
 spring-boot%:
-	$(MVN_TEST) -DskipTests -Pspring-tests,boot$* $(call tier,,$(call on-jdk,$(JDK_OF_BOOT$*))) test
+	$(MVN_TEST) -Dmaven.main.skip -DskipTests -Pspring-tests,boot$* $(call tier,,$(call on-jdk,$(JDK_OF_BOOT$*))) test
 
 test-uniffi: $(call needs,dev-uniffi) ## the Kotlin tests
 	$(SERVERS) redis $(MVN_TEST) -Pkotlin -pl kotlin resources:testResources kotlin:test-compile@test-compile surefire:test
