@@ -62,8 +62,9 @@ final class ClientFactory {
     }
 
     private static Fencelock connect(Backend backend, String origin) {
+        Fencelock client = backend.connect();
         LOG.info("fencelock keeps its locks in " + backend + " (from " + origin + ")");
-        return backend.connect();
+        return client;
     }
 
     /** Never prefers one server to another, because a new dependency would then move the locks. */

@@ -22,7 +22,7 @@ public class BareApplication {
     static final Pattern NEEDED =
             Pattern.compile(
                     "(test-)?classes|fencelock|spring-(?!jdbc|orm|data|integ|web|boot-(act|health))"
-                            + "|micrometer|(commons-)?log|slf4j|jakarta.annotation|snakeyaml");
+                            + "|micrometer|(commons-)?log|slf4j|jakarta.annotation|jspecify|snakeyaml");
 
     public static void main(String[] arguments) {
         System.out.println(run());

@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -21,6 +22,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests {@code fencelock.jdbc.initialize-schema}. */
 class FenceTableTest {
@@ -59,10 +61,22 @@ class FenceTableTest {
         String url = "spring.datasource.url=jdbc:h2:mem:" + UUID.randomUUID() + ";MODE=" + mode;
         try (App app = new App().with(App.JDBC).beans(Shop.class).set(url).start()) {
             JdbcTemplate jdbc = app.bean(JdbcTemplate.class);
-            for (int call = 0; call < 2; call++) {
-                app.bean(Shop.class).locked(1, () -> jdbc.queryForList("SELECT 1"));
-            }
-            assertEquals(1, jdbc.queryForObject("SELECT count(*) FROM fencelock_fence", Integer.class));
+            Shop shop = app.bean(Shop.class);
+            jdbc.execute("CREATE TABLE product AS SELECT 1 AS id, 100 AS stock");
+            jdbc.execute("CREATE TABLE sale (product int)");
+            shop.locked(1, shop::sell);
+
+            // A test with @Transactional runs in such a transaction.
+            TransactionTemplate test = app.bean(TransactionTemplate.class);
+            test.executeWithoutResult(
+                    status -> {
+                        status.setRollbackOnly();
+                        jdbc.update("UPDATE product SET stock = 5");
+                        assertEquals(5, assertDoesNotThrow(() -> shop.locked(1, shop::sell)));
+                        assertEquals(4, assertDoesNotThrow(() -> shop.locked(1, shop::sell)));
+                    });
+            assertEquals(99, shop.locked(1, shop::stock));
+            assertEquals(1, shop.fences());
         }
     }
 

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.mongodb.MongoClientSettings;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
 import io.lettuce.core.ClientOptions;
@@ -84,8 +85,22 @@ class ServerSettingsTest {
             })
     void mongoDb(String given, String expected) {
         try (MongoClient client = MongoClients.create("mongodb://" + given)) {
-            assertEquals("mongodb://" + expected, MongoBackend.of(client, null).url);
+            assertValidMongoUrl("mongodb://" + expected, client);
         }
+    }
+
+    @Test
+    void mongoDbFoundByDns() {
+        MongoClientSettings settings =
+                MongoClientSettings.builder().applyToClusterSettings(cluster -> cluster.srvHost("a.b.invalid")).build();
+        try (MongoClient client = MongoClients.create(settings)) {
+            assertValidMongoUrl("mongodb+srv://a.b.invalid/?tls=false&srvServiceName=mongodb", client);
+        }
+    }
+
+    private static void assertValidMongoUrl(String url, MongoClient client) {
+        assertEquals(url, MongoBackend.of(client, null).url);
+        new Backend(url, null).connect().close();
     }
 
     @Test
