@@ -1,0 +1,173 @@
+package dev.fencelock.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dev.fencelock.LockInfo;
+import dev.fencelock.LockTimeoutException;
+import dev.fencelock.RustLock;
+import dev.fencelock.UnfencedException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+import org.springframework.cache.CacheManager;
+import org.springframework.cache.annotation.Cacheable;
+import org.springframework.cache.annotation.EnableCaching;
+import org.springframework.cache.concurrent.ConcurrentMapCacheManager;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.Ordered;
+import org.springframework.retry.annotation.Backoff;
+import org.springframework.retry.annotation.EnableRetry;
+import org.springframework.retry.annotation.Recover;
+import org.springframework.retry.annotation.Retryable;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** The place of the lock among the other advice of a method. */
+class AdviceOrderTest {
+    private static final String INNERMOST = "fencelock.order=" + Ordered.LOWEST_PRECEDENCE;
+
+    private static Database database;
+
+    @EnableRetry
+    @EnableCaching
+    @EnableTransactionManagement
+    static class Advice {
+        @Bean
+        CacheManager caches() {
+            return new ConcurrentMapCacheManager();
+        }
+    }
+
+    static class Service {
+        @Retryable(value = LockTimeoutException.class, backoff = @Backoff(1))
+        @Locked(value = Race.NAME, timeout = "0s")
+        @Transactional
+        public String buy() {
+            return "sold";
+        }
+
+        @Recover
+        public String busy(LockTimeoutException error) {
+            return "busy";
+        }
+
+        @Cacheable("price")
+        @Locked(value = Race.NAME, timeout = "0s")
+        public int price() {
+            return 5;
+        }
+
+        @Locked("#{T(dev.fencelock.spring.AdviceOrderTest).place()}")
+        @Transactional
+        public List<String> place() {
+            return LockNamesTest.held();
+        }
+
+        @Async
+        @Locked(value = Race.NAME, fence = false)
+        @Transactional
+        public CompletableFuture<String> endless() {
+            return new CompletableFuture<>();
+        }
+    }
+
+    /** The lock's advice evaluates this as the name. */
+    public static String place() {
+        return TransactionSynchronizationManager.isActualTransactionActive() ? "inside" : "outside";
+    }
+
+    @BeforeAll
+    static void create() {
+        database = new Database("postgresql");
+    }
+
+    @AfterAll
+    static void drop() {
+        database.close();
+    }
+
+    private static App start(Database on, String... properties) {
+        return new App(on).beans(Advice.class, Service.class, Shop.class).set(properties).start();
+    }
+
+    @Test
+    void byDefaultTheLockIsInsideRetryAndOutsideTheCacheAndTheTransaction() {
+        try (App app = start(database)) {
+            Service service = app.bean(Service.class);
+            assertThat(service.place()).containsExactly("outside");
+            service.price();
+            try (RustLock taken = app.other().acquire(Race.NAME)) {
+                assertThatThrownBy(service::price).isInstanceOf(LockTimeoutException.class);
+                if (App.BOOT == 2) {
+                    // Spring Retry 1 has the same order as the transaction.
+                    assertThatThrownBy(service::buy).isInstanceOf(LockTimeoutException.class);
+                } else {
+                    assertThat(service.buy()).isEqualTo("busy");
+                }
+            }
+        }
+    }
+
+    @Test
+    void withTheLastOrderRetrySeesTheTimeoutAndACacheHitDoesNotWait() {
+        try (App app = start(database, INNERMOST)) {
+            Service service = app.bean(Service.class);
+            service.price();
+            try (RustLock taken = app.other().acquire(Race.NAME)) {
+                assertThat(service.buy()).isEqualTo("busy");
+                assertThat(service.price()).isEqualTo(5);
+            }
+        }
+    }
+
+    @ParameterizedTest
+    @MethodSource("dev.fencelock.spring.Database#kinds")
+    void g11_aLockInsideTheTransactionIsFencedAndHeldUntilTheCommit(String kind) throws Exception {
+        try (Database own = new Database(kind);
+                App app = start(own, INNERMOST)) {
+            assertThat(app.bean(Service.class).place()).containsExactly("inside");
+
+            Shop shop = app.bean(Shop.class);
+            assertThat(statesAroundTheCommit(app)).containsExactly(LockInfo.State.HELD, LockInfo.State.FREE);
+            Race race = Race.run(app, own, () -> shop.locked(1, shop::sell), () -> shop.locked(1, shop::sell));
+            assertThat(race.b).isNull();
+            assertThat(own.sold()).as("%s", race).isEqualTo(1);
+
+            // A wait for this future would keep the transaction open.
+            assertThatThrownBy(app.bean(Service.class).endless()::get).hasCauseInstanceOf(UnfencedException.class);
+        }
+    }
+
+    private static List<LockInfo.State> statesAroundTheCommit(App app) throws Exception {
+        List<LockInfo.State> states = new ArrayList<>();
+        TransactionSynchronization callback =
+                new TransactionSynchronization() {
+                    @Override
+                    public void beforeCompletion() {
+                        states.add(app.other().inspect(Race.NAME).state());
+                    }
+
+                    @Override
+                    public void afterCommit() {
+                        beforeCompletion();
+                    }
+                };
+        Callable<Integer> body =
+                () -> {
+                    TransactionSynchronizationManager.registerSynchronization(callback);
+                    return app.bean(Shop.class).sell();
+                };
+        app.bean(Shop.class).locked(1, body);
+        return states;
+    }
+}

@@ -1,0 +1,263 @@
+package dev.fencelock.spring;
+
+import static dev.fencelock.spring.LockNamesTest.held;
+import static dev.fencelock.spring.LockedMistakesTest.failureOf;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dev.fencelock.LockTimeoutException;
+import dev.fencelock.RustLock;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.mockito.Mockito;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
+import org.springframework.context.annotation.Scope;
+import org.springframework.context.annotation.ScopedProxyMode;
+import org.springframework.core.Ordered;
+import org.springframework.data.jpa.repository.JpaRepository;
+import org.springframework.data.jpa.repository.support.JpaRepositoryFactoryBean;
+import org.springframework.data.repository.NoRepositoryBean;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.scheduling.annotation.EnableScheduling;
+import org.springframework.scheduling.annotation.Scheduled;
+import org.springframework.scheduling.config.TaskManagementConfigUtils;
+
+/** Each kind of bean takes its locks, or stops the start. */
+class LockedBeansTest {
+    interface Job {
+        @Locked("job")
+        List<String> run();
+    }
+
+    static class Plain implements Job {
+        @Override
+        public List<String> run() {
+            return held();
+        }
+    }
+
+    static class WithFinalMethod extends Plain {
+        @Locked("job")
+        public final void closed() {}
+    }
+
+    static class WithExtraMethod extends Plain {
+        @Locked("job")
+        public void extra() {}
+    }
+
+    static final class FinalClass extends Plain {}
+
+    static class Processor implements BeanPostProcessor, Ordered {
+        @Override
+        public int getOrder() {
+            return 0;
+        }
+    }
+
+    static class WithoutProxies {
+        @Bean
+        static Plain ofProcessor() {
+            return new Plain();
+        }
+
+        @Bean
+        static Plain ofFactoryProcessor() {
+            return new Plain();
+        }
+
+        @Bean
+        static Processor processor(Plain ofProcessor) {
+            return new Processor();
+        }
+
+        @Bean
+        static BeanFactoryPostProcessor factoryProcessor(Plain ofFactoryProcessor) {
+            return beans -> beans.registerSingleton("registered", new Plain());
+        }
+
+        @Bean(initMethod = "run")
+        Plain initialized() {
+            return new Plain();
+        }
+    }
+
+    @Test
+    void aBeanWithoutProxyStopsTheStart() {
+        assertThat(failureOf(new App().beans(WithoutProxies.class)))
+                .contains("the bean ofProcessor has no proxy")
+                .contains("the bean ofFactoryProcessor has no proxy")
+                .contains("the bean registered has no proxy")
+                .contains("lifecycle method")
+                .doesNotContain("the bean initialized");
+    }
+
+    @Test
+    void aFinalClassStopsTheStart() {
+        assertThat(failureOf(new App().beans(FinalClass.class))).contains("the class is final");
+    }
+
+    @Test
+    void aMethodThatAnInterfaceProxyLacksStopsTheStart() {
+        App app = new App().beans(WithExtraMethod.class).set("spring.aop.proxy-target-class=false");
+        assertThat(failureOf(app))
+                .contains("extra():\n  - the bean's proxy only has the methods of its interfaces")
+                .doesNotContain("run()");
+    }
+
+    @Test
+    void lazyInitializationHidesNoMistake() {
+        App app = new App().beans(WithFinalMethod.class).set("spring.main.lazy-initialization=true");
+        assertThat(failureOf(app)).contains("closed():\n  - a final method");
+    }
+
+    static class AsyncByAspect {
+        @Bean(TaskManagementConfigUtils.ASYNC_EXECUTION_ASPECT_BEAN_NAME)
+        Object aspect() {
+            return new Object();
+        }
+
+        @Async
+        @Locked("job")
+        public void run() {}
+    }
+
+    @Test
+    void asyncThatIsWovenIntoTheMethodStopsTheStart() {
+        assertThat(failureOf(new App().beans(AsyncByAspect.class))).contains("in AspectJ mode");
+    }
+
+    @EnableScheduling
+    static class Circular {
+        static final CompletableFuture<List<String>> HELD = new CompletableFuture<>();
+
+        @Autowired Circular self;
+
+        @Scheduled(fixedDelay = 3_600_000)
+        @Locked("job")
+        public void tick() {
+            HELD.complete(held());
+        }
+    }
+
+    /** Spring schedules the object itself if the bean's proxy was needed during its creation. */
+    @Test
+    void aScheduledMethodInACircularReferenceStopsTheStart() {
+        App app = new App().beans(Circular.class).set("spring.main.allow-circular-references=true");
+        assertThat(failureOf(app)).contains("tick():\n  - the bean is part of a circular reference");
+    }
+
+    static class SelfInjected extends Plain {
+        @Autowired SelfInjected self;
+
+        public List<String> throughProxy() {
+            return self.run();
+        }
+    }
+
+    static class Valid {
+        @Bean
+        @Lazy
+        Job lazy() {
+            return new Plain();
+        }
+
+        @Bean
+        @Scope("prototype")
+        Job prototype() {
+            return new Plain();
+        }
+
+        @Bean
+        @Scope(value = "prototype", proxyMode = ScopedProxyMode.TARGET_CLASS)
+        Plain scoped() {
+            return new Plain();
+        }
+
+        @Bean
+        Job lambda() {
+            return LockNamesTest::held;
+        }
+
+        @Bean
+        Job spy() {
+            return Mockito.spy(new Plain());
+        }
+
+        @Bean
+        Plain mocked() {
+            return new Plain();
+        }
+
+        /** Does what {@code @MockBean} and {@code @MockitoBean} do. */
+        @Bean
+        static BeanFactoryPostProcessor mocks() {
+            return beans -> beans.registerSingleton("mocked", Mockito.mock(Plain.class));
+        }
+
+        @Bean
+        @Lazy
+        Job hiddenMistake() {
+            return new WithFinalMethod();
+        }
+    }
+
+    @Test
+    void otherBeansTakeTheirLockOrFailWhenTheyAreCreated() {
+        App app = new App().beans(Valid.class, SelfInjected.class);
+        try (App started = app.set("spring.main.allow-circular-references=true").start()) {
+            for (String name : new String[] {"lazy", "prototype", "scoped", "lambda", "spy"}) {
+                assertThat(app.context().getBean(name, Job.class).run()).as(name).containsExactly("job");
+            }
+            assertThat(app.bean(SelfInjected.class).throughProxy()).containsExactly("job");
+            assertThatThrownBy(() -> app.context().getBean("hiddenMistake"))
+                    .hasStackTraceContaining("closed():\n  - a final method");
+        }
+    }
+
+    @NoRepositoryBean
+    interface Products extends JpaRepository<Product, Integer> {
+        @Locked(value = "product/#{#product.id}", timeout = "0s")
+        @Override
+        <S extends Product> S save(S product);
+
+        @Locked("stock/#{#stock}")
+        List<Product> findByStock(int stock);
+
+        @Locked("product/#{#id}")
+        default List<String> inDefaultMethod(int id) {
+            return held();
+        }
+    }
+
+    static class Repositories {
+        @Bean
+        JpaRepositoryFactoryBean<Products, Product, Integer> products() {
+            return new JpaRepositoryFactoryBean<>(Products.class);
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void g11_aRepositoryTakesTheLocksOfItsInterface() {
+        try (Database database = new Database("postgresql");
+                App app = new App(database).with(App.JPA).beans(Repositories.class).start()) {
+            Products products = app.bean(Products.class);
+            assertThat(products.inDefaultMethod(2)).containsExactly("product/2");
+            Product product = products.findByStock(100).get(0);
+            assertThat(database.fences()).isEqualTo(1);
+            products.save(product);
+            assertThat(database.fences()).isEqualTo(2);
+            JpaRepository<Product, Integer> generic = products;
+            try (RustLock taken = app.other().acquire("product/" + product.id)) {
+                assertThatThrownBy(() -> generic.save(product)).isInstanceOf(LockTimeoutException.class);
+            }
+        }
+    }
+}
