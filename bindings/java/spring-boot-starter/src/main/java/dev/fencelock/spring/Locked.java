@@ -29,8 +29,8 @@ import java.lang.annotation.Target;
  * them. This includes methods that Spring can't proxy.
  *
  * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same object.
- * Such a call stops the start, unless the caller has the same lock. The check misses calls from
- * inner classes, and from methods that also use another instance of the class. Use {@link Locks} there.
+ * Such a call stops the start, unless the caller has the same lock. The check misses calls in a
+ * method that also uses another instance of the class. Inside the same object, use {@link Locks}.
  *
  * <p>Each text can contain placeholders such as <code>${shop.name}</code>.
  */

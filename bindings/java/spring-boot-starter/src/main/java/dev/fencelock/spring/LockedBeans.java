@@ -111,13 +111,18 @@ final class LockedBeans
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
         Advised proxy = lockingProxy(bean);
+        if (proxy != null) {
+            LockedInterceptor.addLastAdvice(proxy);
+        }
         if (!isStarted) {
             if (proxy == null) {
                 processedWithoutProxy.add(name);
             }
             return bean;
         }
-        List<Object> key = Arrays.asList(beans.containsBeanDefinition(name) ? name : "", bean.getClass());
+        // Libraries also have Spring initialize objects under names that never repeat.
+        String definedName = beans.containsBeanDefinition(name) ? name : null;
+        List<Object> key = Arrays.asList(definedName, bean.getClass());
         if (!passed.contains(key)) {
             Report report = new Report();
             if (proxy != null) {
@@ -147,20 +152,23 @@ final class LockedBeans
     }
 
     private void checkBean(String name, Report report) {
-        boolean isDefined = beans.containsBeanDefinition(name);
         Object bean = beans.getSingleton(name);
         if (bean == null) {
             checkClass(name, created.containsKey(name) ? created.get(name) : declaredType(name), report);
-        } else if (bean instanceof FactoryBean) {
+            return;
+        }
+        if (beans.containsBeanDefinition(name) && !created.containsKey(name)) {
+            // A test has replaced the bean with a mock.
+            return;
+        }
+        checkInstance(name, bean, report);
+        if (bean instanceof FactoryBean) {
             Class<?> product = declaredType(name);
-            if (!((FactoryBean<?>) bean).isSingleton() || lockedMethods(product).isEmpty()) {
+            if (lockedMethods(product).isEmpty() || !((FactoryBean<?>) bean).isSingleton()) {
                 checkClass(name, product, report);
             } else {
                 checkInstance(name, beans.getBean(name), report);
             }
-        } else if (created.containsKey(name) || !isDefined) {
-            // Spring hasn't created the remaining beans: a test has replaced them with mocks.
-            checkInstance(name, bean, report);
         }
     }
 
@@ -178,6 +186,7 @@ final class LockedBeans
     private void checkInstance(String name, Object bean, Report report) {
         Advised proxy = lockingProxy(bean);
         if (proxy != null) {
+            LockedInterceptor.addLastAdvice(proxy);
             checkProxy(name, proxy, report);
             if (processedWithoutProxy.contains(name) && !beans.isFactoryBean(name)) {
                 checkCallbacks(proxy.getTargetClass(), report);

@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.UnfencedException;
+import dev.fencelock.UnsupportedException;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
@@ -14,7 +15,10 @@ import java.util.concurrent.Future;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.Advisor;
 import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.aop.framework.Advised;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.MethodClassKey;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -39,6 +43,16 @@ final class LockedInterceptor implements MethodInterceptor {
                 return invocation.proceed();
             };
 
+    /** Runs after all other advice, which may have moved the call to another thread. */
+    private static final Advisor LAST =
+            new DefaultPointcutAdvisor(
+                    new LockedPointcut(),
+                    (MethodInterceptor)
+                            invocation -> {
+                                checkThread(invocation);
+                                return invocation.proceed();
+                            });
+
     private final ConfigurableListableBeanFactory beans;
     private final Supplier<Locks> locks;
     private final Map<MethodClassKey, LockedMethod> methods = new ConcurrentHashMap<>();
@@ -46,6 +60,23 @@ final class LockedInterceptor implements MethodInterceptor {
     LockedInterceptor(ConfigurableListableBeanFactory beans) {
         this.beans = beans;
         this.locks = SingletonSupplier.of(() -> beans.getBean(Locks.class));
+    }
+
+    /** Appends {@link #LAST} to a proxy, because no order comes after that of an aspect without one. */
+    static void addLastAdvice(Advised proxy) {
+        if (!proxy.isFrozen() && proxy.indexOf(LAST) < 0) {
+            proxy.addAdvisor(LAST);
+        }
+    }
+
+    private static void checkThread(MethodInvocation invocation) {
+        Object call = ((ProxyMethodInvocation) invocation).getUserAttribute(CALL);
+        if (!(call instanceof MethodCall) || ((MethodCall) call).thread != Thread.currentThread()) {
+            throw new UnsupportedException(
+                    "@Locked on " + LockedMethod.describe(invocation.getMethod()) + ": an aspect has moved"
+                            + " the call away from the thread that holds the lock, so the method didn't run."
+                            + " Give that aspect an @Order below fencelock.order");
+        }
     }
 
     @Override
@@ -81,6 +112,7 @@ final class LockedInterceptor implements MethodInterceptor {
         private final LockedMethod locked;
         private final String name;
         private final LockedCall call;
+        private final Thread thread = Thread.currentThread();
 
         /** A wait inside a transaction could last forever, if the other thread needs its rows. */
         private final boolean canWait = !TransactionSynchronizationManager.isActualTransactionActive();
@@ -110,6 +142,7 @@ final class LockedInterceptor implements MethodInterceptor {
         }
 
         Object runBody(MethodInvocation rest) throws Throwable {
+            checkThread(rest);
             return call.runBody(() -> checkResult(rest.proceed()));
         }
 

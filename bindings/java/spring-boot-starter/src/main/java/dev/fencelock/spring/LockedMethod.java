@@ -73,7 +73,8 @@ final class LockedMethod {
         List<Locked> nearest =
                 declarations.stream()
                         .filter(each -> declarations.stream().noneMatch(other -> overrides(other, each)))
-                        .flatMap(each -> AnnotatedElementUtils.getAllMergedAnnotations(each, Locked.class).stream())
+                        .map(each -> AnnotatedElementUtils.getAllMergedAnnotations(each, Locked.class))
+                        .flatMap(Set::stream)
                         .distinct()
                         .collect(Collectors.toList());
         if (nearest.size() > 1) {
@@ -264,11 +265,10 @@ final class LockedMethod {
     }
 
     static String describe(Method method) {
+        String name = method.getDeclaringClass().getName() + "." + method.getName();
         return Arrays.stream(method.getParameterTypes())
                 .map(Class::getSimpleName)
-                .collect(
-                        Collectors.joining(
-                                ", ", method.getDeclaringClass().getName() + "." + method.getName() + "(", ")"));
+                .collect(Collectors.joining(", ", name + "(", ")"));
     }
 
     /** Returns the message for the mistakes of a method or a class. */

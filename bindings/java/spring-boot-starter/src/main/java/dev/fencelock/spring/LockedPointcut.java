@@ -2,12 +2,11 @@ package dev.fencelock.spring;
 
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.StaticMethodMatcherPointcut;
@@ -25,16 +24,7 @@ final class LockedPointcut extends StaticMethodMatcherPointcut {
             new ClassValue<Map<Method, List<Method>>>() {
                 @Override
                 protected Map<Method, List<Method>> computeValue(Class<?> type) {
-                    Map<Method, List<Method>> methods = new HashMap<>();
-                    supertypes(type)
-                            .filter(each -> !each.getName().startsWith("java."))
-                            .flatMap(LockedPointcut::declaredMethods)
-                            .filter(method -> MergedAnnotations.from(method).isPresent(Locked.class))
-                            .forEach(
-                                    method ->
-                                            methods.computeIfAbsent(resolve(method, type), key -> new ArrayList<>())
-                                                    .add(method));
-                    return methods;
+                    return findMethods(type);
                 }
             };
 
@@ -64,6 +54,14 @@ final class LockedPointcut extends StaticMethodMatcherPointcut {
             }
         }
         return method;
+    }
+
+    private static Map<Method, List<Method>> findMethods(Class<?> type) {
+        return supertypes(type)
+                .filter(each -> !each.getName().startsWith("java."))
+                .flatMap(LockedPointcut::declaredMethods)
+                .filter(method -> MergedAnnotations.from(method).isPresent(Locked.class))
+                .collect(Collectors.groupingBy(method -> resolve(method, type)));
     }
 
     private static Stream<Method> declaredMethods(Class<?> type) {

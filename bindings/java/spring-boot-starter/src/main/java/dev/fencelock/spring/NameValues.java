@@ -14,7 +14,6 @@ import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
 import java.util.UUID;
-import org.springframework.core.MethodParameter;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.convert.TypeDescriptor;
 import org.springframework.expression.TypeConverter;
@@ -99,7 +98,8 @@ final class NameValues implements TypeConverter {
     static void checkType(ResolvableType declared) {
         Class<?> type = ClassUtils.resolvePrimitiveIfNecessary(declared.toClass());
         if (isMultiple(type)) {
-            checkType(type.isArray() ? declared.getComponentType() : declared.asCollection().getGeneric());
+            checkType(
+                    type.isArray() ? declared.getComponentType() : declared.asCollection().getGeneric());
             return;
         }
         // An enum can implement an interface of the application.
@@ -128,8 +128,7 @@ final class NameValues implements TypeConverter {
 
     @Override
     public Object convertValue(Object value, TypeDescriptor from, TypeDescriptor to) {
-        boolean isNullArgument = value == null && to.getSource() instanceof MethodParameter;
-        return to.getType() == String.class && !isNullArgument
+        return to.getType() == String.class && value != null
                 ? text(value)
                 : standard.convertValue(value, from, to);
     }

@@ -21,9 +21,10 @@ import org.springframework.asm.Type;
  * is identified by its name and its descriptor.
  *
  * <p>A call counts only if its method has no other object of the class, so a call on an injected
- * proxy is never reported. Calls from inner classes aren't found.
+ * proxy is never reported. The code of an inner class belongs to the method that instantiates it.
  */
 final class SelfCalls {
+    private final Class<?> beanClass;
     private final Map<String, Set<String>> callees = new HashMap<>();
 
     /** The access flags of each method, from its most specific declaration. */
@@ -32,34 +33,47 @@ final class SelfCalls {
     /** The methods that have another object of the class, which may be the proxy. */
     private final Set<String> withOtherInstance = new HashSet<>();
 
-    SelfCalls(Class<?> type) {
-        LockedPointcut.supertypes(type)
-                .filter(each -> !each.getName().startsWith("java."))
-                .forEach(each -> read(each, type));
+    SelfCalls(Class<?> beanClass) {
+        this.beanClass = beanClass;
+        LockedPointcut.supertypes(beanClass)
+                .filter(type -> !type.getName().startsWith("java."))
+                .map(Type::getInternalName)
+                .forEach(owner -> read(owner, (access, name, types) -> declare(owner, access, name, types)));
     }
 
-    private void read(Class<?> declaring, Class<?> beanType) {
-        String owner = Type.getInternalName(declaring);
+    /** Returns the visitor for a method's code, or null to skip the method. */
+    private interface Methods {
+        MethodVisitor visit(int access, String name, String descriptor);
+    }
+
+    private void read(String type, Methods methods) {
         ClassVisitor visitor =
                 new ClassVisitor(SpringAsmInfo.ASM_VERSION) {
                     @Override
                     public MethodVisitor visitMethod(
                             int access, String name, String descriptor, String signature, String[] thrown) {
-                        flags.putIfAbsent(name + descriptor, access);
-                        return (access & Opcodes.ACC_STATIC) != 0
-                                ? null
-                                : new Body(owner, Type.getInternalName(beanType), name, descriptor);
+                        return methods.visit(access, name, descriptor);
                     }
                 };
         // A generated class has no file.
-        try (InputStream file = declaring.getResourceAsStream("/" + owner + ".class")) {
+        try (InputStream file = beanClass.getResourceAsStream("/" + type + ".class")) {
             if (file != null) {
                 new ClassReader(file).accept(visitor, ClassReader.SKIP_DEBUG | ClassReader.SKIP_FRAMES);
             }
         } catch (IOException | IllegalArgumentException error) {
-            LogFactory.getLog(SelfCalls.class)
-                    .warn(declaring + " can't be checked for calls that bypass @Locked: " + error);
+            LogFactory.getLog("dev.fencelock")
+                    .warn(type + " can't be checked for calls that bypass @Locked: " + error);
         }
+    }
+
+    private Body declare(String owner, int access, String name, String descriptor) {
+        // On Java 8, inner classes reach private methods through these.
+        boolean isAccessor = name.startsWith("access$");
+        flags.putIfAbsent(name + descriptor, isAccessor ? Opcodes.ACC_PRIVATE : access);
+        if ((access & Opcodes.ACC_STATIC) != 0 && !isAccessor) {
+            return null;
+        }
+        return new Body(owner, name + descriptor).withParameters(descriptor);
     }
 
     /** Returns the methods that reach a method, directly or through private methods and lambdas. */
@@ -70,23 +84,21 @@ final class SelfCalls {
     }
 
     private void collectCallers(String method, Set<String> seen, Set<String> callers) {
-        callees.forEach(
-                (caller, called) -> {
-                    boolean isOnThis =
-                            !withOtherInstance.contains(caller) || has(method, Opcodes.ACC_PRIVATE);
-                    if (!called.contains(method) || !isOnThis || !seen.add(caller)) {
-                        return;
-                    }
-                    // Spring also calls private methods, for example with @PostConstruct.
-                    boolean isHelper =
-                            has(caller, Opcodes.ACC_PRIVATE)
-                                    && callees.values().stream().anyMatch(each -> each.contains(caller));
-                    if (isHelper || has(caller, Opcodes.ACC_BRIDGE)) {
-                        collectCallers(caller, seen, callers);
-                    } else {
-                        callers.add(caller);
-                    }
-                });
+        for (String caller : callees.keySet()) {
+            boolean isOnThis = !withOtherInstance.contains(caller) || has(method, Opcodes.ACC_PRIVATE);
+            if (!callees.get(caller).contains(method) || !isOnThis || !seen.add(caller)) {
+                continue;
+            }
+            // Spring also calls private methods, for example with @PostConstruct.
+            boolean isHelper =
+                    has(caller, Opcodes.ACC_PRIVATE)
+                            && callees.values().stream().anyMatch(called -> called.contains(caller));
+            if (isHelper || has(caller, Opcodes.ACC_BRIDGE)) {
+                collectCallers(caller, seen, callers);
+            } else {
+                callers.add(caller);
+            }
+        }
     }
 
     private boolean has(String method, int flag) {
@@ -96,39 +108,50 @@ final class SelfCalls {
     /** Collects the calls of one method. */
     private final class Body extends MethodVisitor {
         private final String owner;
-        private final String beanType;
         private final String method;
-        private final Set<String> called = new HashSet<>();
-        private boolean hasOtherInstance;
+        private final Set<String> called;
+        private final Set<String> innerClasses = new HashSet<>();
 
-        Body(String owner, String beanType, String name, String descriptor) {
+        Body(String owner, String method) {
             super(SpringAsmInfo.ASM_VERSION);
             this.owner = owner;
-            this.beanType = beanType;
-            this.method = name + descriptor;
+            this.method = method;
+            this.called = callees.computeIfAbsent(method, key -> new HashSet<>());
+        }
+
+        Body withParameters(String descriptor) {
             obtains(descriptor.substring(0, descriptor.indexOf(')')));
+            return this;
         }
 
         /** Notes the types of values that the method gets. */
         private void obtains(String types) {
-            hasOtherInstance |= types.contains(owner + ";") || types.contains(beanType + ";");
+            if (types.contains(owner + ";") || types.contains(Type.getDescriptor(beanClass))) {
+                withOtherInstance.add(method);
+            }
         }
 
         @Override
         public void visitFieldInsn(int opcode, String type, String name, String descriptor) {
-            obtains(descriptor);
+            if (!name.startsWith("this$")) {
+                obtains(descriptor);
+            }
         }
 
         @Override
         public void visitTypeInsn(int opcode, String type) {
-            obtains(type + ";");
+            obtains("L" + type + ";");
+            if (opcode == Opcodes.NEW && type.startsWith(owner + "$") && innerClasses.add(type)) {
+                read(type, (access, name, types) -> name.equals("<init>") ? null : withParameters(types));
+            }
         }
 
         @Override
         public void visitMethodInsn(
                 int opcode, String type, String name, String descriptor, boolean isInterface) {
             obtains(descriptor.substring(descriptor.indexOf(')')));
-            if (type.equals(owner) || opcode == Opcodes.INVOKESPECIAL && !name.equals("<init>")) {
+            boolean isSuperCall = opcode == Opcodes.INVOKESPECIAL && !type.startsWith(owner + "$");
+            if (type.equals(owner) || isSuperCall) {
                 called.add(name + descriptor);
             }
         }
@@ -141,14 +164,6 @@ final class SelfCalls {
                 if (argument instanceof Handle && descriptor.startsWith("(L" + owner + ";")) {
                     called.add(((Handle) argument).getName() + ((Handle) argument).getDesc());
                 }
-            }
-        }
-
-        @Override
-        public void visitEnd() {
-            callees.computeIfAbsent(method, key -> new HashSet<>()).addAll(called);
-            if (hasOtherInstance) {
-                withOtherInstance.add(method);
             }
         }
     }

@@ -7,10 +7,14 @@ import dev.fencelock.LockInfo;
 import dev.fencelock.LockTimeoutException;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnfencedException;
+import dev.fencelock.UnsupportedException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import org.aspectj.lang.ProceedingJoinPoint;
+import org.aspectj.lang.annotation.Around;
+import org.aspectj.lang.annotation.Aspect;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
@@ -22,6 +26,7 @@ import org.springframework.cache.annotation.EnableCaching;
 import org.springframework.cache.concurrent.ConcurrentMapCacheManager;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.Ordered;
+import org.springframework.core.annotation.Order;
 import org.springframework.retry.annotation.Backoff;
 import org.springframework.retry.annotation.EnableRetry;
 import org.springframework.retry.annotation.Recover;
@@ -144,7 +149,44 @@ class AdviceOrderTest {
             assertThat(own.sold()).as("%s", race).isEqualTo(1);
 
             // A wait for this future would keep the transaction open.
-            assertThatThrownBy(app.bean(Service.class).endless()::get).hasCauseInstanceOf(UnfencedException.class);
+            assertThatThrownBy(app.bean(Service.class).endless()::get)
+                    .hasCauseInstanceOf(UnfencedException.class);
+        }
+    }
+
+    /** Runs each method on another thread, as a circuit breaker with a thread pool does. */
+    abstract static class Moves {
+        @Around("execution(* dev.fencelock.spring.Shop.lockedWithoutTransaction(..))")
+        public Object move(ProceedingJoinPoint call) throws Throwable {
+            Throwable error = Race.spawn(call::proceed).join();
+            if (error != null) {
+                throw error;
+            }
+            return null;
+        }
+    }
+
+    @Aspect
+    static class OtherThread extends Moves {}
+
+    @Aspect
+    @Order(0)
+    static class OtherThreadFirst extends Moves {}
+
+    @Test
+    void g11_anAspectThatLeavesTheLocksThreadIsRejected() throws Exception {
+        database.reset(1);
+        try (App app = new App(database).beans(Shop.class, OtherThread.class).start()) {
+            Shop shop = app.bean(Shop.class);
+            assertThatThrownBy(() -> shop.lockedWithoutTransaction(1, shop::sell))
+                    .isInstanceOf(UnsupportedException.class)
+                    .hasMessageContaining("Give that aspect an @Order");
+            assertThat(database.sold()).isZero();
+        }
+        try (App app = new App(database).beans(Shop.class, OtherThreadFirst.class).start()) {
+            Shop shop = app.bean(Shop.class);
+            shop.lockedWithoutTransaction(1, shop::sell);
+            assertThat(database.fences()).isEqualTo(1);
         }
     }
 

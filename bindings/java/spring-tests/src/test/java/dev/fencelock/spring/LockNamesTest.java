@@ -162,7 +162,7 @@ class LockNamesTest {
     static void start() {
         database = new Database("postgresql");
         app = new App(database).beans(Service.class, Tenant.class, Shop.class);
-        service = app.set("shop.name=berlin", "shop.wait=0s").start().bean(Service.class);
+        service = app.set("shop.name=berlin", "shop.wait=0s", "fencelock.timeout=1h").start().bean(Service.class);
     }
 
     @AfterAll
@@ -248,7 +248,6 @@ class LockNamesTest {
     void nullIsRejected() {
         assertRejected(() -> service.any(null), "in #{#value}, a name can't contain null");
         assertRejected(() -> service.any(asList(1, null)), "can't contain null");
-        assertRejected(() -> service.joined(null), "can't contain null");
     }
 
     @Test

@@ -8,7 +8,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import dev.fencelock.LockTimeoutException;
 import dev.fencelock.RustLock;
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
+import java.util.Optional;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.mockito.Mockito;
@@ -135,15 +135,11 @@ class LockedBeansTest {
 
     @EnableScheduling
     static class Circular {
-        static final CompletableFuture<List<String>> HELD = new CompletableFuture<>();
-
         @Autowired Circular self;
 
         @Scheduled(fixedDelay = 3_600_000)
         @Locked("job")
-        public void tick() {
-            HELD.complete(held());
-        }
+        public void tick() {}
     }
 
     /** Spring schedules the object itself if the bean's proxy was needed during its creation. */
@@ -223,9 +219,9 @@ class LockedBeansTest {
 
     @NoRepositoryBean
     interface Products extends JpaRepository<Product, Integer> {
-        @Locked(value = "product/#{#product.id}", timeout = "0s")
+        @Locked(value = "product/#{#id}", timeout = "0s")
         @Override
-        <S extends Product> S save(S product);
+        Optional<Product> findById(Integer id);
 
         @Locked("stock/#{#stock}")
         List<Product> findByStock(int stock);
@@ -250,13 +246,13 @@ class LockedBeansTest {
                 App app = new App(database).with(App.JPA).beans(Repositories.class).start()) {
             Products products = app.bean(Products.class);
             assertThat(products.inDefaultMethod(2)).containsExactly("product/2");
-            Product product = products.findByStock(100).get(0);
+            assertThat(products.findByStock(100)).hasSize(2);
             assertThat(database.fences()).isEqualTo(1);
-            products.save(product);
+            assertThat(products.findById(1)).isPresent();
             assertThat(database.fences()).isEqualTo(2);
             JpaRepository<Product, Integer> generic = products;
-            try (RustLock taken = app.other().acquire("product/" + product.id)) {
-                assertThatThrownBy(() -> generic.save(product)).isInstanceOf(LockTimeoutException.class);
+            try (RustLock taken = app.other().acquire("product/1")) {
+                assertThatThrownBy(() -> generic.findById(1)).isInstanceOf(LockTimeoutException.class);
             }
         }
     }

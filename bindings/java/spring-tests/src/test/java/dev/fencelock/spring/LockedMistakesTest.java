@@ -278,7 +278,16 @@ class LockedMistakesTest {
         public void handle(Long id) {}
 
         @Locked("product/#{#id}")
-        @Reports({"direct()", "throughHelper()", "inLambda()", "byReference()", "otherLock()", "reader()", "init()"})
+        @Reports({
+            "direct()",
+            "throughHelper()",
+            "inLambda()",
+            "byReference()",
+            "inInnerClass()",
+            "init()",
+            "otherLock()",
+            "reader()"
+        })
         public void buy(long id) {}
 
         public void direct() {
@@ -301,6 +310,15 @@ class LockedMistakesTest {
             ids.forEach(this::buy);
         }
 
+        public Runnable inInnerClass() {
+            return new Runnable() {
+                @Override
+                public void run() {
+                    buy(1);
+                }
+            };
+        }
+
         @PostConstruct
         private void init() {
             buy(1);
@@ -320,6 +338,25 @@ class LockedMistakesTest {
         public void validCart(List<Long> ids) {
             helper();
             ids.forEach(this::buy);
+            new Runnable() {
+                @Override
+                public void run() {
+                    helperOfCart();
+                }
+            }.run();
+        }
+
+        private void helperOfCart() {
+            buy(1);
+        }
+
+        public Runnable validInnerClassOnProxy() {
+            return new Runnable() {
+                @Override
+                public void run() {
+                    self.buy(1);
+                }
+            };
         }
 
         public void validOnProxy(List<Long> ids) {
@@ -369,7 +406,7 @@ class LockedMistakesTest {
         String[] expected = reports == null ? new String[0] : reports.value();
         assertThat(lines).hasSameSizeAs(expected);
         for (String part : expected) {
-            assertThat(lines).anyMatch(line -> line.contains(part), part);
+            assertThat(lines).as(part).anyMatch(line -> line.contains(part));
         }
     }
 
