@@ -6,7 +6,9 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.locks.LockSupport;
 
 /**
@@ -84,6 +86,9 @@ public final class Fence implements AutoCloseable {
 
     /** The lock to acquire, or null if the caller holds it. */
     final NamedLock namedLock;
+
+    /** The addresses of the databases in which a connection has committed the token in advance. */
+    final Set<String> storedIn = new HashSet<>();
 
     private final TransactionOptions options;
     private RustLock held;
@@ -432,11 +437,8 @@ public final class Fence implements AutoCloseable {
         }
     }
 
-    /** Fails if an earlier transaction has raised the fence, and the lease is known to be lost. */
-    void checkBetweenTransactions() {
-        if (wasRaised) {
-            held.check();
-        }
+    boolean wasRaised() {
+        return wasRaised;
     }
 
     /** Prepares the verification of a transaction whose row another connection of this thread holds. */

@@ -1,14 +1,9 @@
 package dev.fencelock;
 
 import dev.fencelock.Fence.Start;
+import dev.fencelock.JdbcProxy.DriverCall;
 import java.lang.reflect.InvocationHandler;
-import java.lang.reflect.InvocationTargetException;
-import java.lang.reflect.Method;
-import java.lang.reflect.Proxy;
 import java.sql.Connection;
-import java.sql.DatabaseMetaData;
-import java.sql.PreparedStatement;
-import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLTransactionRollbackException;
 import java.sql.Savepoint;
@@ -41,7 +36,9 @@ public final class FencedConnection {
     private static final class Entry {
         final Fence fence;
 
-        /** The tokens at the time of the entry, because a retry gives the fence another lease. */
+        /** The lease at the time of the entry, because a retry gives the fence another one. */
+        final RustLock lock;
+
         final Map<String, Long> tokens;
 
         /** False if another connection holds the row. */
@@ -52,7 +49,8 @@ public final class FencedConnection {
 
         Entry(Fence fence, boolean holdsRow, FencedTransaction transaction) {
             this.fence = fence;
-            this.tokens = fence.lock().tokens();
+            this.lock = fence.lock();
+            this.tokens = lock.tokens();
             this.holdsRow = holdsRow;
             this.transaction = transaction;
         }
@@ -62,14 +60,9 @@ public final class FencedConnection {
         }
     }
 
-    /** A call of the driver. */
-    private interface DriverCall {
-        Object run() throws Throwable;
-    }
-
     final Connection proxy;
     private final Connection target;
-    private final Fence.Session session;
+    private final JdbcSession session;
     private final boolean isLazy;
 
     /** The scope of the last lock. It still applies if the work lends the connection to a thread. */
@@ -77,9 +70,6 @@ public final class FencedConnection {
 
     /** True if the target has a wrapper of its own, which does all the work. Null until asked. */
     private Boolean hasInnerWrapper;
-
-    /** The cached result of {@link #address()}. */
-    private String address;
 
     /** The fence whose body has borrowed the connection, or null. */
     private Fence borrower;
@@ -115,7 +105,7 @@ public final class FencedConnection {
         this.target = target;
         this.session = new JdbcSession(target);
         this.isLazy = isLazy;
-        this.proxy = (Connection) newProxy(Connection.class, new Handler(target, null));
+        this.proxy = JdbcProxy.create(Connection.class, new JdbcProxy(this, target, null));
         offerToNewestFence();
     }
 
@@ -131,11 +121,13 @@ public final class FencedConnection {
                 (self, method, arguments) -> {
                     if (method.getName().equals("equals")) {
                         return self == arguments[0];
+                    } else if (JdbcProxy.asksForFence(method, arguments)) {
+                        return true;
                     }
-                    Object result = invoke(source, method, arguments);
+                    Object result = JdbcProxy.call(source, method, arguments);
                     return result instanceof Connection ? wrap((Connection) result, false) : result;
                 };
-        return (DataSource) newProxy(DataSource.class, handler);
+        return JdbcProxy.create(DataSource.class, handler);
     }
 
     /**
@@ -151,13 +143,8 @@ public final class FencedConnection {
     }
 
     static FencedConnection of(Connection connection, boolean isLazy) {
-        if (Proxy.isProxyClass(connection.getClass())) {
-            InvocationHandler handler = Proxy.getInvocationHandler(connection);
-            if (handler instanceof Handler) {
-                return ((Handler) handler).owner();
-            }
-        }
-        return new FencedConnection(connection, isLazy);
+        JdbcProxy wrapper = JdbcProxy.of(connection);
+        return wrapper == null ? new FencedConnection(connection, isLazy) : wrapper.owner;
     }
 
     /** Keeps a body from closing the connection or returning to auto-commit. Null ends that. */
@@ -175,8 +162,8 @@ public final class FencedConnection {
         }
     }
 
-    /** Returns true if this wrapper must apply the rules of a lock now. */
-    private boolean isUnderLock() throws SQLException {
+    /** Returns true if the thread is under a lock, or has lent this connection from under one. */
+    boolean hasLock() {
         Fence.Scope current = Fence.currentScope();
         if (current != null && current != scope) {
             scope = current;
@@ -184,11 +171,16 @@ public final class FencedConnection {
                 scope.connections.add(this);
             }
         }
-        if (scope == null || scope.fences.isEmpty()) {
+        return scope != null && !scope.fences.isEmpty();
+    }
+
+    /** Returns true if this wrapper must apply the rules of a lock now. */
+    private boolean isUnderLock() {
+        if (!hasLock()) {
             return false;
         }
         if (hasInnerWrapper == null) {
-            hasInnerWrapper = target.isWrapperFor(FencedConnection.class);
+            hasInnerWrapper = JdbcSession.isWrapperFor(target, FencedConnection.class);
         }
         return !hasInnerWrapper;
     }
@@ -196,18 +188,20 @@ public final class FencedConnection {
     /** Raises the fences in a transaction that has just begun. Only {@code newest} can restart. */
     void enter(Fence newest) throws SQLException {
         if (!isLazy && !target.isClosed() && !target.getAutoCommit() && isUnderLock()) {
-            raiseAll(hasRunStatement ? null : newest, isFresh ? Start.OWN : Start.FOREIGN);
+            Fence entering = hasRunStatement ? null : newest;
+            storeTokensFirst(entering);
+            raiseAll(entering);
         }
     }
 
     /** Raises the fences now, as the next statement would. */
     void raiseAll() throws SQLException {
         if (isUnderLock()) {
-            raiseAll(null, null);
+            raiseAll(null);
         }
     }
 
-    private void raiseAll(Fence entering, Start entryStart) throws SQLException {
+    private void raiseAll(Fence entering) throws SQLException {
         checkFailure();
         for (Fence fence : scope.fences) {
             if (fence.isShared() || hasFence(fence)) {
@@ -216,24 +210,61 @@ public final class FencedConnection {
             if (target.getAutoCommit()) {
                 throw fence.autoCommitError();
             }
+            session.checkSupported(fence);
             checkJoin(fence);
-            try {
-                if (isReadOnly && !isReadOnlyLifted && !hasRunStatement) {
-                    target.setReadOnly(false);
-                    isReadOnlyLifted = true;
-                }
-                if (holderOf(fence) != null) {
-                    add(new Entry(fence, false, fence.watch(session, entries.size())));
-                } else {
-                    // A holder with a higher token may have rolled back, which leaves no trace.
-                    fence.checkBetweenTransactions();
-                    raise(fence, fence == entering ? entryStart : lateStart());
-                }
-            } catch (Throwable error) {
-                failure = error;
-                throw error;
+            orFail(() -> addFence(fence, fence == entering));
+        }
+    }
+
+    private void addFence(Fence fence, boolean canRestart) throws SQLException {
+        liftReadOnly();
+        if (holderOf(fence) != null) {
+            add(new Entry(fence, false, fence.watch(session, entries.size())));
+        } else if (canRestart) {
+            // The statements of another fence may have begun a snapshot.
+            raise(fence, isFresh && entries.isEmpty() ? Start.OWN : Start.FOREIGN);
+        } else {
+            boolean wasRaised = fence.wasRaised();
+            raise(fence, hasRunStatement ? Start.JOINED : Start.LATE);
+            if (wasRaised) {
+                // A newer holder may have come and rolled back, which leaves no trace in the row.
+                fence.lock().check();
             }
         }
+    }
+
+    private void liftReadOnly() throws SQLException {
+        if (isReadOnly && !isReadOnlyLifted && !hasRunStatement) {
+            target.setReadOnly(false);
+            isReadOnlyLifted = true;
+        }
+    }
+
+    /**
+     * Commits each token once, before the work's first transaction in this database. That
+     * transaction may read and roll back, and an older holder must not write after such a read.
+     *
+     * @param entering the fence whose work ends with this transaction, or null
+     */
+    private void storeTokensFirst(Fence entering) throws SQLException {
+        checkFailure();
+        if (hasRunStatement || wasUnwrapped || borrower != null || !entries.isEmpty()) {
+            return;
+        }
+        for (Fence fence : scope.fences) {
+            boolean needsNone = fence == entering || fence.isShared() || fence.isInOpenTransaction();
+            if (!needsNone && !fence.storedIn.contains(session.address())) {
+                session.checkSupported(fence);
+                orFail(() -> storeToken(fence));
+            }
+        }
+    }
+
+    private void storeToken(Fence fence) throws SQLException {
+        liftReadOnly();
+        fence.raise(session, Start.LATE, 0).close();
+        target.commit();
+        fence.storedIn.add(session.address());
     }
 
     /** Fails if the transaction reads from a snapshot that may be older than the fence. */
@@ -241,10 +272,6 @@ public final class FencedConnection {
         if (hasRunStatement) {
             fence.checkJoin(session);
         }
-    }
-
-    private Start lateStart() {
-        return hasRunStatement ? Start.JOINED : Start.LATE;
     }
 
     private void raise(Fence fence, Start start) throws SQLException {
@@ -259,7 +286,9 @@ public final class FencedConnection {
     }
 
     boolean hasFence(Fence fence) {
-        return entries.stream().anyMatch(entry -> entry.covers(fence));
+        // A transaction can join thousands of locks, so the cheap comparison comes first.
+        return entries.stream().anyMatch(entry -> entry.fence == fence && entry.lock == fence.lock())
+                || entries.stream().anyMatch(entry -> entry.covers(fence));
     }
 
     /** Returns the other connection of the thread that holds the fence's rows here, or null. */
@@ -267,21 +296,11 @@ public final class FencedConnection {
         for (FencedConnection other : scope.connections) {
             if (other != this
                     && other.entries.stream().anyMatch(entry -> entry.holdsRow && entry.covers(fence))
-                    && other.address().equals(address())) {
+                    && session.hasSameTable(other.session)) {
                 return other;
             }
         }
         return null;
-    }
-
-    /** Identifies the database. Under two addresses, a database reports the wait for itself. */
-    private String address() throws SQLException {
-        if (address == null) {
-            String url = target.getMetaData().getURL();
-            // PostgreSQL's driver would run a query, which fails in an aborted transaction.
-            address = session.database().equals("postgresql") ? url : url + " " + target.getCatalog();
-        }
-        return address;
     }
 
     /** Returns true if this transaction can still hold the rows, and now does so. */
@@ -313,56 +332,65 @@ public final class FencedConnection {
         }
     }
 
-    private void verifyFrom(int depth) throws SQLException {
+    /** A step of the fence. */
+    private interface Step {
+        void run() throws SQLException;
+    }
+
+    /** Runs a step. After its exception, the transaction can only roll back. */
+    private void orFail(Step step) throws SQLException {
         try {
-            for (int i = entries.size() - 1; i >= depth; i--) {
-                Entry entry = entries.get(i);
-                try (FencedTransaction transaction = entry.transaction) {
-                    entry.transaction = null;
-                    if (transaction != null) {
-                        transaction.verify();
-                    }
-                }
-            }
+            step.run();
         } catch (Throwable error) {
             failure = error;
             throw error;
+        }
+    }
+
+    private void verifyFrom(int depth) throws SQLException {
+        for (int i = entries.size() - 1; i >= depth; i--) {
+            Entry entry = entries.get(i);
+            try (FencedTransaction transaction = entry.transaction) {
+                entry.transaction = null;
+                if (transaction != null) {
+                    orFail(transaction::verify);
+                }
+            }
         }
     }
 
     /** Ensures that this thread holds all rows, here or on another connection. */
     private void confirmRows() throws SQLException {
-        try {
-            for (Entry entry : new ArrayList<>(entries)) {
-                if (!entry.holdsRow) {
-                    FencedConnection holder = holderOf(entry.fence);
-                    if (holder == null || !holder.confirm(entry.fence)) {
-                        raise(entry.fence, Start.JOINED);
-                    }
+        for (Entry entry : new ArrayList<>(entries)) {
+            if (!entry.holdsRow) {
+                FencedConnection holder = holderOf(entry.fence);
+                if (holder == null || !holder.confirm(entry.fence)) {
+                    raise(entry.fence, Start.JOINED);
                 }
             }
-        } catch (Throwable error) {
-            failure = error;
-            throw error;
         }
     }
 
-    private void commit() throws SQLException {
+    void commit() throws SQLException {
         checkFailure();
         if (wasUnwrapped && entries.isEmpty()) {
             raiseAll();
         }
         verifyFrom(0);
-        confirmRows();
-        target.commit();
-        endTransaction();
+        orFail(this::confirmRows);
+        try {
+            target.commit();
+        } finally {
+            // A commit that fails ends the transaction too, so the next statement needs a new fence.
+            endTransaction();
+        }
     }
 
-    private void rollback() throws SQLException {
+    void rollback() throws SQLException {
         try {
             target.rollback();
             if (wasReliedOn) {
-                storeTokens();
+                storeTokensAfterRollback();
             }
         } finally {
             endTransaction();
@@ -370,19 +398,49 @@ public final class FencedConnection {
     }
 
     /** Commits the tokens, so that an older holder can't overwrite the other connection's work. */
-    private void storeTokens() throws SQLException {
+    private void storeTokensAfterRollback() throws SQLException {
         try {
-            int depth = 0;
             for (Entry entry : entries) {
                 if (entry.holdsRow && scope.fences.contains(entry.fence)) {
-                    entry.fence.raise(session, Start.LATE, depth++).close();
+                    storeToken(entry.fence);
                 }
             }
-            target.commit();
         } catch (SQLException | FencelockException overtaken) {
             Native.LOG.log(Level.FINE, "the fence was not raised after a rollback", overtaken);
             target.rollback();
         }
+    }
+
+    Savepoint setSavepoint(DriverCall call) throws Throwable {
+        // The fence comes first, or a rollback to the savepoint would undo it.
+        prepareStatement();
+        Savepoint savepoint = (Savepoint) call.run();
+        savepoints.put(savepoint, entries.size());
+        return savepoint;
+    }
+
+    void releaseSavepoint(Savepoint savepoint) throws SQLException {
+        // The database also releases the later savepoints of the fences.
+        verifyFrom(savepoints.getOrDefault(savepoint, entries.size()));
+        savepoints.remove(savepoint);
+        target.releaseSavepoint(savepoint);
+    }
+
+    void rollback(Savepoint savepoint) throws SQLException {
+        target.rollback(savepoint);
+        dropEntriesFrom(savepoints.getOrDefault(savepoint, entries.size()));
+    }
+
+    void close() throws SQLException {
+        if (borrower != null) {
+            return;
+        }
+        if (failure != null) {
+            // Some pools would commit, or lend the open transaction to their next user.
+            logErrors(target::rollback);
+        }
+        endTransaction();
+        target.close();
     }
 
     private void dropEntriesFrom(int depth) {
@@ -418,7 +476,12 @@ public final class FencedConnection {
         }
     }
 
-    private void setAutoCommit(boolean autoCommit) throws SQLException {
+    void setReadOnly(boolean readOnly) throws SQLException {
+        target.setReadOnly(readOnly);
+        isReadOnly = readOnly;
+    }
+
+    void setAutoCommit(boolean autoCommit) throws SQLException {
         if (autoCommit && borrower != null) {
             throw borrower.autoCommitError();
         }
@@ -439,8 +502,8 @@ public final class FencedConnection {
 
     // Statements.
 
-    private Object execute(Object statement, String sql, Class<?> resultType, DriverCall call)
-            throws Throwable {
+    /** Runs a statement. For a change of a result's row, {@code statement} and {@code sql} are null. */
+    Object execute(Statement statement, String sql, Class<?> resultType, DriverCall call) throws Throwable {
         if (!isUnderLock()) {
             checkFailure();
             hasRunStatement = true;
@@ -455,6 +518,10 @@ public final class FencedConnection {
             // The fence couldn't write its row. The check below rejects other writes.
             return resultType == boolean.class ? (Object) false : (Object) 0;
         } else if (kind == SqlKind.SET_TRANSACTION || kind == SqlKind.SET_READ_ONLY) {
+            if (!target.getAutoCommit()) {
+                // A later commit of the tokens would discard the setting.
+                storeTokensFirst(null);
+            }
             return call.run();
         } else if (kind != SqlKind.QUERY) {
             checkWritable();
@@ -462,9 +529,18 @@ public final class FencedConnection {
         if (target.getAutoCommit() && !scope.fences.stream().allMatch(Fence::isShared)) {
             return executeInOwnTransaction(statement, kind, call);
         }
-        raiseAll(null, null);
-        hasRunStatement = true;
+        prepareStatement();
         return call.run();
+    }
+
+    private void prepareStatement() throws SQLException {
+        if (isUnderLock()) {
+            if (!target.getAutoCommit()) {
+                storeTokensFirst(null);
+            }
+            raiseAll(null);
+        }
+        hasRunStatement = true;
     }
 
     private void checkWritable() throws SQLException {
@@ -480,23 +556,23 @@ public final class FencedConnection {
         }
     }
 
-    private Object executeInOwnTransaction(Object statement, SqlKind kind, DriverCall call)
+    private Object executeInOwnTransaction(Statement statement, SqlKind kind, DriverCall call)
             throws Throwable {
-        int fetchSize = kind == SqlKind.QUERY ? ((Statement) statement).getFetchSize() : 0;
-        if (fetchSize != 0 && !session.database().equals("postgresql")) {
-            // A commit would end the stream of rows, so the query runs after the fence's commit.
+        int fetchSize = statement == null ? 0 : statement.getFetchSize();
+        if (fetchSize != 0 && session.database().equals("postgresql")) {
+            // The driver ignores the fetch size in auto-commit. The commit would close its cursor.
+            statement.setFetchSize(0);
+            try {
+                return inOwnTransaction(call);
+            } finally {
+                statement.setFetchSize(fetchSize);
+            }
+        } else if (fetchSize < 0 && kind == SqlKind.QUERY) {
+            // MySQL's driver can't commit while it streams, so the query follows the fence's commit.
             inOwnTransaction(() -> null);
             return call.run();
-        } else if (fetchSize == 0) {
-            return inOwnTransaction(call);
         }
-        // PostgreSQL's driver ignores the fetch size in auto-commit.
-        ((Statement) statement).setFetchSize(0);
-        try {
-            return inOwnTransaction(call);
-        } finally {
-            ((Statement) statement).setFetchSize(fetchSize);
-        }
+        return inOwnTransaction(call);
     }
 
     private Object inOwnTransaction(DriverCall call) throws Throwable {
@@ -504,7 +580,7 @@ public final class FencedConnection {
         hasRunStatement = false;
         Object result;
         try {
-            raiseAll(null, null);
+            raiseAll(null);
             result = call.run();
             // One statement that has succeeded needs no verification.
             confirmRows();
@@ -523,136 +599,15 @@ public final class FencedConnection {
         return result;
     }
 
-    private void prepareUnwrap() throws SQLException {
-        if (isUnderLock()) {
-            if (target.getAutoCommit()) {
-                throw unfenced("the driver's own objects would bypass the fence. Begin a transaction");
-            }
-            raiseAll(null, null);
-            wasUnwrapped = true;
+    void prepareUnwrap() throws SQLException {
+        if (isUnderLock() && target.getAutoCommit()) {
+            throw unfenced("the driver's own objects would bypass the fence. Begin a transaction");
         }
-        hasRunStatement = true;
+        prepareStatement();
+        wasUnwrapped |= isUnderLock();
     }
 
     private UnfencedException unfenced(String text) {
         return new UnfencedException("lock \"" + scope.fences.get(0).lock().name() + "\": " + text);
-    }
-
-    // The proxies.
-
-    private static Object newProxy(Class<?> type, InvocationHandler handler) {
-        return Proxy.newProxyInstance(Fence.class.getClassLoader(), new Class<?>[] {type}, handler);
-    }
-
-    static Object invoke(Object target, Method method, Object[] arguments) throws Throwable {
-        try {
-            return method.invoke(target, arguments);
-        } catch (InvocationTargetException error) {
-            throw error.getCause();
-        }
-    }
-
-    /** Handles the calls of the connection, or of an object that leads back to the connection. */
-    private final class Handler implements InvocationHandler {
-        private final Object object;
-
-        /** The text of a prepared statement, or null. */
-        private final String preparedSql;
-
-        Handler(Object object, String preparedSql) {
-            this.object = object;
-            this.preparedSql = preparedSql;
-        }
-
-        FencedConnection owner() {
-            return FencedConnection.this;
-        }
-
-        @Override
-        public Object invoke(Object self, Method method, Object[] arguments) throws Throwable {
-            Object first = arguments == null ? null : arguments[0];
-            DriverCall call = () -> FencedConnection.invoke(object, method, arguments);
-            String name = method.getName();
-            Object result;
-            if (name.equals("equals")) {
-                return self == first;
-            } else if (name.equals("isWrapperFor") && first == FencedConnection.class) {
-                return true;
-            } else if (name.equals("unwrap")) {
-                prepareUnwrap();
-                return call.run();
-            } else if (object == target) {
-                result = onConnection(name, first, call);
-            } else if (name.startsWith("execute")) {
-                String sql = first instanceof String ? (String) first : preparedSql;
-                result = execute(object, sql, method.getReturnType(), call);
-            } else if (name.equals("insertRow") || name.equals("updateRow") || name.equals("deleteRow")) {
-                result = execute(object, null, void.class, call);
-            } else {
-                result = call.run();
-            }
-            return result == null ? null : wrapResult(method.getReturnType(), result, first);
-        }
-
-        private Object onConnection(String method, Object argument, DriverCall call) throws Throwable {
-            switch (method) {
-                case "commit":
-                    commit();
-                    return null;
-                case "setAutoCommit":
-                    setAutoCommit((Boolean) argument);
-                    return null;
-                case "setReadOnly":
-                    call.run();
-                    isReadOnly = (Boolean) argument;
-                    return null;
-                case "setCatalog":
-                    address = null;
-                    return call.run();
-                case "setSavepoint":
-                    // The fence comes first, or a rollback to the savepoint would undo it.
-                    raiseAll();
-                    Savepoint savepoint = (Savepoint) call.run();
-                    savepoints.put(savepoint, entries.size());
-                    return savepoint;
-                case "releaseSavepoint":
-                    // The database also releases the later savepoints of the fences.
-                    verifyFrom(savepoints.getOrDefault(argument, entries.size()));
-                    savepoints.remove(argument);
-                    return call.run();
-                case "rollback":
-                    if (argument == null) {
-                        rollback();
-                    } else {
-                        call.run();
-                        dropEntriesFrom(savepoints.getOrDefault(argument, entries.size()));
-                    }
-                    return null;
-                case "close":
-                    if (borrower == null) {
-                        endTransaction();
-                        call.run();
-                    }
-                    return null;
-                default:
-                    return call.run();
-            }
-        }
-
-        private Object wrapResult(Class<?> type, Object result, Object firstArgument) {
-            if (type == Connection.class) {
-                return proxy;
-            } else if (Statement.class.isAssignableFrom(type)) {
-                String sql = firstArgument instanceof String ? (String) firstArgument : null;
-                // Hibernate casts the result of ResultSet.getStatement().
-                boolean isPrepared = type == Statement.class && result instanceof PreparedStatement;
-                return newProxy(isPrepared ? PreparedStatement.class : type, new Handler(result, sql));
-            }
-            // Code without a lock reads its rows at the driver's own speed.
-            boolean isLocked = scope != null && !scope.fences.isEmpty();
-            return isLocked && (type == ResultSet.class || type == DatabaseMetaData.class)
-                    ? newProxy(type, new Handler(result, null))
-                    : result;
-        }
     }
 }
