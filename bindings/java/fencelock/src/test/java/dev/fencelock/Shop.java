@@ -23,6 +23,10 @@ final class Shop implements AutoCloseable {
     private final String name = "t_" + UUID.randomUUID().toString().replace("-", "");
     private final Path file = Paths.get(System.getProperty("java.io.tmpdir"), name + ".db");
     private final String kind;
+
+    /** The kind of the server itself, which differs from {@link #kind} for PgBouncer. */
+    private final String server;
+
     final DataSource database;
 
     /**
@@ -31,11 +35,12 @@ final class Shop implements AutoCloseable {
      */
     Shop(String kind) throws SQLException {
         this.kind = kind;
+        server = kind.equals("pgbouncer") ? "postgresql" : kind;
         if (hasServer()) {
-            run(onServer(null), "CREATE DATABASE " + name);
+            run(onServer(server, null), "CREATE DATABASE " + name);
         }
-        database = hasServer() ? onServer(name) : embedded();
-        run(database, Fence.createTable(kind.replace("h2/", "")));
+        database = hasServer() ? onServer(kind, name) : embedded();
+        run(database, Fence.createTable(server.replace("h2/", "")));
         run(database, "CREATE TABLE product (id int PRIMARY KEY, stock int)");
         run(database, "INSERT INTO product VALUES (1, 100)");
     }
@@ -57,10 +62,11 @@ final class Shop implements AutoCloseable {
         return h2;
     }
 
-    private DataSource onServer(String database) throws SQLException {
+    private static DataSource onServer(String kind, String database) throws SQLException {
         URI url = URI.create(Support.server(kind));
         String path = database == null ? url.getPath() : "/" + database;
-        String jdbc = "jdbc:" + kind + "://" + url.getHost() + ":" + url.getPort() + path
+        String driver = kind.equals("pgbouncer") ? "postgresql" : kind;
+        String jdbc = "jdbc:" + driver + "://" + url.getHost() + ":" + url.getPort() + path
                 + "?user=" + url.getUserInfo();
         if (kind.equals("mariadb")) {
             return new MariaDbDataSource(jdbc);
@@ -70,7 +76,7 @@ final class Shop implements AutoCloseable {
             return mysql;
         }
         PGSimpleDataSource postgresql = new PGSimpleDataSource();
-        postgresql.setUrl(jdbc);
+        postgresql.setUrl(kind.equals("pgbouncer") ? jdbc + "&prepareThreshold=0" : jdbc);
         return postgresql;
     }
 
@@ -127,11 +133,12 @@ final class Shop implements AutoCloseable {
         } else if (!hasServer()) {
             run(database, "SHUTDOWN");
         } else {
-            try (Connection connection = onServer(null).getConnection()) {
-                if (!kind.equals("postgresql")) {
+            try (Connection connection = onServer(server, null).getConnection()) {
+                if (!server.equals("postgresql")) {
                     run(connection, "SET lock_wait_timeout = " + Support.HANG_TIMEOUT.getSeconds());
                 }
-                run(connection, "DROP DATABASE " + name);
+                // PgBouncer keeps its own connections open.
+                run(connection, "DROP DATABASE " + name + (kind.equals("pgbouncer") ? " WITH (FORCE)" : ""));
             }
         }
     }

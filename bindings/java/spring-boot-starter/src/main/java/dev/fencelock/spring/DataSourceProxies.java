@@ -1,55 +1,71 @@
 package dev.fencelock.spring;
 
-import dev.fencelock.Fence;
 import dev.fencelock.FencedConnection;
-import dev.fencelock.UnfencedException;
 import java.lang.reflect.Method;
-import java.lang.reflect.Modifier;
-import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.WeakHashMap;
+import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
-import org.aopalliance.intercept.MethodInterceptor;
-import org.aopalliance.intercept.MethodInvocation;
-import org.springframework.aop.framework.ProxyFactory;
-import org.springframework.aop.support.StaticMethodMatcherPointcutAdvisor;
+import org.springframework.aop.scope.ScopedObject;
+import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
-import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
+import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
+import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider;
 import org.springframework.core.Ordered;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.core.env.Environment;
-import org.springframework.jdbc.datasource.ConnectionProxy;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.SimpleConnectionHandle;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.util.ClassUtils;
 
 /**
- * Proxies each {@link DataSource} bean, so that it lends {@link FencedConnection}s.
+ * Gives each {@link DataSource} bean a {@link DataSourceProxy}, and knows which data sources lend
+ * fenced connections.
  *
  * <p>The factory gets this post-processor before it creates any other. So it also sees the beans
  * that other post-processors and advisors create early.
  */
 final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrdered {
-    private static final boolean HAS_SPRING_JDBC =
+    private static final boolean HAS_POOL_METADATA =
             ClassUtils.isPresent(
-                    "org.springframework.jdbc.datasource.ConnectionProxy",
+                    "org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider",
                     DataSourceProxies.class.getClassLoader());
 
-    /** The names in {@code fencelock.unfenced}. */
-    private final Set<String> unfencedNames;
+    /** The beans that reach a database past the proxies. */
+    final HiddenDatabases hidden = new HiddenDatabases(this);
 
-    private final List<DataSource> unfenced = new CopyOnWriteArrayList<>();
+    /** The names in {@code fencelock.unfenced}, and their aliases. */
+    private final Set<String> unfencedNames = ConcurrentHashMap.newKeySet();
+
+    /** The data sources of the beans with those names. */
+    private final Set<DataSource> unfenced = weakSet();
+
+    /** The targets of the proxies. */
+    private final Set<DataSource> targets = weakSet();
+
+    private ConfigurableListableBeanFactory beans;
 
     DataSourceProxies(Environment environment) {
-        unfencedNames =
-                Binder.get(environment)
-                        .bind("fencelock.unfenced", Bindable.setOf(String.class))
-                        .orElse(Collections.emptySet());
+        Binder.get(environment)
+                .bind("fencelock.unfenced", Bindable.setOf(String.class))
+                .ifBound(unfencedNames::addAll);
+    }
+
+    private static Set<DataSource> weakSet() {
+        return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     }
 
     @Override
@@ -59,87 +75,146 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
 
     @Override
     public void postProcessBeanFactory(ConfigurableListableBeanFactory factory) {
-        factory.addBeanPostProcessor(
-                new BeanPostProcessor() {
-                    @Override
-                    public Object postProcessAfterInitialization(Object bean, String name) {
-                        if (bean instanceof DataSource && unfencedNames.contains(name)) {
-                            unfenced.add((DataSource) bean);
-                            return bean;
-                        }
-                        return bean instanceof DataSource ? proxy((DataSource) bean) : bean;
-                    }
-                });
+        beans = factory;
+        for (String name : unfencedNames.toArray(new String[0])) {
+            if (!factory.containsBean(name)) {
+                throw new InvalidConfigurationPropertyValueException(
+                        "fencelock.unfenced", name, "No bean has this name. Correct it, or remove it");
+            }
+            Collections.addAll(unfencedNames, factory.getAliases(name));
+        }
+        factory.addBeanPostProcessor(new Processor());
+    }
+
+    ConfigurableListableBeanFactory beans() {
+        return beans;
+    }
+
+    boolean isListed(String name) {
+        boolean isScoped = ScopedProxyUtils.isScopedTarget(name);
+        return unfencedNames.contains(isScoped ? ScopedProxyUtils.getOriginalBeanName(name) : name);
+    }
+
+    void leaveUnfenced(DataSource source) {
+        unfenced.add(source);
+    }
+
+    private boolean isUnfenced(DataSource source) {
+        // A later post-processor may have wrapped the bean.
+        return unfenced.contains(source)
+                || unfencedNames.stream().anyMatch(name -> beans.getSingleton(name) == source);
     }
 
     /** Returns true if the source lends fenced connections, or is listed as needing none. */
-    boolean isCovered(DataSource source) throws SQLException {
-        return unfenced.contains(source) || source.isWrapperFor(FencedConnection.class);
+    boolean isCovered(DataSource source) {
+        // The target of a scoped proxy is a bean, which has its own check.
+        if (DataSourceProxy.targetOf(source) != source || source instanceof ScopedObject || isUnfenced(source)) {
+            return true;
+        }
+        try {
+            if (DataSourceProxy.HAS_SPRING_JDBC && source instanceof DelegatingDataSource) {
+                return isCovered(((DelegatingDataSource) source).getTargetDataSource());
+            } else if (DataSourceProxy.HAS_SPRING_JDBC && source instanceof AbstractRoutingDataSource) {
+                return areRoutesCovered((AbstractRoutingDataSource) source);
+            }
+            return source.isWrapperFor(FencedConnection.class);
+        } catch (SQLException | RuntimeException unknown) {
+            return false;
+        }
     }
 
-    private static DataSource proxy(DataSource source) {
-        if (HAS_SPRING_JDBC && source instanceof TransactionAwareDataSourceProxy) {
+    private boolean areRoutesCovered(AbstractRoutingDataSource routing) {
+        List<DataSource> routes = new ArrayList<>(routing.getResolvedDataSources().values());
+        if (routing.getResolvedDefaultDataSource() != null) {
+            routes.add(routing.getResolvedDefaultDataSource());
+        }
+        // Without routes, a subclass finds its targets in another way.
+        return !routes.isEmpty() && routes.stream().allMatch(this::isCovered);
+    }
+
+    /** Does the same as {@link #isCovered} for the key and the value of a transaction's resource. */
+    boolean coversTransaction(DataSource key, Object holder) throws SQLException {
+        if (!targets.contains(key)) {
+            return isCovered(key);
+        }
+        // A proxy and its target have the same key, so only the connection tells them apart. The
+        // handle of an ORM would fetch its connection, but the ORM's factory has its own check.
+        return !(holder instanceof ConnectionHolder)
+                || !(((ConnectionHolder) holder).getConnectionHandle() instanceof SimpleConnectionHandle)
+                || ((ConnectionHolder) holder).getConnection().isWrapperFor(FencedConnection.class)
+                || isCovered(key);
+    }
+
+    private DataSource cover(DataSource source, String name) {
+        if (isListed(name) || source instanceof ScopedObject || DataSourceProxy.targetOf(source) != source) {
+            return source;
+        } else if (DataSourceProxy.HAS_SPRING_JDBC && source instanceof TransactionAwareDataSourceProxy) {
             // A transaction manager takes the target out of this class, and uses it directly.
             TransactionAwareDataSourceProxy aware = (TransactionAwareDataSourceProxy) source;
-            if (!(aware.getTargetDataSource() instanceof Proxied)) {
-                aware.setTargetDataSource(proxy(aware.getTargetDataSource()));
+            if (!isCovered(aware.getTargetDataSource())) {
+                aware.setTargetDataSource(proxy(aware.getTargetDataSource(), false));
             }
             return source;
-        } else if (source instanceof Proxied) {
+        }
+        return proxy(source, isDeclaredByClass(name));
+    }
+
+    /** Returns a proxy, or the source itself if the proxy couldn't be injected in its place. */
+    private DataSource proxy(DataSource source, boolean needsClass) {
+        // The bean keeps its class, because applications inject a HikariDataSource, for example.
+        DataSource proxy = DataSourceProxy.withClassOf(source);
+        if (proxy == null && needsClass) {
             return source;
         }
-        ProxyFactory factory = new ProxyFactory(source);
-        factory.addInterface(Proxied.class);
-        // The bean keeps its class, because applications inject a HikariDataSource, for example.
-        factory.setProxyTargetClass(!Modifier.isFinal(source.getClass().getModifiers()));
-        factory.addAdvisor(new ByResultType(true, DataSourceProxies::wrap));
-        factory.addAdvisor(new ByResultType(false, DataSourceProxies::rejectUnderLock));
-        factory.addAdvice((MethodInterceptor) DataSourceProxies::identify);
-        return (DataSource) factory.getProxy();
+        targets.add(source);
+        return proxy == null ? DataSourceProxy.withInterfacesOf(source) : proxy;
     }
 
-    private static Object wrap(MethodInvocation call) throws Throwable {
-        Connection connection = (Connection) call.proceed();
-        return connection == null
-                ? null
-                : FencedConnection.wrap(connection, HAS_SPRING_JDBC && connection instanceof ConnectionProxy);
-    }
-
-    private static Object rejectUnderLock(MethodInvocation call) throws Throwable {
-        List<Fence> fences = Fence.ofThisThread();
-        if (!fences.isEmpty()) {
-            throw new UnfencedException(
-                    "lock \"" + fences.get(0).lock().name() + "\": " + call.getMethod() + " lends a"
-                            + " connection without a fence. Call getConnection() of javax.sql.DataSource");
+    private boolean isDeclaredByClass(String name) {
+        if (!beans.containsBeanDefinition(name) || beans.isFactoryBean(name)) {
+            return false;
         }
-        return call.proceed();
+        Method factory = ((RootBeanDefinition) beans.getMergedBeanDefinition(name)).getResolvedFactoryMethod();
+        return factory == null || !factory.getReturnType().isInterface();
     }
 
-    private static Object identify(MethodInvocation call) throws Throwable {
-        boolean asksForFence =
-                call.getMethod().getName().equals("isWrapperFor")
-                        && call.getArguments()[0] == FencedConnection.class;
-        return asksForFence ? true : call.proceed();
-    }
+    private final class Processor implements SmartInstantiationAwareBeanPostProcessor {
+        /** The data sources that a circular reference has needed before their initialization. */
+        private final Map<String, Object> early = new ConcurrentHashMap<>();
 
-    /** Marks the proxies. It's public, because their classes can be in any package. */
-    public interface Proxied {}
-
-    /** Selects the methods that return a {@link Connection}, or those that return a subtype. */
-    private static final class ByResultType extends StaticMethodMatcherPointcutAdvisor {
-        private static final long serialVersionUID = 1L;
-
-        private final boolean isExact;
-
-        ByResultType(boolean isExact, MethodInterceptor advice) {
-            super(advice);
-            this.isExact = isExact;
+        @Override
+        public Object getEarlyBeanReference(Object bean, String name) {
+            if (!(bean instanceof DataSource)) {
+                return bean;
+            }
+            early.put(name, bean);
+            return inspect(cover((DataSource) bean, name), name);
         }
 
         @Override
-        public boolean matches(Method method, Class<?> type) {
-            Class<?> result = method.getReturnType();
-            return Connection.class.isAssignableFrom(result) && isExact == (result == Connection.class);
+        public Object postProcessAfterInitialization(Object bean, String name) {
+            if (bean instanceof DataSource) {
+                // Spring itself replaces the bean with its early reference.
+                return early.remove(name) == bean ? bean : inspect(cover((DataSource) bean, name), name);
+            }
+            return inspect(HAS_POOL_METADATA ? PoolMetadata.ofTargets(bean) : bean, name);
+        }
+
+        private Object inspect(Object bean, String name) {
+            hidden.add(name, bean);
+            return bean;
+        }
+    }
+
+    /** Shows Spring Boot the pools themselves, because its metrics read Hikari's private fields. */
+    private static final class PoolMetadata {
+        static Object ofTargets(Object bean) {
+            if (!(bean instanceof DataSourcePoolMetadataProvider) || !bean.getClass().isSynthetic()) {
+                return bean;
+            }
+            DataSourcePoolMetadataProvider provider = (DataSourcePoolMetadataProvider) bean;
+            return (DataSourcePoolMetadataProvider)
+                    source -> provider.getDataSourcePoolMetadata(DataSourceProxy.targetOf(source));
         }
     }
 }

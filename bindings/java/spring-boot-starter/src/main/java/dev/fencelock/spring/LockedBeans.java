@@ -279,6 +279,10 @@ final class LockedBeans
             locked.mistakes.forEach(mistake -> report.add(method, mistake));
             locked.checkRanges(beans.getBean(Locks.class)).forEach(mistake -> report.add(method, mistake));
             checkModifiers(method, type, report);
+            if (isStarted && locked.settings.isFenced && !report.hasDatabases) {
+                report.hasDatabases = true;
+                beans.getBean(DataSourceProxies.class).hidden.problems().forEach(each -> report.add(method, each));
+            }
             if (isLifecycleMethod(name, method, type)) {
                 report.add(
                         method,
@@ -359,6 +363,9 @@ final class LockedBeans
     /** The mistakes of each method. */
     private static final class Report {
         private final Map<String, Set<String>> mistakes = new TreeMap<>();
+
+        /** True once the report has the hidden databases, which concern all fenced methods alike. */
+        boolean hasDatabases;
 
         void add(Method method, String mistake) {
             add(LockedMethod.describe(method), mistake);

@@ -5,6 +5,7 @@ import dev.fencelock.FencelockException;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import java.sql.SQLException;
+import java.util.Map;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -96,14 +97,15 @@ final class LockedCall {
     /** Fails unless the open transaction uses connections that raise the fence. */
     private void checkTransaction() throws SQLException {
         boolean hasDatabase = MongoProxies.checkTransactions(name);
-        for (Object resource : TransactionSynchronizationManager.getResourceMap().keySet()) {
+        for (Map.Entry<Object, Object> bound : TransactionSynchronizationManager.getResourceMap().entrySet()) {
+            Object resource = bound.getKey();
             if (resource instanceof DataSource) {
                 hasDatabase = true;
-                if (!dataSources.isCovered((DataSource) resource)) {
+                if (!dataSources.coversTransaction((DataSource) resource, bound.getValue())) {
                     throw new UnsupportedException(
                             "lock \"" + name + "\": the transaction uses a " + resource.getClass().getName()
-                                    + " that isn't a bean, so fencelock can't raise a fence there. Declare"
-                                    + " the DataSource as a bean, or use @Locked(fence = false)");
+                                    + " that isn't a fenced bean, so fencelock can't raise a fence there. Give"
+                                    + " the transaction manager a DataSource bean, or use @Locked(fence = false)");
                 }
             }
         }

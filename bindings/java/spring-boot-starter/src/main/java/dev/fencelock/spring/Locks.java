@@ -173,6 +173,9 @@ public final class Locks {
                 return work.run(new LockedCall(names.get(0), settings, dataSources, null, null));
             }
             NamedLock lock = lock(missing, settings.options);
+            if (settings.isFenced) {
+                dataSources.hidden.check(lock.name());
+            }
             orms.check(lock.name());
             Work<T, E> fresh = new OrmScope(lock.name(), settings.isShared).around(work);
             return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);

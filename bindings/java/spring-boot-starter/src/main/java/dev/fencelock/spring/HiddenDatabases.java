@@ -1,0 +1,192 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.Fence;
+import dev.fencelock.UnsupportedException;
+import java.lang.reflect.Field;
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentSkipListMap;
+import javax.sql.DataSource;
+import org.springframework.aop.scope.ScopedObject;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Finds the beans that reach a database without a fenced connection. Any locked code may use such
+ * a bean, so all fenced locks fail until the bean is listed in {@code fencelock.unfenced}.
+ */
+final class HiddenDatabases {
+    private static final String NOT_A_BEAN = "uses a DataSource that isn't a fenced bean. Inject a DataSource bean";
+    private static final String NO_SOURCE = "opens its own connections. Give it a DataSource bean";
+
+    /** The types of beans that use a database. The first one that matches counts. */
+    private enum Kind {
+        SOURCE("javax.sql.DataSource", ""),
+        TEMPLATE("org.springframework.jdbc.support.JdbcAccessor", "getDataSource"),
+        NAMED_TEMPLATE(
+                "org.springframework.jdbc.core.namedparam.NamedParameterJdbcOperations",
+                "getJdbcOperations getDataSource"),
+        CLIENT("org.springframework.jdbc.core.simple.JdbcClient", "namedParamOps getJdbcOperations getDataSource"),
+        DAO("org.springframework.jdbc.core.support.JdbcDaoSupport", "getDataSource"),
+        MANAGER("org.springframework.jdbc.datasource.DataSourceTransactionManager", "getDataSource"),
+        JPA("org.springframework.orm.jpa.EntityManagerFactoryInfo", "getDataSource"),
+        HIBERNATE("org.springframework.orm.hibernate5.HibernateTransactionManager", "getDataSource"),
+        HIBERNATE_7("org.springframework.orm.jpa.hibernate.HibernateTransactionManager", "getDataSource"),
+        MYBATIS("org.apache.ibatis.session.SqlSessionFactory", "getConfiguration getEnvironment getDataSource"),
+        MYBATIS_SESSION("org.apache.ibatis.session.SqlSession", "getConfiguration getEnvironment getDataSource"),
+        JOOQ("org.jooq.DSLContext", "configuration connectionProvider dataSource"),
+        JTA("org.springframework.transaction.jta.JtaTransactionManager", null),
+        R2DBC("io.r2dbc.spi.ConnectionFactory", null),
+        REACTIVE("org.springframework.transaction.ReactiveTransactionManager", null);
+
+        /** Null if the application lacks the library. */
+        final Class<?> type;
+
+        /** The getters or fields that lead to the bean's data source; null if it can't have a fence. */
+        final String path;
+
+        Kind(String type, String path) {
+            ClassLoader loader = Kind.class.getClassLoader();
+            this.type = ClassUtils.isPresent(type, loader) ? ClassUtils.resolveClassName(type, loader) : null;
+            this.path = path;
+        }
+
+        static Kind of(Object bean) {
+            for (Kind kind : values()) {
+                if (kind.type != null && kind.type.isInstance(bean)) {
+                    return kind;
+                }
+            }
+            return null;
+        }
+    }
+
+    private final DataSourceProxies dataSources;
+
+    /** The beans that haven't passed the check yet. An application without locks never runs it. */
+    private final Map<String, Object> suspects = new ConcurrentSkipListMap<>();
+
+    private volatile boolean hasAllSingletons;
+
+    HiddenDatabases(DataSourceProxies dataSources) {
+        this.dataSources = dataSources;
+    }
+
+    /** Notes a new bean. Fails if work under a lock has created it, and mustn't use it. */
+    void add(String name, Object bean) {
+        note(name, bean);
+        List<Fence> fences = Fence.ofThisThread();
+        if (!fences.isEmpty() && Kind.of(bean) != null) {
+            check(fences.get(0).lock().name());
+        }
+    }
+
+    private void note(String name, Object bean) {
+        Kind kind = Kind.of(bean);
+        if (kind == null || bean instanceof ScopedObject) {
+            return;
+        } else if (!dataSources.isListed(name)) {
+            suspects.put(name, bean);
+            return;
+        }
+        DataSource source = sourceOf(bean, kind);
+        if (source != null) {
+            dataSources.leaveUnfenced(source);
+        }
+    }
+
+    /** Notes the beans that no post-processor has seen: registered ones, and those of a parent. */
+    private void noteUnprocessedSingletons() {
+        BeanFactory next = dataSources.beans();
+        while (next instanceof ConfigurableListableBeanFactory) {
+            ConfigurableListableBeanFactory factory = (ConfigurableListableBeanFactory) next;
+            for (String name : factory.getSingletonNames()) {
+                if (factory != dataSources.beans() || !factory.containsBeanDefinition(name)) {
+                    note(name, factory.getSingleton(name));
+                }
+            }
+            next = factory.getParentBeanFactory();
+        }
+    }
+
+    /** Fails if the application has a bean whose work a fence can't follow. */
+    void check(String lock) {
+        List<String> problems = problems();
+        if (!problems.isEmpty()) {
+            throw new UnsupportedException("lock \"" + lock + "\": " + String.join("; ", problems));
+        }
+    }
+
+    /** Returns a text with the cures for each bean whose work a fence can't follow. */
+    List<String> problems() {
+        if (!hasAllSingletons) {
+            noteUnprocessedSingletons();
+            hasAllSingletons = true;
+        }
+        if (suspects.isEmpty()) {
+            return Collections.emptyList();
+        }
+        List<String> problems = new ArrayList<>();
+        for (Map.Entry<String, Object> bean : suspects.entrySet()) {
+            String problem = problemOf(bean.getValue());
+            if (problem == null) {
+                suspects.remove(bean.getKey(), bean.getValue());
+            } else {
+                problems.add(
+                        "the bean " + bean.getKey() + " " + problem + ", or use @Locked(fence = false). If its"
+                                + " work needs no fence, list the bean in fencelock.unfenced");
+            }
+        }
+        return problems;
+    }
+
+    private String problemOf(Object bean) {
+        Kind kind = Kind.of(bean);
+        if (kind == Kind.JTA) {
+            return "uses JTA, whose commits bypass the fence. Use a transaction manager for JDBC or JPA";
+        } else if (kind.path == null) {
+            return "is reactive, so the fence can't follow its work. Use JDBC under a lock";
+        }
+        DataSource source = sourceOf(bean, kind);
+        if (source == null) {
+            return kind == Kind.JPA || kind == Kind.HIBERNATE || kind == Kind.HIBERNATE_7 ? NO_SOURCE : null;
+        } else if (dataSources.isCovered(source)) {
+            return null;
+        }
+        return kind != Kind.SOURCE
+                ? NOT_A_BEAN
+                : "has no proxy that raises the fence. Create it in a @Bean method whose return type is"
+                        + " DataSource";
+    }
+
+    /** Follows the path of a bean's kind. Returns null if it leads to no data source. */
+    private static DataSource sourceOf(Object bean, Kind kind) {
+        if (kind.path == null) {
+            return null;
+        }
+        Object value = bean;
+        for (String member : kind.path.split(" ")) {
+            value = value == null || member.isEmpty() ? value : read(value, member);
+        }
+        return value instanceof DataSource ? (DataSource) value : null;
+    }
+
+    private static Object read(Object object, String member) {
+        Method getter = ReflectionUtils.findMethod(object.getClass(), member);
+        if (getter != null) {
+            ReflectionUtils.makeAccessible(getter);
+            return ReflectionUtils.invokeMethod(getter, object);
+        }
+        Field field = ReflectionUtils.findField(object.getClass(), member);
+        if (field == null) {
+            return null;
+        }
+        ReflectionUtils.makeAccessible(field);
+        return ReflectionUtils.getField(field, object);
+    }
+}

@@ -1,0 +1,315 @@
+package dev.fencelock.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.alibaba.druid.pool.DruidDataSource;
+import com.zaxxer.hikari.HikariDataSource;
+import dev.fencelock.UnfencedException;
+import dev.fencelock.UnsupportedException;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.concurrent.Callable;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.apache.commons.dbcp2.BasicDataSource;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.beans.factory.FactoryBean;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.jdbc.DataSourceBuilder;
+import org.springframework.boot.jdbc.metadata.CompositeDataSourcePoolMetadataProvider;
+import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadata;
+import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Primary;
+import org.springframework.context.annotation.Scope;
+import org.springframework.context.annotation.ScopedProxyMode;
+import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabase;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseBuilder;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseType;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
+
+/** Pools and wrappers: each is fenced under a lock, and works as before without one. */
+class DataSourcesTest {
+    private static Database database;
+
+    @BeforeAll
+    static void createDatabase() {
+        database = new Database("postgresql");
+    }
+
+    /** This fails if a pool has stayed open. */
+    @AfterAll
+    static void dropDatabase() {
+        database.close();
+    }
+
+    private static App app(Class<?>... beans) {
+        database.reset(100);
+        return new App(database).beans(Shop.class).beans(beans);
+    }
+
+    private static void assertRollsBackWithoutALock(App app) {
+        database.reset(100);
+        Shop shop = app.bean(Shop.class);
+        Callable<Object> failing =
+                () -> {
+                    shop.sell();
+                    throw new IllegalStateException("no paper for the invoice");
+                };
+        assertThrows(IllegalStateException.class, () -> shop.transactional(failing));
+        assertEquals(100, database.stock());
+        assertEquals(0, database.fences());
+    }
+
+    static Stream<Class<?>> pools() {
+        return Database.QUICK
+                ? Stream.of(HikariDataSource.class)
+                : Stream.of(HikariDataSource.class, org.apache.tomcat.jdbc.pool.DataSource.class, BasicDataSource.class);
+    }
+
+    @ParameterizedTest
+    @MethodSource("pools")
+    void aPoolKeepsItsClassItsPropertiesAndItsMetrics(Class<? extends DataSource> type) throws Exception {
+        App prepared = app().set("spring.datasource.type=" + type.getName());
+        try (App app = prepared.set("spring.datasource.tomcat.max-active=8", "spring.datasource.dbcp2.max-total=8").start()) {
+            DataSource pool = app.bean(type);
+            DataSourcePoolMetadata metrics =
+                    new CompositeDataSourcePoolMetadataProvider(
+                                    app.context().getBeansOfType(DataSourcePoolMetadataProvider.class).values())
+                            .getDataSourcePoolMetadata(pool);
+            try (Connection connection = pool.getConnection()) {
+                assertTrue(connection.isValid(0));
+                assertEquals(1, metrics.getActive());
+                assertEquals(8, metrics.getMax());
+            }
+            assertRollsBackWithoutALock(app);
+            Checks.sellsOnce(app, database);
+        }
+    }
+
+    static class Derived {
+        @Bean
+        @Primary
+        DataSource copy(HikariDataSource original) {
+            return DataSourceBuilder.derivedFrom(original).build();
+        }
+
+        @Bean
+        HikariDataSource original() {
+            return DataSourceBuilder.create().type(HikariDataSource.class).url(database.url).build();
+        }
+    }
+
+    static final class FinalSource extends DriverManagerDataSource {
+        FinalSource() {
+            super(database.url);
+        }
+    }
+
+    static class FinalClass {
+        @Bean
+        DataSource source() {
+            return new FinalSource();
+        }
+    }
+
+    static class FinalMethod {
+        @Bean
+        DataSource source() {
+            return new DelegatingDataSource(database.source()) {
+                @Override
+                public final Connection getConnection() throws SQLException {
+                    return super.getConnection();
+                }
+            };
+        }
+    }
+
+    static class FromFactory implements FactoryBean<DataSource> {
+        @Override
+        public DataSource getObject() {
+            return new FinalSource();
+        }
+
+        @Override
+        public Class<?> getObjectType() {
+            return DataSource.class;
+        }
+    }
+
+    /** Has a scoped proxy, as with Spring Cloud's {@code @RefreshScope}. */
+    static class Scoped {
+        @Bean
+        @Scope(value = "singleton", proxyMode = ScopedProxyMode.TARGET_CLASS)
+        @ConfigurationProperties("shop.source")
+        DriverManagerDataSource source() {
+            return new DriverManagerDataSource();
+        }
+    }
+
+    static class Tracing implements BeanPostProcessor {
+        @Override
+        public Object postProcessAfterInitialization(Object bean, String name) {
+            return bean instanceof DataSource ? Checks.traced((DataSource) bean) : bean;
+        }
+    }
+
+    static class TransactionAware {
+        @Bean
+        DataSource source() {
+            return new TransactionAwareDataSourceProxy(database.source());
+        }
+    }
+
+    static class Circular extends DriverManagerDataSource {
+        @Autowired Circular self;
+
+        Circular() {
+            super(database.url);
+        }
+    }
+
+    @ParameterizedTest
+    @Tag("slow")
+    @ValueSource(
+            classes = {
+                Derived.class,
+                FinalClass.class,
+                FinalMethod.class,
+                FromFactory.class,
+                Scoped.class,
+                Tracing.class,
+                TransactionAware.class,
+                Circular.class
+            })
+    void g11_eachKindOfBeanIsFenced(Class<?> beans) {
+        App prepared = app(beans).set("shop.source.url=" + database.url, "spring.main.allow-circular-references=true");
+        try (App app = prepared.start()) {
+            assertRollsBackWithoutALock(app);
+            Checks.sellsOnce(app, database);
+        }
+    }
+
+    /** jOOQ takes its connections this way. */
+    @Test
+    @Tag("slow")
+    void g11_aTransactionAwareProxyOfTheBeanIsFenced() {
+        try (App app = app().start()) {
+            Shop shop = app.bean(Shop.class);
+            Shop aware = new Shop(new JdbcTemplate(new TransactionAwareDataSourceProxy(app.bean(DataSource.class))));
+            Checks.sellsOnce(app, database, () -> shop.locked(1, aware::sell));
+            Checks.sellsOnce(app, database, () -> shop.lockedWithoutTransaction(1, aware::sell));
+        }
+    }
+
+    static class Embedded {
+        @Bean(destroyMethod = "shutdown")
+        EmbeddedDatabase source() {
+            return new EmbeddedDatabaseBuilder().setType(EmbeddedDatabaseType.H2).generateUniqueName(true).build();
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void anEmbeddedDatabaseIsFenced() throws Exception {
+        try (App app = app(Embedded.class).start()) {
+            assertSame(app.bean(DataSource.class), app.bean(EmbeddedDatabase.class));
+            Shop shop = app.bean(Shop.class);
+            assertEquals(1, shop.locked(1, shop::fences));
+        }
+    }
+
+    /** Gives the manager the data source itself, and not its bean. */
+    static class ManagerOnTarget implements TransactionManagementConfigurer {
+        private static final DataSource TARGET = database.source();
+
+        @Bean
+        static DataSource source() {
+            return TARGET;
+        }
+
+        @Override
+        public TransactionManager annotationDrivenTransactionManager() {
+            return new DataSourceTransactionManager(TARGET);
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void g11_aManagerOnTheProxysTargetKeepsItsTransactionsAndRejectsLocks() {
+        try (App app = app(ManagerOnTarget.class).start()) {
+            assertRollsBackWithoutALock(app);
+            Shop shop = app.bean(Shop.class);
+            Checks.fails(UnsupportedException.class, () -> shop.locked(1, shop::sell), "a DataSource bean");
+        }
+    }
+
+    // Druid.
+
+    static class WithWall {
+        @Bean
+        DruidDataSource source(@Value("${spring.datasource.url}") String url) throws SQLException {
+            DruidDataSource pool = new DruidDataSource();
+            pool.setUrl(url);
+            pool.setFilters("stat,wall");
+            pool.setDefaultTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED);
+            return pool;
+        }
+    }
+
+    @ParameterizedTest
+    @Tag("slow")
+    @ValueSource(strings = {"postgresql", "mariadb", "mysql"})
+    void druidsWallLetsTheFencePass(String kind) throws Exception {
+        try (Database own = new Database(kind);
+                App app = new App(own).beans(Shop.class, WithWall.class).set("fencelock.evict-stale=true").start()) {
+            Shop shop = app.bean(Shop.class);
+            DruidDataSource pool = app.bean(DruidDataSource.class);
+            pool.getConnection().close();
+            Checks.fails(UnfencedException.class, () -> shop.locked(1, pool::getConnection), "javax.sql.DataSource");
+            assertThrows(DataAccessException.class, () -> app.bean(JdbcTemplate.class).execute("SAVEPOINT a"));
+
+            shop.lockedAndReadOnly(1, shop::stock);
+            shop.lockedWithoutTransaction(1, shop::sell);
+            shop.locked(1, () -> shop.inNewTransaction(shop::sell));
+            shop.transactional(() -> shop.stock() + shop.locked(1, shop::sell));
+            assertEquals(97, own.stock());
+
+            // Druid must roll back a transaction in which only the fence has run.
+            own.reset(1);
+            assertThrows(ArithmeticException.class, () -> shop.locked(1, () -> Math.negateExact(Long.MIN_VALUE)));
+            assertEquals(0, own.fences());
+
+            Callable<Integer> frozen =
+                    () -> {
+                        app.other().forceRelease(Race.NAME);
+                        assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
+                        return 0;
+                    };
+            assertThrows(RuntimeException.class, () -> shop.locked(1, frozen));
+            assertEquals(1, own.sold());
+            assertEquals(1, pool.getDiscardCount());
+            assertEquals(0, pool.getActiveCount());
+        }
+    }
+}

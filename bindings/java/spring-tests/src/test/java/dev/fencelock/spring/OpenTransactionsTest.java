@@ -1,0 +1,347 @@
+package dev.fencelock.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.zaxxer.hikari.HikariDataSource;
+import dev.fencelock.Fence;
+import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.LockInfo;
+import dev.fencelock.LockLostException;
+import java.sql.Connection;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.util.ReflectionUtils;
+
+/** Locks with several transactions: inside an open one, around two, and behind a frozen one. */
+class OpenTransactionsTest {
+    private static final String DATABASES = "dev.fencelock.spring.Database#kinds";
+    private static final Map<String, Database> SHARED_DATABASES = new HashMap<>();
+    private static final Map<String, App> SHARED_APPS = new HashMap<>();
+
+    static class Steps {
+        @Locked(Race.NAME)
+        @Transactional(propagation = Propagation.REQUIRES_NEW)
+        public <T> T inNewTransaction(Callable<T> body) throws Exception {
+            return body.call();
+        }
+
+        @Locked(Race.NAME)
+        @Transactional(propagation = Propagation.NESTED)
+        public <T> T afterSavepoint(Callable<T> body) throws Exception {
+            return body.call();
+        }
+
+        @Locked(value = Race.NAME, fence = false)
+        @Transactional
+        public <T> T unfenced(Callable<T> body) throws Exception {
+            return body.call();
+        }
+
+        @Transactional(readOnly = true)
+        public <T> T readOnly(Callable<T> body) throws Exception {
+            return body.call();
+        }
+
+        @TransactionalEventListener
+        @Locked(Race.NAME)
+        @Transactional(propagation = Propagation.REQUIRES_NEW)
+        public void onPaid(Paid event) {
+            event.work.run();
+        }
+    }
+
+    static class Paid {
+        final Runnable work;
+
+        Paid(Runnable work) {
+            this.work = work;
+        }
+    }
+
+    private Database database;
+    private App app;
+    private Shop shop;
+    private Steps steps;
+
+    private void start(String kind, String... settings) {
+        database = SHARED_DATABASES.computeIfAbsent(kind, Database::new);
+        database.reset(100);
+        app =
+                SHARED_APPS.computeIfAbsent(
+                        kind + Arrays.toString(settings),
+                        key -> new App(database).beans(Shop.class, Steps.class).set(settings).start());
+        shop = app.bean(Shop.class);
+        steps = app.bean(Steps.class);
+    }
+
+    private boolean isFree() {
+        return app.other().inspect(Race.NAME).state() == LockInfo.State.FREE;
+    }
+
+    @AfterEach
+    void assertNoLeaks() {
+        assertTrue(isFree());
+        assertEquals(Collections.emptyList(), Fence.ofThisThread());
+        assertEquals(0, app.bean(HikariDataSource.class).getHikariPoolMXBean().getActiveConnections());
+    }
+
+    @AfterAll
+    static void close() {
+        SHARED_APPS.values().forEach(App::close);
+        SHARED_DATABASES.values().forEach(Database::close);
+    }
+
+    /** Runs work in a transaction that has read at the given level. */
+    private <T> T inOpenTransaction(int level, Callable<T> work) {
+        TransactionTemplate template = new TransactionTemplate(app.bean(PlatformTransactionManager.class));
+        template.setIsolationLevel(level);
+        return template.execute(
+                status -> {
+                    shop.stock();
+                    try {
+                        return work.call();
+                    } catch (Exception error) {
+                        ReflectionUtils.rethrowRuntimeException(error);
+                        return null;
+                    }
+                });
+    }
+
+    // A read and a write in two transactions.
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aReadOnlyTransactionKeepsAnOlderHoldersWriteOut(String kind) {
+        start(kind);
+        assertOlderHolderCannotWriteAfter(() -> steps.readOnly(shop::stock));
+        assertOlderHolderCannotWriteAfter(shop::stock);
+    }
+
+    /** The pool rolls the read back when it gets the connection back. */
+    @Test
+    @Tag("slow")
+    void g11_aReadWithoutACommitKeepsAnOlderHoldersWriteOut() {
+        start("postgresql", "spring.datasource.hikari.auto-commit=false");
+        assertOlderHolderCannotWriteAfter(shop::stock);
+    }
+
+    /** A reads, B reads, A writes, and B writes. */
+    private void assertOlderHolderCannotWriteAfter(Callable<Integer> read) {
+        database.reset(1);
+        CompletableFuture<Void> bHasRead = new CompletableFuture<>();
+        CompletableFuture<Void> aHasEnded = new CompletableFuture<>();
+        Executable b = () -> buy(read, () -> await(bHasRead, aHasEnded));
+        List<CompletableFuture<Throwable>> endOfB = new ArrayList<>();
+        Runnable pauseOfA =
+                () -> {
+                    app.other().forceRelease(Race.NAME);
+                    endOfB.add(Race.spawn(b));
+                    CompletableFuture.anyOf(bHasRead, endOfB.get(0)).join();
+                };
+        Throwable errorOfA = Race.errorOf(() -> buy(read, pauseOfA));
+        aHasEnded.complete(null);
+        assertNull(endOfB.get(0).join());
+        assertTrue(errorOfA instanceof LockLostException, String.valueOf(errorOfA));
+        assertEquals(1, database.sold());
+    }
+
+    private static void await(CompletableFuture<Void> arrived, CompletableFuture<Void> awaited) {
+        arrived.complete(null);
+        awaited.join();
+    }
+
+    private void buy(Callable<Integer> read, Runnable pause) throws Exception {
+        shop.lockedWithoutTransaction(
+                1,
+                () -> {
+                    int stock = read.call();
+                    pause.run();
+                    return shop.transactional(() -> write(stock));
+                });
+    }
+
+    private int write(int stock) {
+        shop.write(stock);
+        return stock;
+    }
+
+    // A new transaction under the lock.
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aNewTransactionFailsIfTheOuterOneHasDiedAndANewerHolderHasSold(String kind) {
+        start(kind);
+        database.reset(1);
+        JdbcTemplate jdbc = app.bean(JdbcTemplate.class);
+        boolean isPostgresql = kind.equals("postgresql");
+        Callable<Object> body =
+                () -> {
+                    int stock = shop.stock();
+                    Long session = jdbc.queryForObject(isPostgresql ? "SELECT pg_backend_pid()" : "SELECT connection_id()", Long.class);
+                    database.run(isPostgresql ? "DO 'BEGIN PERFORM pg_terminate_backend(" + session + "); END'" : "KILL " + session);
+                    app.other().forceRelease(Race.NAME);
+                    assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
+                    return assertThrows(LockLostException.class, () -> shop.inNewTransaction(() -> write(stock)));
+                };
+        assertThrows(RuntimeException.class, () -> shop.locked(1, body));
+        assertEquals(1, database.sold());
+    }
+
+    @Test
+    void aNewTransactionCanRecordTheFailureOfTheOuterOne() {
+        start("postgresql");
+        Callable<Object> body =
+                () -> {
+                    DataAccessException error = assertThrows(DataAccessException.class, shop::fail);
+                    shop.inNewTransaction(shop::sell);
+                    throw error;
+                };
+        assertThrows(DataAccessException.class, () -> shop.locked(1, body));
+        assertEquals(99, database.stock());
+    }
+
+    // A lock inside an open transaction.
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aMethodWithANewTransactionDoesNotJoin(String kind) {
+        start(kind);
+        Callable<Boolean> work = () -> steps.inNewTransaction(shop::sell) >= 0 && isFree();
+        assertTrue(inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work));
+        Checks.sellsOnce(app, database, () -> inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work));
+    }
+
+    @Test
+    void aMethodWithoutADatabaseReleasesItsLockAtOnce() {
+        start("postgresql");
+        Callable<Boolean> work = () -> shop.lockedWithoutTransaction(1, () -> !isFree()) && isFree();
+        assertTrue(inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work));
+        assertEquals(0, database.fences());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aJoinedCallIsFencedAndKeepsItsLock(String kind) {
+        start(kind);
+        Callable<Boolean> work = () -> shop.locked(1, shop::sell) >= 0 && isFree();
+        assertFalse(inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
+        Checks.sellsOnce(app, database, () -> inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aSnapshotIsRejectedWithoutContention(String kind) {
+        start(kind);
+        int level = Connection.TRANSACTION_REPEATABLE_READ;
+        String cure = "use READ COMMITTED";
+        Checks.fails(InvalidArgumentException.class, () -> inOpenTransaction(level, () -> shop.locked(1, shop::sell)), cure);
+        Checks.fails(InvalidArgumentException.class, () -> inOpenTransaction(level, () -> steps.afterSavepoint(shop::sell)), cure);
+        assertEquals(0, database.sold());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aJoinedCallAfterASavepointIsFenced(String kind) {
+        start(kind);
+        Callable<Integer> failing = () -> Math.toIntExact(shop.sell() + (1L << 40));
+        Callable<Integer> work =
+                () -> {
+                    assertThrows(ArithmeticException.class, () -> shop.afterSavepoint(() -> shop.locked(2, failing)));
+                    return shop.afterSavepoint(() -> steps.afterSavepoint(shop::sell));
+                };
+        assertEquals(100, inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
+        assertEquals(1, database.sold());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_workAfterACommitTakesItsOwnLock(String kind) {
+        start(kind);
+        Callable<Object> work =
+                () -> {
+                    app.context().publishEvent(new Paid(shop::sell));
+                    TransactionSynchronizationManager.registerSynchronization(
+                            new TransactionSynchronization() {
+                                @Override
+                                public void afterCommit() {
+                                    steps.onPaid(new Paid(shop::sell));
+                                }
+                            });
+                    return null;
+                };
+        inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work);
+        assertEquals(98, database.stock());
+        Checks.sellsOnce(app, database, () -> shop.transactional(work));
+    }
+
+    // Without a fence.
+
+    @Test
+    void aJoinedCallWithoutAFenceKeepsItsLockToo() {
+        start("postgresql");
+        assertFalse(inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, () -> steps.unfenced(shop::sell) > 0 && isFree()));
+        assertEquals(99, database.stock());
+        assertEquals(0, database.fences());
+    }
+
+    // A frozen holder.
+
+    @Test
+    @Tag("slow")
+    void buyersThatWaitAtRowsLeaveConnectionsForOtherWork() throws Exception {
+        start("postgresql", "spring.datasource.hikari.maximum-pool-size=2");
+        shop.locked(1, () -> null);
+        shop.locked(2, () -> null);
+        List<CompletableFuture<Throwable>> buyers = new ArrayList<>();
+        try (Connection frozen = database.source().getConnection()) {
+            frozen.setAutoCommit(false);
+            frozen.createStatement().execute("SELECT * FROM fencelock_fence FOR UPDATE");
+            buyers.add(Race.spawn(() -> shop.locked(1, () -> null)));
+            buyers.add(Race.spawn(() -> shop.locked(2, () -> null)));
+            String waiters = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+            Race.await("two buyers at their rows", () -> database.number(waiters) == 2);
+            assertEquals(100, shop.stock());
+            assertFalse(buyers.stream().anyMatch(CompletableFuture::isDone));
+        }
+        buyers.forEach(buyer -> assertNull(buyer.join()));
+    }
+
+    @ParameterizedTest
+    @Tag("slow")
+    @MethodSource(DATABASES)
+    void thePropertyEvictsAFrozenHolder(String kind) {
+        start(kind, "fencelock.evict-stale=true");
+        database.reset(1);
+        Race race = Race.run(app, () -> false, () -> shop.locked(1, shop::sell), () -> shop.locked(1, shop::sell));
+        assertNotNull(race.a, race.toString());
+        assertNull(race.b, race.toString());
+        assertEquals(1, database.sold());
+    }
+}
