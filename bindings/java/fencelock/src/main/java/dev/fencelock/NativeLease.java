@@ -67,8 +67,8 @@ final class NativeLease {
             if (!warned) {
                 warned = true;
                 Native.LOG.warning(
-                        "lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ") was acquired"
-                                + " and never released, and your program no longer refers to it; it"
+                        "lock \"" + name + "\" (token " + Long.toUnsignedString(token) + ")"
+                                + " was acquired and never released, and your program no longer refers to it; it"
                                 + " stays locked until you close the client");
             }
         }

@@ -33,7 +33,7 @@ class FencelockProperties {
     /** Order of the advice for @Locked. Advice with a lower order runs outside the lock. */
     private int order = DEFAULT_ORDER;
 
-    /** Whether to end the database session of a holder that has lost its lock and blocks the fence. */
+    /** Ends the database session of a holder that has lost its lock and blocks the fence. */
     private boolean evictStale;
 
     /** Names of the beans whose database is used without a fence, such as an audit log's DataSource. */
@@ -103,7 +103,7 @@ class FencelockProperties {
 
     /** The table of the fences. */
     static class Jdbc {
-        /** Whether to create the table of the fences at the start if it is missing. */
+        /** Creates the table of the fences at the start if it is missing. */
         private InitializeSchema initializeSchema = InitializeSchema.EMBEDDED;
 
         public InitializeSchema getInitializeSchema() {
