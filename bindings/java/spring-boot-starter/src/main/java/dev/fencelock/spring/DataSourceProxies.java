@@ -33,7 +33,7 @@ import org.springframework.util.ClassUtils;
 
 /**
  * Gives each {@link DataSource} bean a {@link DataSourceProxy}, and knows which data sources lend
- * fenced connections.
+ * fenced connections. It passes the other beans to {@link MongoProxies}.
  *
  * <p>The factory gets this post-processor before it creates any other. So it also sees the beans
  * that other post-processors and advisors create early.
@@ -197,7 +197,8 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
                 // Spring itself replaces the bean with its early reference.
                 return early.remove(name) == bean ? bean : inspect(cover((DataSource) bean, name), name);
             }
-            return inspect(HAS_POOL_METADATA ? PoolMetadata.ofTargets(bean) : bean, name);
+            Object covered = MongoProxies.cover(bean, name, isListed(name));
+            return inspect(HAS_POOL_METADATA ? PoolMetadata.ofTargets(covered) : covered, name);
         }
 
         private Object inspect(Object bean, String name) {

@@ -125,12 +125,6 @@ public class FencelockAutoConfiguration {
 
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static MongoProxies fencelockMongoProxies(Environment environment) {
-        return new MongoProxies(environment);
-    }
-
-    @Bean
-    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
     static OrmFactories fencelockOrmFactories() {
         return new OrmFactories();
     }

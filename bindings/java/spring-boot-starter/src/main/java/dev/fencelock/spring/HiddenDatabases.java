@@ -71,6 +71,9 @@ final class HiddenDatabases {
     /** The beans that haven't passed the check yet. An application without locks never runs it. */
     private final Map<String, Object> suspects = new ConcurrentSkipListMap<>();
 
+    /** The problem of each MongoDB bean that has one. */
+    private final Map<String, String> mongoProblems = new ConcurrentSkipListMap<>();
+
     private volatile boolean hasAllSingletons;
 
     HiddenDatabases(DataSourceProxies dataSources) {
@@ -81,12 +84,16 @@ final class HiddenDatabases {
     void add(String name, Object bean) {
         note(name, bean);
         List<Fence> fences = Fence.ofThisThread();
-        if (!fences.isEmpty() && Kind.of(bean) != null) {
+        if (!fences.isEmpty() && (Kind.of(bean) != null || mongoProblems.containsKey(name))) {
             check(fences.get(0).lock().name());
         }
     }
 
     private void note(String name, Object bean) {
+        String mongoProblem = bean instanceof ScopedObject ? null : MongoProxies.problemOf(bean);
+        if (mongoProblem != null && !dataSources.isListed(name)) {
+            mongoProblems.put(name, mongoProblem);
+        }
         Kind kind = Kind.of(bean);
         if (kind == null || bean instanceof ScopedObject) {
             return;
@@ -107,6 +114,8 @@ final class HiddenDatabases {
             ConfigurableListableBeanFactory factory = (ConfigurableListableBeanFactory) next;
             for (String name : factory.getSingletonNames()) {
                 if (factory != dataSources.beans() || !factory.containsBeanDefinition(name)) {
+                    // It's too late to replace the bean, but not the client inside a template.
+                    MongoProxies.cover(factory.getSingleton(name), name, dataSources.isListed(name));
                     note(name, factory.getSingleton(name));
                 }
             }
@@ -128,7 +137,7 @@ final class HiddenDatabases {
             noteUnprocessedSingletons();
             hasAllSingletons = true;
         }
-        if (suspects.isEmpty()) {
+        if (suspects.isEmpty() && mongoProblems.isEmpty()) {
             return Collections.emptyList();
         }
         List<String> problems = new ArrayList<>();
@@ -137,12 +146,16 @@ final class HiddenDatabases {
             if (problem == null) {
                 suspects.remove(bean.getKey(), bean.getValue());
             } else {
-                problems.add(
-                        "the bean " + bean.getKey() + " " + problem + ", or use @Locked(fence = false). If its"
-                                + " work needs no fence, list the bean in fencelock.unfenced");
+                problems.add(describe(bean.getKey(), problem));
             }
         }
+        mongoProblems.forEach((name, problem) -> problems.add(describe(name, problem)));
         return problems;
+    }
+
+    private static String describe(String bean, String problem) {
+        return "the bean " + bean + " " + problem + ", or use @Locked(fence = false). If its work needs no"
+                + " fence, list the bean in fencelock.unfenced";
     }
 
     private String problemOf(Object bean) {

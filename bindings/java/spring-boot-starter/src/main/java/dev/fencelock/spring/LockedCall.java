@@ -125,7 +125,8 @@ final class LockedCall {
         if (lock == null || !joins || settings.isShared) {
             return false;
         }
-        outer.endsLock = fence == null || fence.isInOpenTransaction() || MongoProxies.isInOpenTransaction(fence);
+        outer.endsLock =
+                fence == null || fence.isInOpenTransaction() || MongoProxies.isInOpenTransaction(fence);
         return outer.endsLock;
     }
 

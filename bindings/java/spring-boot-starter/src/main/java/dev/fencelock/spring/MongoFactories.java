@@ -9,21 +9,22 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Proxy;
 import java.sql.SQLException;
-import java.util.Collections;
+import java.util.Arrays;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.WeakHashMap;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.aop.scope.ScopedObject;
 import org.springframework.data.mongodb.MongoDatabaseFactory;
-import org.springframework.data.mongodb.MongoTransactionManager;
 import org.springframework.data.mongodb.core.MongoDatabaseFactorySupport;
 import org.springframework.data.mongodb.core.MongoTemplate;
 import org.springframework.data.mongodb.core.SimpleMongoClientDatabaseFactory;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -32,34 +33,83 @@ import org.springframework.util.ReflectionUtils;
  */
 final class MongoFactories {
     /** The factories whose client is settled. The first bean that leads to a factory decides. */
-    private static final Set<Object> SEEN = newWeakSet();
+    private static final Set<Object> SEEN = MongoProxies.newWeakSet();
 
     /** The clients and factories that {@code fencelock.unfenced} exempts. */
-    private static final Set<Object> UNFENCED = newWeakSet();
+    private static final Set<Object> UNFENCED = MongoProxies.newWeakSet();
+
+    /** The proxies of routing factories. */
+    private static final Set<Object> PROXIES = MongoProxies.newWeakSet();
 
     private MongoFactories() {}
-
-    private static Set<Object> newWeakSet() {
-        return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
-    }
 
     static void leaveUnfenced(Object client) {
         UNFENCED.add(client);
     }
 
-    /** Wraps the client of a factory, a template or a manager. Returns the bean to use. */
+    /** Wraps the client of a factory or a template. Returns the bean to use. */
     static Object cover(Object bean, String name, boolean isUnfenced) {
         if (bean instanceof MongoTemplate) {
-            replaceClient(((MongoTemplate) bean).getMongoDatabaseFactory(), name, isUnfenced);
-        } else if (bean instanceof MongoTransactionManager) {
-            replaceClient(((MongoTransactionManager) bean).getResourceFactory(), name, isUnfenced);
+            replaceClient(factoryOf(bean), name, isUnfenced);
         } else if (bean instanceof MongoDatabaseFactory) {
             replaceClient(bean, name, isUnfenced);
-            if (mayRoute(bean) && !UNFENCED.contains(bean)) {
+            if (needsProxy(bean) && canBeProxied(bean.getClass())) {
                 return proxy(bean, name);
             }
         }
         return bean;
+    }
+
+    static String problemOf(Object bean) {
+        Object factory = bean instanceof MongoTemplate ? factoryOf(bean) : bean;
+        if (!(factory instanceof MongoDatabaseFactory)) {
+            return null;
+        } else if (bean != factory && (overrides(bean, "doGetDatabase") || overrides(bean, "getDb"))) {
+            return "chooses its own database, where the fence can't follow. Choose the database in a"
+                    + " MongoDatabaseFactory bean";
+        }
+        return needsProxy(factory)
+                ? "may hide a MongoClient from the fence. Create the MongoDatabaseFactory in a @Bean method,"
+                        + " from a class without final methods"
+                : null;
+    }
+
+    private static boolean overrides(Object template, String method) {
+        Class<?> type = ClassUtils.getUserClass(template);
+        return ReflectionUtils.findMethod(type, method).getDeclaringClass() != MongoTemplate.class;
+    }
+
+    /** Reads the field, because a subclass's getter may need a route. Returns null for a mock. */
+    private static Object factoryOf(Object template) {
+        return Members.field(template, "mongoDbFactory");
+    }
+
+    private static boolean needsProxy(Object factory) {
+        // A later post-processor may have wrapped the bean.
+        Object target = AopProxyUtils.getSingletonTarget(factory);
+        return mayRoute(factory)
+                && !(factory instanceof ScopedObject)
+                && !PROXIES.contains(factory)
+                && !UNFENCED.contains(factory)
+                && (target == null || needsProxy(target));
+    }
+
+    /** Returns true if a proxy can take the bean's place, also where the application injects its class. */
+    private static boolean canBeProxied(Class<?> type) {
+        if (Proxy.isProxyClass(type)) {
+            return true;
+        }
+        Method[] methods = ReflectionUtils.getAllDeclaredMethods(ClassUtils.getUserClass(type));
+        return !Modifier.isFinal(type.getModifiers())
+                && Arrays.stream(methods).noneMatch(MongoFactories::bypassesProxy);
+    }
+
+    private static boolean bypassesProxy(Method method) {
+        int modifiers = method.getModifiers();
+        return method.getDeclaringClass() != Object.class
+                && Modifier.isFinal(modifiers)
+                && !Modifier.isPrivate(modifiers)
+                && !Modifier.isStatic(modifiers);
     }
 
     /** Returns true if the factory may choose its client or database for each call. */
@@ -68,8 +118,11 @@ final class MongoFactories {
     }
 
     private static void replaceClient(Object factory, String name, boolean isUnfenced) {
+        Object target = AopProxyUtils.getSingletonTarget(factory);
         if (!SEEN.add(factory)) {
             return;
+        } else if (target != null) {
+            replaceClient(target, name, isUnfenced);
         }
         if (isUnfenced) {
             UNFENCED.add(factory);
@@ -89,15 +142,12 @@ final class MongoFactories {
 
     /** Proxies a factory of the application, which may have more clients, such as one per tenant. */
     private static Object proxy(Object factory, String name) {
-        boolean isFinal = Modifier.isFinal(factory.getClass().getModifiers());
-        if (isFinal && !Proxy.isProxyClass(factory.getClass())) {
-            // A proxy without the class would break code that injects the class.
-            return factory;
-        }
         ProxyFactory proxies = new ProxyFactory(factory);
-        proxies.setProxyTargetClass(!isFinal);
+        proxies.setProxyTargetClass(!Proxy.isProxyClass(factory.getClass()));
         proxies.addAdvice((MethodInterceptor) call -> rejectOtherClients(call, name));
-        return proxies.getProxy();
+        Object proxy = proxies.getProxy();
+        PROXIES.add(proxy);
+        return proxy;
     }
 
     private static Object rejectOtherClients(MethodInvocation call, String name) throws Throwable {

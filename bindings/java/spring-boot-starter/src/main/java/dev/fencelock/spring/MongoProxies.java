@@ -4,62 +4,52 @@ import dev.fencelock.Fence;
 import java.sql.SQLException;
 import java.util.Collections;
 import java.util.Set;
-import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
-import org.springframework.beans.factory.config.BeanPostProcessor;
-import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.boot.context.properties.bind.Bindable;
-import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.core.Ordered;
-import org.springframework.core.PriorityOrdered;
-import org.springframework.core.env.Environment;
+import java.util.WeakHashMap;
+import org.springframework.aop.scope.ScopedObject;
 import org.springframework.util.ClassUtils;
 
 /**
- * Puts a {@link FencedMongo} around each MongoDB client that a bean leads to. Like {@link
- * DataSourceProxies}, it also sees the beans that are created early.
+ * Puts a {@link FencedMongo} around each MongoDB client that a bean leads to, and finds the beans
+ * where that isn't possible.
  *
- * <p>This class is the only entry to the code for MongoDB, and loads without the driver.
+ * <p>This class is the only entry to the code that fences MongoDB, and it loads without the driver.
  */
-final class MongoProxies implements BeanFactoryPostProcessor, PriorityOrdered {
-    private static final boolean HAS_DRIVER = isPresent("com.mongodb.client.MongoClient");
+final class MongoProxies {
+    private static final boolean HAS_DRIVER = find("com.mongodb.client.MongoClient") != null;
     private static final boolean HAS_SPRING_DATA =
-            HAS_DRIVER && isPresent("org.springframework.data.mongodb.MongoDatabaseFactory");
+            HAS_DRIVER && find("org.springframework.data.mongodb.MongoDatabaseFactory") != null;
 
-    /** The names in {@code fencelock.unfenced}. */
-    private final Set<String> unfencedNames;
+    // Each of these is null if the application lacks the library.
+    private static final Class<?> LEGACY_CLIENT = find("com.mongodb.MongoClient");
+    private static final Class<?> REACTIVE_CLIENT = find("com.mongodb.reactivestreams.client.MongoClient");
+    private static final Class<?> REACTIVE_FACTORY =
+            find("org.springframework.data.mongodb.ReactiveMongoDatabaseFactory");
+    private static final Class<?> REACTIVE_TEMPLATE =
+            find("org.springframework.data.mongodb.core.ReactiveMongoOperations");
 
-    MongoProxies(Environment environment) {
-        unfencedNames =
-                Binder.get(environment)
-                        .bind("fencelock.unfenced", Bindable.setOf(String.class))
-                        .orElse(Collections.emptySet());
+    /** The reactive beans so far. A bean that uses one of them needs no report of its own. */
+    private static final Set<Object> REACTIVE_BEANS = newWeakSet();
+
+    private MongoProxies() {}
+
+    private static Class<?> find(String type) {
+        ClassLoader loader = MongoProxies.class.getClassLoader();
+        return ClassUtils.isPresent(type, loader) ? ClassUtils.resolveClassName(type, loader) : null;
     }
 
-    private static boolean isPresent(String type) {
-        return ClassUtils.isPresent(type, MongoProxies.class.getClassLoader());
+    private static boolean is(Class<?> type, Object bean) {
+        return type != null && type.isInstance(bean);
     }
 
-    @Override
-    public int getOrder() {
-        return Ordered.HIGHEST_PRECEDENCE;
+    static Set<Object> newWeakSet() {
+        return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     }
 
-    @Override
-    public void postProcessBeanFactory(ConfigurableListableBeanFactory factory) {
-        if (!HAS_DRIVER) {
-            return;
-        }
-        factory.addBeanPostProcessor(
-                new BeanPostProcessor() {
-                    @Override
-                    public Object postProcessAfterInitialization(Object bean, String name) {
-                        return cover(bean, name, unfencedNames.contains(name));
-                    }
-                });
-    }
-
-    private static Object cover(Object bean, String name, boolean isUnfenced) {
-        if (!FencedMongo.isDriverObject(bean)) {
+    /** Wraps the bean, or the client inside it. Returns the bean to use. */
+    static Object cover(Object bean, String name, boolean isUnfenced) {
+        if (!HAS_DRIVER || bean instanceof ScopedObject) {
+            return bean;
+        } else if (!FencedMongo.isDriverObject(bean)) {
             return HAS_SPRING_DATA ? MongoFactories.cover(bean, name, isUnfenced) : bean;
         } else if (!isUnfenced) {
             return FencedMongo.wrapBean(bean, name);
@@ -67,6 +57,28 @@ final class MongoProxies implements BeanFactoryPostProcessor, PriorityOrdered {
             MongoFactories.leaveUnfenced(bean);
         }
         return bean;
+    }
+
+    /** Returns the reason why the fence can't follow a bean's work, with the cure, or else null. */
+    static String problemOf(Object bean) {
+        if (is(REACTIVE_CLIENT, bean) || is(REACTIVE_FACTORY, bean) || is(REACTIVE_TEMPLATE, bean)) {
+            REACTIVE_BEANS.add(bean);
+            return usesReactiveBean(bean)
+                    ? null
+                    : "is reactive, so the fence can't follow its work. Use MongoTemplate under a lock";
+        } else if (is(LEGACY_CLIENT, bean)) {
+            return "is a client of MongoDB's legacy driver. Use com.mongodb.client.MongoClient";
+        } else if (HAS_DRIVER && FencedMongo.isDriverObject(bean) && MongoProxy.handlerOf(bean) == null) {
+            return "has no proxy that raises the fence. Create it in a @Bean method";
+        }
+        return HAS_SPRING_DATA ? MongoFactories.problemOf(bean) : null;
+    }
+
+    /** Follows a reactive template to its factory, and a factory to its client. */
+    private static boolean usesReactiveBean(Object user) {
+        String field = is(REACTIVE_TEMPLATE, user) ? "mongoDatabaseFactory" : "mongo";
+        Object used = Members.hasField(user, field) ? Members.field(user, field) : null;
+        return used != null && (REACTIVE_BEANS.contains(used) || usesReactiveBean(used));
     }
 
     /**

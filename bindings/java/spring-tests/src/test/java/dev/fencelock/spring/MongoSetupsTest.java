@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.mongodb.ClientSessionOptions;
+import com.mongodb.ConnectionString;
 import com.mongodb.client.ClientSession;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
@@ -19,11 +20,15 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.springframework.context.ApplicationContextInitializer;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.data.mongodb.config.AbstractMongoClientConfiguration;
 import org.springframework.data.mongodb.core.MongoTemplate;
+import org.springframework.data.mongodb.core.ReactiveMongoTemplate;
 import org.springframework.data.mongodb.core.SimpleMongoClientDatabaseFactory;
+import org.springframework.data.mongodb.core.SimpleReactiveMongoDatabaseFactory;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.support.TransactionTemplate;
 
@@ -106,6 +111,43 @@ class MongoSetupsTest {
             return getMongoDatabase(TENANT.get());
         }
     }
+
+    /** Has one bean of each kind that leads to MongoDB past the fence. */
+    @Configuration(proxyBeanMethods = false)
+    static class HiddenClients {
+        @Bean
+        com.mongodb.reactivestreams.client.MongoClient reactiveClient() {
+            return com.mongodb.reactivestreams.client.MongoClients.create(shop.url);
+        }
+
+        @Bean
+        ReactiveMongoTemplate reactiveTemplate(com.mongodb.reactivestreams.client.MongoClient client) {
+            return new ReactiveMongoTemplate(client, shop.name);
+        }
+
+        @Bean
+        SimpleReactiveMongoDatabaseFactory reactiveFactory() {
+            return new SimpleReactiveMongoDatabaseFactory(
+                    new ConnectionString(shop.url.replace("/?", "/shop?")));
+        }
+
+        @Bean
+        MongoTemplate routingTemplate() {
+            return new MongoTemplate(shop.client, shop.name) {
+                @Override
+                protected MongoDatabase doGetDatabase() {
+                    return shop.database;
+                }
+            };
+        }
+
+        @Bean
+        FinalFactory finalFactory() {
+            return new FinalFactory();
+        }
+    }
+
+    static final class FinalFactory extends TenantFactory {}
 
     private static MongoShop shop;
 
@@ -208,6 +250,31 @@ class MongoSetupsTest {
 
     private static MongoTemplate template(App app, String name) {
         return app.context().getBean(name, MongoTemplate.class);
+    }
+
+    @Test
+    void g11_aBeanThatHidesItsClientMustBeListed() {
+        String[] hidden = {"reactiveClient", "reactiveFactory", "routingTemplate", "finalFactory"};
+        try (App app = new App().beans(HiddenClients.class, Service.class)) {
+            assertThatThrownBy(() -> app.start().bean(Service.class).bare(() -> {}))
+                    .hasMessageContainingAll(hidden)
+                    .hasMessageContaining("fencelock.unfenced")
+                    .hasMessageNotContaining("reactiveTemplate");
+        }
+        try (App app = new App().beans(HiddenClients.class, Service.class)) {
+            app.set("fencelock.unfenced=" + String.join(",", hidden)).start();
+            app.bean(Service.class).bare(() -> {});
+        }
+    }
+
+    @Test
+    void g11_aTemplateThatIsRegisteredByHandIsCovered() {
+        MongoTemplate mongo = new MongoTemplate(shop.client, shop.name);
+        ApplicationContextInitializer<ConfigurableApplicationContext> register =
+                context -> context.getBeanFactory().registerSingleton("tenant", mongo);
+        try (App app = new App().beans(Service.class).customize(builder -> builder.initializers(register))) {
+            assertUnfenced(app.start(), "tenant", () -> MongoShop.buy(mongo));
+        }
     }
 
     @Test
