@@ -60,7 +60,9 @@ public final class HibernateCaches implements SessionFactoryServiceContributor {
         @Override
         @SuppressWarnings("deprecation") // Hibernate 5.6 requires this method.
         public CacheImplementor initiateService(
-                SessionFactoryImplementor factory, SessionFactoryOptions options, ServiceRegistryImplementor services) {
+                SessionFactoryImplementor factory,
+                SessionFactoryOptions options,
+                ServiceRegistryImplementor services) {
             return services.getService(RegionFactory.class) instanceof NoCachingRegionFactory
                     ? new DisabledCaching(factory)
                     : new Caching(factory);

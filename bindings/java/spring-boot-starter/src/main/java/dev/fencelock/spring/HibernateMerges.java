@@ -10,6 +10,7 @@ import org.hibernate.boot.Metadata;
 import org.hibernate.boot.spi.BootstrapContext;
 import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.hibernate.event.service.spi.EventListenerGroup;
 import org.hibernate.event.service.spi.EventListenerRegistry;
 import org.hibernate.event.spi.EventType;
 import org.hibernate.event.spi.MergeEvent;
@@ -35,7 +36,8 @@ public final class HibernateMerges implements Integrator {
     public HibernateMerges() {}
 
     @Override
-    public void integrate(Metadata metadata, SessionFactoryImplementor factory, SessionFactoryServiceRegistry unused) {
+    public void integrate(
+            Metadata metadata, SessionFactoryImplementor factory, SessionFactoryServiceRegistry unused) {
         integrate(metadata, (BootstrapContext) null, factory);
     }
 
@@ -46,54 +48,59 @@ public final class HibernateMerges implements Integrator {
      * @param bootstrap unused
      * @param factory the factory that Hibernate is building
      */
-    public void integrate(Metadata metadata, BootstrapContext bootstrap, SessionFactoryImplementor factory) {
-        EventListenerRegistry listeners = factory.getServiceRegistry().getService(EventListenerRegistry.class);
+    public void integrate(
+            Metadata metadata, BootstrapContext bootstrap, SessionFactoryImplementor factory) {
+        EventListenerRegistry registry =
+                factory.getServiceRegistry().getService(EventListenerRegistry.class);
         Recorder recorder = new Recorder();
-        listeners.getEventListenerGroup(EventType.POST_LOAD).appendListener(recorder);
-        listeners.getEventListenerGroup(EventType.POST_INSERT).appendListener(recorder);
+        registry.getEventListenerGroup(EventType.POST_LOAD).appendListener(recorder);
+        registry.getEventListenerGroup(EventType.POST_INSERT).appendListener(recorder);
+        EventListenerGroup<MergeEventListener> merge = registry.getEventListenerGroup(EventType.MERGE);
         // A group takes one listener of each class, so the second proxy has another interface.
-        listeners.getEventListenerGroup(EventType.MERGE)
-                .prependListener(onMerge(HibernateMerges::beforeMerge, MergeEventListener.class));
-        listeners.getEventListenerGroup(EventType.MERGE)
-                .appendListener(onMerge(HibernateMerges::afterMerge, MergeEventListener.class, Cloneable.class));
+        merge.prependListener(listener(event -> {}, MergeEventListener.class));
+        merge.appendListener(listener(HibernateMerges::check, MergeEventListener.class, Cloneable.class));
     }
 
     @Override
-    public void disintegrate(SessionFactoryImplementor factory, SessionFactoryServiceRegistry services) {}
+    public void disintegrate(SessionFactoryImplementor factory, SessionFactoryServiceRegistry unused) {}
 
-    /** Ignores cascades, whose method differs between the versions. */
-    private static MergeEventListener onMerge(Consumer<MergeEvent> action, Class<?>... interfaces) {
+    /** Returns a proxy, because the method for cascades differs between the versions. */
+    private static MergeEventListener listener(Consumer<MergeEvent> action, Class<?>... interfaces) {
         InvocationHandler handler =
                 (self, method, arguments) -> {
+                    OrmScope scope = OrmScope.current();
                     if (method.getDeclaringClass() == Object.class) {
                         return method.invoke(action, arguments);
-                    } else if (arguments.length == 1 && OrmScope.current() != null) {
+                    } else if (scope != null) {
                         action.accept((MergeEvent) arguments[0]);
+                        // A cascade has a second argument, and belongs to the step of its merge.
+                        if (arguments.length == 1) {
+                            scope.step++;
+                        }
                     }
                     return null;
                 };
-        return (MergeEventListener)
-                Proxy.newProxyInstance(MergeEventListener.class.getClassLoader(), interfaces, handler);
+        ClassLoader loader = MergeEventListener.class.getClassLoader();
+        return (MergeEventListener) Proxy.newProxyInstance(loader, interfaces, handler);
     }
 
-    private static void beforeMerge(MergeEvent event) {
-        OrmScope.current().step++;
-    }
-
-    private static void afterMerge(MergeEvent event) {
+    /** Fails if the merge has copied a detached entity to a row that the merge itself has loaded. */
+    private static void check(MergeEvent event) {
         if (event.getResult() == null || !Hibernate.isInitialized(event.getOriginal())) {
             return;
         }
-        OrmScope scope = OrmScope.current();
-        EntityEntry entry = event.getSession().getPersistenceContext().getEntry(Hibernate.unproxy(event.getResult()));
-        if (entry != null && scope.rows.remove(row(entry.getPersister(), entry), scope.step)) {
-            throw new InvalidArgumentException(
-                    scope.message("a merge or save of a " + entry.getEntityName() + " would overwrite a row"
-                            + " that wasn't read under the lock. Load and change the entity under the"
-                            + " lock, or give it a @Version"));
+        Object managed = Hibernate.unproxy(event.getResult());
+        EntityEntry entry = event.getSession().getPersistenceContext().getEntry(managed);
+        if (entry == null || managed == Hibernate.unproxy(event.getOriginal())) {
+            return;
         }
-        // Later loads don't belong to this merge.
-        scope.step++;
+        OrmScope scope = OrmScope.current();
+        if (scope.rows.remove(row(entry.getPersister(), entry), scope.step)) {
+            throw new InvalidArgumentException(
+                    scope.message("a merge or save of a " + entry.getEntityName() + " would"
+                            + " overwrite a row that wasn't read under the lock. Load and change the"
+                            + " entity under the lock, or give it a @Version"));
+        }
     }
 
     private static Object row(EntityPersister persister, Object hasId) {

@@ -4,9 +4,12 @@ import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.UnfencedException;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashMap;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.function.Supplier;
 import org.hibernate.FlushMode;
 import org.hibernate.Hibernate;
@@ -123,8 +126,10 @@ final class HibernateSession {
     /** Compares the columns of an entity with those that the entry has loaded. */
     private boolean differs(Object entity, EntityEntry entry) {
         EntityPersister persister = entry.getPersister();
-        int[] dirty = persister.findDirty(persister.getPropertyValues(entity), entry.getLoadedState(), entity, session);
-        return dirty != null && Arrays.stream(dirty).anyMatch(i -> !persister.getPropertyTypes()[i].isCollectionType());
+        Type[] types = persister.getPropertyTypes();
+        Object[] values = persister.getPropertyValues(entity);
+        int[] dirty = persister.findDirty(values, entry.getLoadedState(), entity, session);
+        return dirty != null && Arrays.stream(dirty).anyMatch(i -> !types[i].isCollectionType());
     }
 
     /** Reads all entities again. The caller's references to them and their parts stay valid. */
@@ -165,13 +170,15 @@ final class HibernateSession {
         Object[] values = persister.getPropertyValues(entity);
         for (int i = 0; i < types.length; i++) {
             int index = i;
-            if (types[i].isMutable() && values[i] != null && isFetched(values[i])) {
+            Type type = types[i];
+            Object old = values[i];
+            if (type.isMutable() && old != null && isFetched(old)) {
                 repairs.add(
                         () -> {
-                            if (isEqual(types[index], values[index], persister.getPropertyValue(entity, index))) {
-                                persister.setPropertyValue(entity, index, values[index]);
+                            if (isEqual(type, old, persister.getPropertyValue(entity, index))) {
+                                persister.setPropertyValue(entity, index, old);
                             } else {
-                                watch(types[index], () -> values[index]);
+                                watch(type, () -> old);
                             }
                         });
             }
@@ -192,9 +199,11 @@ final class HibernateSession {
         }
     }
 
-    /** Rejects changes in this suspended session, whose transaction would write them after the release. */
+    /** Rejects changes in this suspended session, which would write them after the release. */
     void watchEntities() {
+        Set<Object> watched = Collections.newSetFromMap(new IdentityHashMap<>());
         for (Map.Entry<Object, EntityEntry> each : entities()) {
+            watched.add(each.getKey());
             EntityPersister persister = each.getValue().getPersister();
             Type[] types = persister.getPropertyTypes();
             Object[] values = persister.getPropertyValues(each.getKey());
@@ -206,6 +215,12 @@ final class HibernateSession {
             }
         }
         collections().values().forEach(collection -> scope.rejectLater(collection::isDirty));
+        // The body can load further entities through lazy proxies and collections.
+        scope.rejectLater(
+                () ->
+                        entities().stream()
+                                .filter(each -> !watched.contains(each.getKey()))
+                                .anyMatch(each -> isDirty(each.getKey(), each.getValue())));
     }
 
     private void watch(Type type, Supplier<Object> value) {
@@ -226,7 +241,10 @@ final class HibernateSession {
     }
 
     private boolean isEqual(Type type, Object one, Object other) {
-        return one == other || one != null && other != null && type.isEqual(one, other, session.getFactory());
+        if (one == null || other == null) {
+            return one == other;
+        }
+        return one == other || type.isEqual(one, other, session.getFactory());
     }
 
     private static boolean isFetched(Object value) {

@@ -3,6 +3,7 @@ package dev.fencelock.spring;
 import dev.fencelock.UnsupportedException;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
 import org.springframework.beans.factory.FactoryBean;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -47,7 +48,8 @@ final class OrmFactories implements BeanFactoryPostProcessor, BeanPostProcessor 
 
     private static boolean isCacheOff(Object factory) {
         Map<?, ?> properties = (Map<?, ?>) Reflection.call(factory, "getProperties");
-        return properties.entrySet().stream()
-                .anyMatch(each -> each.toString().matches("(jakarta|javax)\\.persistence\\.sharedCache\\.mode=NONE"));
+        return Stream.of("jakarta", "javax")
+                .map(prefix -> properties.get(prefix + ".persistence.sharedCache.mode"))
+                .anyMatch(mode -> String.valueOf(mode).equals("NONE"));
     }
 }

@@ -1,5 +1,6 @@
 package dev.fencelock.carts;
 
+import dev.fencelock.spring.Product;
 import jakarta.persistence.Cacheable;
 import jakarta.persistence.CascadeType;
 import jakarta.persistence.Embeddable;
@@ -10,6 +11,7 @@ import jakarta.persistence.GeneratedValue;
 import jakarta.persistence.GenerationType;
 import jakarta.persistence.Id;
 import jakarta.persistence.JoinColumn;
+import jakarta.persistence.ManyToOne;
 import jakarta.persistence.OneToMany;
 import jakarta.persistence.Version;
 import java.util.ArrayList;
@@ -26,7 +28,7 @@ import org.hibernate.annotations.NaturalIdCache;
 public class Cart {
     public static final String[] TABLES = {
         "CREATE TABLE cart (id int PRIMARY KEY, code text, cents int)",
-        "CREATE TABLE item (id serial PRIMARY KEY, cart int, amount int, version int)"
+        "CREATE TABLE item (id serial PRIMARY KEY, cart int, amount int, version int, product int)"
     };
 
     /** Cart 1 has the code "a", 100 cents and the item 1001. */
@@ -50,6 +52,10 @@ public class Cart {
 
         public int amount;
         @Version public int version;
+
+        @ManyToOne(cascade = CascadeType.MERGE)
+        @JoinColumn(name = "product")
+        public Product product;
     }
 
     @Id public Integer id;

@@ -323,7 +323,8 @@ class OpenInViewTest {
                     assertEquals(99, database.number("SELECT cents FROM cart"));
 
                     elsewhere("UPDATE cart SET cents = 50");
-                    assertRejects(UnfencedException.class, "load it under", () -> service.locked(() -> credit.cents--));
+                    Executable spend = () -> service.locked(() -> credit.cents--);
+                    assertRejects(UnfencedException.class, "load it under", spend);
                 });
     }
 
@@ -431,12 +432,34 @@ class OpenInViewTest {
     }
 
     @Test
+    void aNewTransactionMayNotChangeTheProxiesOfTheSuspendedOne() {
+        Runnable work =
+                () -> {
+                    Cart proxy = entities.getReference(Cart.class, 1);
+                    service.separate(() -> proxy.credit().cents--);
+                };
+        assertRejects(UnfencedException.class, "load it under", () -> service.transaction(work));
+        assertEquals(100, database.number("SELECT cents FROM cart"));
+    }
+
+    @Test
+    void aCascadeDoesNotMergeADetachedEntityFromBeforeTheLock() {
+        Cart.Item item = new Cart.Item();
+        item.product = product();
+        item.product.stock--;
+        Executable save = () -> service.locked(() -> entities.merge(item));
+        assertRejects(InvalidArgumentException.class, "Product", save);
+        assertEquals(100, database.stock());
+    }
+
+    @Test
     void aDetachedEntityFromBeforeTheLockIsNotMerged() {
         Product detached = product();
         // The merge would change nothing, but the second unit would be sold for free.
         elsewhere("UPDATE product SET stock = 99");
         detached.stock--;
-        assertRejects(InvalidArgumentException.class, "@Version", () -> service.locked(() -> entities.merge(detached)));
+        Executable save = () -> service.locked(() -> entities.merge(detached));
+        assertRejects(InvalidArgumentException.class, "@Version", save);
     }
 
     @Test
