@@ -25,6 +25,10 @@ import java.lang.annotation.Target;
  * completed future. An unfinished future keeps the lock until it ends. With a {@link #fence}, the
  * call then fails with {@link dev.fencelock.UnfencedException}, because other threads have no fence.
  *
+ * <p><b>The method sees current entities.</b> Hibernate reads those of an open request or
+ * transaction again, with one query each. If a row is gone, the call fails with an {@code
+ * OptimisticLockingFailureException}. The caches of Hibernate and MyBatis don't answer under a lock.
+ *
  * <p><b>Mistakes stop the start</b> with an {@link dev.fencelock.InvalidArgumentException} that lists
  * them. This includes methods that Spring can't proxy.
  *

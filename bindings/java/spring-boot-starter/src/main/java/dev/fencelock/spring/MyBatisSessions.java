@@ -50,7 +50,9 @@ final class MyBatisSessions implements Interceptor {
                     holder.getSqlSession().flushStatements();
                 } catch (PersistenceException error) {
                     PersistenceExceptionTranslator translator = holder.getPersistenceExceptionTranslator();
-                    throw translator == null ? error : DataAccessUtils.translateIfNecessary(error, translator);
+                    throw translator == null
+                            ? error
+                            : DataAccessUtils.translateIfNecessary(error, translator);
                 }
                 holder.getSqlSession().clearCache();
             }
@@ -89,7 +91,8 @@ final class MyBatisSessions implements Interceptor {
                 BoundSql sql)
                 throws SQLException {
             // A statement that flushes the cache must still do so, and never gets an answer from it.
-            return statement.getCache() != null && !statement.isFlushCacheRequired() && OrmScope.isUnderLock()
+            boolean readsCache = statement.getCache() != null && !statement.isFlushCacheRequired();
+            return readsCache && OrmScope.isUnderLock()
                     ? uncached.query(statement, parameter, bounds, handler, key, sql)
                     : super.query(statement, parameter, bounds, handler, key, sql);
         }

@@ -26,7 +26,9 @@ final class OrmFactories implements BeanFactoryPostProcessor, BeanPostProcessor 
         if (OrmScope.HAS_MYBATIS) {
             MyBatisSessions.install(bean);
         }
-        if (OrmScope.HAS_JPA && bean instanceof EntityManagerFactoryInfo && !(bean instanceof FactoryBean)) {
+        if (OrmScope.HAS_JPA
+                && bean instanceof EntityManagerFactoryInfo
+                && !(bean instanceof FactoryBean)) {
             unchecked.put(name, bean);
         }
         return bean;
@@ -40,7 +42,8 @@ final class OrmFactories implements BeanFactoryPostProcessor, BeanPostProcessor 
                 throw new UnsupportedException(
                         "lock \"" + lock + "\": fencelock can't bypass the shared cache of the bean "
                                 + bean.getKey() + ", which may hold old values. Set its JPA property"
-                                + " jakarta.persistence.sharedCache.mode to NONE (javax.* on Spring Boot 2)");
+                                + " jakarta.persistence.sharedCache.mode to NONE"
+                                + " (javax.* on Spring Boot 2)");
             }
             unchecked.remove(bean.getKey());
         }

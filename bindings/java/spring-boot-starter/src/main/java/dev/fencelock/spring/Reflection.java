@@ -18,9 +18,8 @@ final class Reflection {
     /** Calls the public method with this name and number of parameters. */
     static Object call(Object target, String name, Object... arguments) {
         Class<?> type = target.getClass();
-        Method method =
-                METHODS.computeIfAbsent(
-                        Arrays.asList(type, name, arguments.length), key -> find(type, name, arguments.length));
+        Object key = Arrays.asList(type, name, arguments.length);
+        Method method = METHODS.computeIfAbsent(key, unused -> find(type, name, arguments.length));
         return ReflectionUtils.invokeMethod(method, target, arguments);
     }
 
@@ -58,6 +57,7 @@ final class Reflection {
 
     private static UnsupportedException missing(Class<?> type, String member) {
         return new UnsupportedException(
-                "this version of " + type.getName() + " has no member \"" + member + "\". Update fencelock");
+                "this version of " + type.getName()
+                        + " has no member \"" + member + "\". Update fencelock");
     }
 }
