@@ -226,7 +226,7 @@ class OrmCachesTest {
         when(bean.getNativeEntityManagerFactory()).thenReturn(provider);
         try (App other = new App().beans(Service.class).start()) {
             other.context().getBeanFactory().initializeBean(bean, "foreign");
-            Runnable call = () -> other.bean(Service.class).bare(() -> {});
+            Runnable call = () -> other.bean(Service.class).unfenced(() -> {});
             String message = assertThrows(UnsupportedException.class, call::run).getMessage();
             assertTrue(message.contains("foreign") && message.contains("sharedCache.mode"), message);
 
