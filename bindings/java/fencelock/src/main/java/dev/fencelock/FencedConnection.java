@@ -22,6 +22,7 @@ import javax.sql.DataSource;
  * <ul>
  *   <li>Each transaction raises the thread's fences before its first statement, and verifies them
  *       before its commit. That includes a read-only transaction, so a replica is rejected.
+ *   <li>Without {@link Fence#enter}, the token is committed before the first such transaction.
  *   <li>In auto-commit, each statement gets a fenced transaction of its own.
  *   <li>A transaction that has run statements before the lock needs READ COMMITTED.
  *   <li>If another connection of the thread holds the row, a transaction relies on that row. It

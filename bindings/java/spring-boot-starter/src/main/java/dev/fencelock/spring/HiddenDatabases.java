@@ -34,6 +34,11 @@ final class HiddenDatabases {
         CLIENT("org.springframework.jdbc.core.simple.JdbcClient", "namedParamOps getJdbcOperations getDataSource"),
         DAO("org.springframework.jdbc.core.support.JdbcDaoSupport", "getDataSource"),
         MANAGER("org.springframework.jdbc.datasource.DataSourceTransactionManager", "getDataSource"),
+        TRANSACTION_TEMPLATE(
+                "org.springframework.transaction.support.TransactionTemplate", "getTransactionManager getDataSource"),
+        ADVICE(
+                "org.springframework.transaction.interceptor.TransactionAspectSupport",
+                "getTransactionManager getDataSource"),
         JPA("org.springframework.orm.jpa.EntityManagerFactoryInfo", "getDataSource"),
         HIBERNATE("org.springframework.orm.hibernate5.HibernateTransactionManager", "getDataSource"),
         HIBERNATE_7("org.springframework.orm.jpa.hibernate.HibernateTransactionManager", "getDataSource"),

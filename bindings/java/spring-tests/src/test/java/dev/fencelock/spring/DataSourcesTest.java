@@ -37,6 +37,7 @@ import org.springframework.context.annotation.Primary;
 import org.springframework.context.annotation.Scope;
 import org.springframework.context.annotation.ScopedProxyMode;
 import org.springframework.dao.DataAccessException;
+import org.springframework.data.transaction.ChainedTransactionManager;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
@@ -82,16 +83,15 @@ class DataSourcesTest {
     }
 
     static Stream<Class<?>> pools() {
-        return Database.QUICK
-                ? Stream.of(HikariDataSource.class)
-                : Stream.of(HikariDataSource.class, org.apache.tomcat.jdbc.pool.DataSource.class, BasicDataSource.class);
+        Class<?> tomcat = org.apache.tomcat.jdbc.pool.DataSource.class;
+        return Stream.of(HikariDataSource.class, tomcat, BasicDataSource.class).limit(Database.QUICK ? 1 : 3);
     }
 
     @ParameterizedTest
     @MethodSource("pools")
     void aPoolKeepsItsClassItsPropertiesAndItsMetrics(Class<? extends DataSource> type) throws Exception {
-        App prepared = app().set("spring.datasource.type=" + type.getName());
-        try (App app = prepared.set("spring.datasource.tomcat.max-active=8", "spring.datasource.dbcp2.max-total=8").start()) {
+        App prepared = app().set("spring.datasource.tomcat.max-active=8", "spring.datasource.dbcp2.max-total=8");
+        try (App app = prepared.set("spring.datasource.type=" + type.getName()).start()) {
             DataSource pool = app.bean(type);
             DataSourcePoolMetadata metrics =
                     new CompositeDataSourcePoolMetadataProvider(
@@ -239,7 +239,7 @@ class DataSourcesTest {
         }
     }
 
-    /** Gives the manager the data source itself, and not its bean. */
+    /** Gives the manager the data source itself. The chain hides that from the check at the start. */
     static class ManagerOnTarget implements TransactionManagementConfigurer {
         private static final DataSource TARGET = database.source();
 
@@ -250,7 +250,7 @@ class DataSourcesTest {
 
         @Override
         public TransactionManager annotationDrivenTransactionManager() {
-            return new DataSourceTransactionManager(TARGET);
+            return new ChainedTransactionManager(new DataSourceTransactionManager(TARGET));
         }
     }
 

@@ -29,6 +29,8 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.ReactiveTransactionManager;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.jta.JtaTransactionManager;
 
@@ -114,8 +116,8 @@ class HiddenDatabasesTest {
     @ValueSource(classes = {OwnTemplate.class, OwnManager.class, DeclaredFinal.class, Reactive.class})
     void g11_aBeanThatBypassesTheFenceStopsFencedLocksUnlessItIsListed(Class<?> beans) throws Exception {
         try (App app = app(beans).start()) {
-            Checks.fails(
-                    UnsupportedException.class, () -> runFenced(app), "the bean hidden ", NO_FENCE, "fencelock.unfenced");
+            String[] parts = {"the bean hidden ", NO_FENCE, "fencelock.unfenced"};
+            Checks.fails(UnsupportedException.class, () -> runFenced(app), parts);
             assertEquals("done", app.bean(Unfenced.class).locked(() -> "done"));
         }
         try (App app = app(beans).set("fencelock.unfenced=hidden").start()) {
@@ -126,6 +128,19 @@ class HiddenDatabasesTest {
     @Test
     void g11_withAFencedMethodSuchABeanStopsTheStart() {
         Checks.fails(InvalidArgumentException.class, app(OwnTemplate.class, Shop.class)::start, "the bean hidden ");
+    }
+
+    static class OwnConfigurer implements TransactionManagementConfigurer {
+        @Override
+        public TransactionManager annotationDrivenTransactionManager() {
+            return new DataSourceTransactionManager(database.source());
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void g11_aConfigurersManagerOnItsOwnDataSourceStopsTheStart() {
+        Checks.fails(InvalidArgumentException.class, app(OwnConfigurer.class, Shop.class)::start, "a DataSource bean");
     }
 
     @Test
@@ -196,7 +211,8 @@ class HiddenDatabasesTest {
     void g11_jtaNeedsALockWithoutAFence() throws Exception {
         try (App app = app(Jta.class).start()) {
             Checks.fails(UnsupportedException.class, () -> runFenced(app), "uses JTA", NO_FENCE);
-            assertEquals(LockInfo.State.HELD, app.bean(Unfenced.class).locked(() -> app.other().inspect(Race.NAME).state()));
+            LockInfo inside = app.bean(Unfenced.class).locked(() -> app.other().inspect(Race.NAME));
+            assertEquals(LockInfo.State.HELD, inside.state());
         }
     }
 

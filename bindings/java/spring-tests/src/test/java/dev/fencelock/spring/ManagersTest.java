@@ -144,7 +144,8 @@ class ManagersTest {
             String name = "org.springframework.orm." + (App.BOOT < 4 ? "hibernate5" : "jpa.hibernate");
             Class<?> type = Class.forName(name + ".HibernateTransactionManager");
             Object manager = type.getConstructor().newInstance();
-            type.getMethod("setSessionFactory", SessionFactory.class).invoke(manager, factory.unwrap(SessionFactory.class));
+            SessionFactory sessions = factory.unwrap(SessionFactory.class);
+            type.getMethod("setSessionFactory", SessionFactory.class).invoke(manager, sessions);
             type.getMethod("setDataSource", DataSource.class).invoke(manager, source);
             return (PlatformTransactionManager) manager;
         }

@@ -199,19 +199,27 @@ class OpenTransactionsTest {
     void g11_aNewTransactionFailsIfTheOuterOneHasDiedAndANewerHolderHasSold(String kind) {
         start(kind);
         database.reset(1);
-        JdbcTemplate jdbc = app.bean(JdbcTemplate.class);
-        boolean isPostgresql = kind.equals("postgresql");
         Callable<Object> body =
                 () -> {
                     int stock = shop.stock();
-                    Long session = jdbc.queryForObject(isPostgresql ? "SELECT pg_backend_pid()" : "SELECT connection_id()", Long.class);
-                    database.run(isPostgresql ? "DO 'BEGIN PERFORM pg_terminate_backend(" + session + "); END'" : "KILL " + session);
+                    killOwnSession();
                     app.other().forceRelease(Race.NAME);
                     assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
                     return assertThrows(LockLostException.class, () -> shop.inNewTransaction(() -> write(stock)));
                 };
         assertThrows(RuntimeException.class, () -> shop.locked(1, body));
         assertEquals(1, database.sold());
+    }
+
+    /** Ends the database session of the open transaction, as an idle timeout would. */
+    private void killOwnSession() {
+        JdbcTemplate jdbc = app.bean(JdbcTemplate.class);
+        if (database.kind.equals("postgresql")) {
+            Long session = jdbc.queryForObject("SELECT pg_backend_pid()", Long.class);
+            database.run("DO 'BEGIN PERFORM pg_terminate_backend(" + session + "); END'");
+        } else {
+            database.run("KILL " + jdbc.queryForObject("SELECT connection_id()", Long.class));
+        }
     }
 
     @Test
@@ -259,11 +267,14 @@ class OpenTransactionsTest {
     @MethodSource(DATABASES)
     void g11_aSnapshotIsRejectedWithoutContention(String kind) {
         start(kind);
-        int level = Connection.TRANSACTION_REPEATABLE_READ;
-        String cure = "use READ COMMITTED";
-        Checks.fails(InvalidArgumentException.class, () -> inOpenTransaction(level, () -> shop.locked(1, shop::sell)), cure);
-        Checks.fails(InvalidArgumentException.class, () -> inOpenTransaction(level, () -> steps.afterSavepoint(shop::sell)), cure);
+        assertSnapshotIsRejected(() -> shop.locked(1, shop::sell));
+        assertSnapshotIsRejected(() -> steps.afterSavepoint(shop::sell));
         assertEquals(0, database.sold());
+    }
+
+    private void assertSnapshotIsRejected(Callable<Integer> work) {
+        Executable joined = () -> inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work);
+        Checks.fails(InvalidArgumentException.class, joined, "use READ COMMITTED");
     }
 
     @ParameterizedTest
@@ -278,6 +289,7 @@ class OpenTransactionsTest {
                 };
         assertEquals(100, inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
         assertEquals(1, database.sold());
+        assertEquals(2, database.fences());
     }
 
     @ParameterizedTest
@@ -306,7 +318,8 @@ class OpenTransactionsTest {
     @Test
     void aJoinedCallWithoutAFenceKeepsItsLockToo() {
         start("postgresql");
-        assertFalse(inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, () -> steps.unfenced(shop::sell) > 0 && isFree()));
+        Callable<Boolean> work = () -> steps.unfenced(shop::sell) >= 0 && isFree();
+        assertFalse(inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
         assertEquals(99, database.stock());
         assertEquals(0, database.fences());
     }
@@ -325,7 +338,9 @@ class OpenTransactionsTest {
             frozen.createStatement().execute("SELECT * FROM fencelock_fence FOR UPDATE");
             buyers.add(Race.spawn(() -> shop.locked(1, () -> null)));
             buyers.add(Race.spawn(() -> shop.locked(2, () -> null)));
-            String waiters = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+            String waiters =
+                    "SELECT count(*) FROM pg_stat_activity"
+                            + " WHERE datname = current_database() AND wait_event_type = 'Lock'";
             Race.await("two buyers at their rows", () -> database.number(waiters) == 2);
             assertEquals(100, shop.stock());
             assertFalse(buyers.stream().anyMatch(CompletableFuture::isDone));
