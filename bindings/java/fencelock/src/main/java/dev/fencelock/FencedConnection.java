@@ -235,10 +235,15 @@ public final class FencedConnection {
     }
 
     private void liftReadOnly() throws SQLException {
-        if (isReadOnly && !isReadOnlyLifted && !hasRunStatement) {
-            target.setReadOnly(false);
-            isReadOnlyLifted = true;
+        if (!isReadOnly || isReadOnlyLifted) {
+            return;
+        } else if (hasRunStatement) {
+            throw unfenced(
+                    "a read-only transaction is open, so the fence can't write its row. Take the lock"
+                            + " before that transaction's first statement, or begin a new transaction");
         }
+        target.setReadOnly(false);
+        isReadOnlyLifted = true;
     }
 
     /**

@@ -171,9 +171,9 @@ final class DataSourceProxy implements InvocationHandler, MethodInterceptor {
         if (!method.getName().equals("unwrap")) {
             return method.getReturnType().isInstance(self);
         }
-        // Monitoring code unwraps a pool's class to read its fields.
+        // Monitoring code unwraps a pool's own type to read its fields.
         Class<?> wanted = (Class<?>) arguments[0];
-        return wanted.isInstance(self) && (wanted.isInterface() || !Fence.ofThisThread().isEmpty());
+        return wanted.isInstance(self) && (wanted == DataSource.class || !Fence.ofThisThread().isEmpty());
     }
 
     /** Returns true if the connection may choose its database at its first statement. */

@@ -30,7 +30,6 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.jdbc.DataSourceBuilder;
 import org.springframework.boot.jdbc.metadata.CompositeDataSourcePoolMetadataProvider;
-import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadata;
 import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
@@ -93,14 +92,14 @@ class DataSourcesTest {
         App prepared = app().set("spring.datasource.tomcat.max-active=8", "spring.datasource.dbcp2.max-total=8");
         try (App app = prepared.set("spring.datasource.type=" + type.getName()).start()) {
             DataSource pool = app.bean(type);
-            DataSourcePoolMetadata metrics =
+            DataSourcePoolMetadataProvider metrics =
                     new CompositeDataSourcePoolMetadataProvider(
-                                    app.context().getBeansOfType(DataSourcePoolMetadataProvider.class).values())
-                            .getDataSourcePoolMetadata(pool);
+                            app.context().getBeansOfType(DataSourcePoolMetadataProvider.class).values());
             try (Connection connection = pool.getConnection()) {
                 assertTrue(connection.isValid(0));
-                assertEquals(1, metrics.getActive());
-                assertEquals(8, metrics.getMax());
+                assertEquals(8, metrics.getDataSourcePoolMetadata(pool).getMax());
+                assertEquals(1, metrics.getDataSourcePoolMetadata(pool).getActive());
+                assertEquals(1, metrics.getDataSourcePoolMetadata(Checks.traced(pool)).getActive());
             }
             assertRollsBackWithoutALock(app);
             Checks.sellsOnce(app, database);

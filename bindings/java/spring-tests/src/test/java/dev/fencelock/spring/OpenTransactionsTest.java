@@ -12,6 +12,7 @@ import dev.fencelock.Fence;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
+import dev.fencelock.UnfencedException;
 import java.sql.Connection;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -270,6 +271,13 @@ class OpenTransactionsTest {
         assertSnapshotIsRejected(() -> shop.locked(1, shop::sell));
         assertSnapshotIsRejected(() -> steps.afterSavepoint(shop::sell));
         assertEquals(0, database.sold());
+    }
+
+    @Test
+    void g11_aReadOnlyTransactionThatHasReadCannotBeJoined() {
+        start("postgresql");
+        Executable joined = () -> steps.readOnly(() -> shop.stock() + shop.locked(1, shop::stock));
+        Checks.fails(UnfencedException.class, joined, "begin a new transaction");
     }
 
     private void assertSnapshotIsRejected(Callable<Integer> work) {
