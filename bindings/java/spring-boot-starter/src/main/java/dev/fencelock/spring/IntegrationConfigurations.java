@@ -2,13 +2,19 @@ package dev.fencelock.spring;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.micrometer.FencelockMetrics;
+import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.binder.MeterBinder;
+import java.util.ArrayList;
+import java.util.List;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockProvider;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.integration.support.locks.LockRegistry;
 
 /** Configures beans for each library that the application has. */
@@ -18,9 +24,39 @@ class IntegrationConfigurations {
     @ConditionalOnClass(MeterBinder.class)
     static class Micrometer {
         @Bean
-        @ConditionalOnMissingBean
-        FencelockMetrics fencelockMetrics(Fencelock client) {
-            return new FencelockMetrics(client);
+        @Lazy(false)
+        @ConditionalOnMissingBean(FencelockMetrics.class)
+        LateMetrics fencelockMetrics(ObjectProvider<Fencelock> client) {
+            return new LateMetrics(client);
+        }
+    }
+
+    /**
+     * Binds the metrics at the end of the start. The client may need the Redis or MongoDB bean, which needs
+     * the registry, and Spring Boot 2 creates the registry's binders first.
+     */
+    static final class LateMetrics implements MeterBinder, SmartInitializingSingleton {
+        private final ObjectProvider<Fencelock> client;
+        private final List<MeterRegistry> waiting = new ArrayList<>();
+        private FencelockMetrics metrics;
+
+        LateMetrics(ObjectProvider<Fencelock> client) {
+            this.client = client;
+        }
+
+        @Override
+        public synchronized void bindTo(MeterRegistry registry) {
+            if (metrics == null) {
+                waiting.add(registry);
+            } else {
+                metrics.bindTo(registry);
+            }
+        }
+
+        @Override
+        public synchronized void afterSingletonsInstantiated() {
+            metrics = new FencelockMetrics(client.getObject());
+            waiting.forEach(metrics::bindTo);
         }
     }
 

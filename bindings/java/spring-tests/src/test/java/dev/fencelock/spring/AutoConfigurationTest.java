@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
-import dev.fencelock.RustLock;
 import dev.fencelock.spring.BareApplication.Service;
 import io.micrometer.core.instrument.MeterRegistry;
 import java.io.File;
@@ -129,14 +128,12 @@ class AutoConfigurationTest {
                 .run(context -> assertFalse(context.containsBean("fencelockHealthIndicator")));
     }
 
+    /** The client needs the Redis bean here, and that bean needs the registry. */
     @Test
     void micrometerGetsTheMetrics() {
-        try (App app = new App().with("Metrics|SimpleMetricsExport").start();
-                RustLock held = app.bean(Fencelock.class).acquire("product/1")) {
-            MeterRegistry registry = app.bean(MeterRegistry.class);
-            Race.await(
-                    "a meter",
-                    () -> registry.getMeters().stream().anyMatch(each -> each.getId().getName().startsWith("fencelock")));
+        App prepared = new App().with(App.REDIS, "Metrics|SimpleMetricsExport|Observation", "Lettuce(Metrics|Observation)");
+        try (App app = prepared.set("fencelock.url").start()) {
+            assertEquals(0, app.bean(MeterRegistry.class).get("fencelock.groups").gauge().value());
         }
     }
 
