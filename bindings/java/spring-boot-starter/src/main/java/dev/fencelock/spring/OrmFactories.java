@@ -11,27 +11,14 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.orm.jpa.EntityManagerFactoryInfo;
 
 /** Sees the application's ORMs, so that none of their shared caches answers under a lock. */
-final class OrmFactories implements BeanFactoryPostProcessor, BeanPostProcessor {
+final class OrmFactories implements BeanFactoryPostProcessor {
     /** The JPA factories by name, until they have passed the check. */
     private final Map<String, Object> unchecked = new ConcurrentHashMap<>();
 
     /** Comes before other post-processors, which can create mappers early. */
     @Override
     public void postProcessBeanFactory(ConfigurableListableBeanFactory factory) {
-        factory.addBeanPostProcessor(this);
-    }
-
-    @Override
-    public Object postProcessAfterInitialization(Object bean, String name) {
-        if (OrmScope.HAS_MYBATIS) {
-            MyBatisSessions.install(bean);
-        }
-        if (OrmScope.HAS_JPA
-                && bean instanceof EntityManagerFactoryInfo
-                && !(bean instanceof FactoryBean)) {
-            unchecked.put(name, bean);
-        }
-        return bean;
+        factory.addBeanPostProcessor(new Processor());
     }
 
     /** Fails if a JPA provider may have a shared cache that fencelock can't bypass. */
@@ -54,5 +41,21 @@ final class OrmFactories implements BeanFactoryPostProcessor, BeanPostProcessor 
         return Stream.of("jakarta", "javax")
                 .map(prefix -> properties.get(prefix + ".persistence.sharedCache.mode"))
                 .anyMatch(mode -> String.valueOf(mode).equals("NONE"));
+    }
+
+    /** Isn't a bean, or Spring would count it twice and warn that no bean is fully processed. */
+    private final class Processor implements BeanPostProcessor {
+        @Override
+        public Object postProcessAfterInitialization(Object bean, String name) {
+            if (OrmScope.HAS_MYBATIS) {
+                MyBatisSessions.install(bean);
+            }
+            if (OrmScope.HAS_JPA
+                    && bean instanceof EntityManagerFactoryInfo
+                    && !(bean instanceof FactoryBean)) {
+                unchecked.put(name, bean);
+            }
+            return bean;
+        }
     }
 }

@@ -11,10 +11,13 @@ import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.mockito.Mockito;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Scope;
@@ -215,6 +218,14 @@ class LockedBeansTest {
             assertThatThrownBy(() -> app.context().getBean("hiddenMistake"))
                     .hasStackTraceContaining("closed():\n  - a final method");
         }
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void springSeesNoBeanThatMissesAPostProcessor(CapturedOutput output) {
+        App app = new App().beans(Plain.class).set("logging.level.org.springframework.context=info");
+        app.start().close();
+        assertThat(output).doesNotContain("not eligible");
     }
 
     @NoRepositoryBean
