@@ -81,12 +81,17 @@ pub(super) async fn verify(entry: &Entry, port: &Port, is_idle: bool) -> Result<
         Ok(true) => Ok(Action::Done),
         Ok(false) | Err(Cause::Busy | Cause::Transient) => Err(entry.error(Failure::Ended)),
         // PostgreSQL would answer the COMMIT with a silent ROLLBACK.
-        Err(Cause::Aborted) => Err(entry.fail(
-            ErrorKind::Unfenced,
-            "a statement failed and the block continued, so the transaction can't commit. Writes \
-             that the block committed earlier stay stored. Put a savepoint around a statement \
-             that may fail",
-        )),
+        Err(Cause::Aborted) => {
+            let cure = match attempt.dialect {
+                Dialect::Mongodb => "Let that error end the block",
+                _ => "Put a savepoint around a statement that may fail",
+            };
+            let text = format!(
+                "a statement failed and the block continued, so the transaction can't commit. \
+                 Writes that the block committed earlier stay stored. {cure}"
+            );
+            Err(entry.fail(ErrorKind::Unfenced, text))
+        }
         Err(cause) => entry.give_up(cause, attempt.dialect),
     }
 }

@@ -85,9 +85,11 @@ fn g11_a_block_that_ignores_an_error_of_its_fence_cannot_commit() {
 
 #[test]
 fn g11_a_caught_failure_that_aborted_the_transaction_is_no_success() {
-    for (dialect, failure) in [(Postgresql, state("25P02")), (Mongodb, code(251))] {
+    for (dialect, failure, cure) in
+        [(Postgresql, state("25P02"), "a savepoint"), (Mongodb, code(251), "Let that error end")]
+    {
         let result = fenced(dialect, &["x"]).on("fencelock", failure).verify(false);
-        assert_fails(result, ErrorKind::Unfenced, "a statement failed");
+        assert_fails(result, ErrorKind::Unfenced, cure);
     }
 }
 
