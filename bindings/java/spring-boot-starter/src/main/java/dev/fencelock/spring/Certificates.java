@@ -41,11 +41,11 @@ final class Certificates {
     /** Reads an {@code SslBundle} of Spring Boot 3.1 or later. */
     static Certificates ofBundle(Object bundle) {
         checkOptions(
-                Members.get(bundle, "getOptions", "getCiphers"),
-                (String[]) Members.get(bundle, "getOptions", "getEnabledProtocols"));
+                Reflection.get(bundle, "getOptions", "getCiphers"),
+                (String[]) Reflection.get(bundle, "getOptions", "getEnabledProtocols"));
         return new Certificates(
-                authorities((TrustManagerFactory) Members.get(bundle, "getManagers", "getTrustManagerFactory")),
-                identity((KeyManagerFactory) Members.get(bundle, "getManagers", "getKeyManagerFactory")));
+                authorities((TrustManagerFactory) Reflection.get(bundle, "getManagers", "getTrustManagerFactory")),
+                identity((KeyManagerFactory) Reflection.get(bundle, "getManagers", "getKeyManagerFactory")));
     }
 
     /** Reads Lettuce's {@code SslOptions}, through the builder of Netty that they fill. */
@@ -53,17 +53,17 @@ final class Certificates {
         if (options == null) {
             return new Certificates(authorities(null), null);
         }
-        checkOptions((SSLParameters) Members.get(options, "createSSLParameters"));
-        Object netty = Members.get(options, "createSslContextBuilder");
-        checkOptions(Members.field(netty, "ciphers"), (String[]) Members.field(netty, "protocols"));
+        checkOptions((SSLParameters) Reflection.get(options, "createSSLParameters"));
+        Object netty = Reflection.get(options, "createSslContextBuilder");
+        checkOptions(Reflection.field(netty, "ciphers"), (String[]) Reflection.field(netty, "protocols"));
 
-        X509Certificate[] trusted = (X509Certificate[]) Members.field(netty, "trustCertCollection");
-        TrustManagerFactory trust = (TrustManagerFactory) Members.field(netty, "trustManagerFactory");
-        X509Certificate[] chain = (X509Certificate[]) Members.field(netty, "keyCertChain");
-        KeyManagerFactory keys = (KeyManagerFactory) Members.field(netty, "keyManagerFactory");
+        X509Certificate[] trusted = (X509Certificate[]) Reflection.field(netty, "trustCertCollection");
+        TrustManagerFactory trust = (TrustManagerFactory) Reflection.field(netty, "trustManagerFactory");
+        X509Certificate[] chain = (X509Certificate[]) Reflection.field(netty, "keyCertChain");
+        KeyManagerFactory keys = (KeyManagerFactory) Reflection.field(netty, "keyManagerFactory");
         return new Certificates(
                 trusted == null ? authorities(trust) : pem(trusted),
-                chain == null ? identity(keys) : identity(chain, (PrivateKey) Members.field(netty, "key")));
+                chain == null ? identity(keys) : identity(chain, (PrivateKey) Reflection.field(netty, "key")));
     }
 
     static void checkOptions(SSLParameters parameters) {

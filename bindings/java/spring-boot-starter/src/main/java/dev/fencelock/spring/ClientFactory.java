@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.UnsupportedException;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -103,6 +104,8 @@ final class ClientFactory {
             return MongoBackend.of(bean, () -> certificates(name, CHANGES_MONGODB, prefix));
         } catch (UnusableSetting error) {
             throw needsUrl("The bean \"" + name + "\" uses " + error.getMessage() + ", which fencelock can't copy");
+        } catch (UnsupportedException error) {
+            throw needsUrl("fencelock can't read the bean \"" + name + "\": " + error.getMessage());
         }
     }
 

@@ -97,27 +97,27 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
     private static List<Object> routes(Object source) {
         // The second getter belongs to MyBatis-Plus's DynamicRoutingDataSource.
         for (String getter : Arrays.asList("getResolvedDataSources", "getDataSources")) {
-            Object targets = Members.get(source, getter);
+            Object targets = Reflection.get(source, getter);
             if (targets instanceof Map) {
                 List<Object> routes = new ArrayList<>(((Map<?, ?>) targets).values());
-                routes.add(Members.get(source, "getResolvedDefaultDataSource"));
+                routes.add(Reflection.get(source, "getResolvedDefaultDataSource"));
                 routes.removeIf(route -> !(route instanceof DataSource));
                 return routes;
             }
         }
-        Object target = Members.get(source, "getTargetDataSource");
+        Object target = Reflection.get(source, "getTargetDataSource");
         return target == null ? null : routes(target);
     }
 
     /** Looks at the URL of a pool, because a connection to a server that is down would delay the start. */
     private static boolean mayBeEmbedded(Object source) {
         for (String getter : Arrays.asList("getJdbcUrl", "getUrl")) {
-            Object url = Members.get(source, getter);
+            Object url = Reflection.get(source, getter);
             if (url != null) {
                 return isEmbedded(url.toString());
             }
         }
-        Object target = Members.get(source, "getTargetDataSource");
+        Object target = Reflection.get(source, "getTargetDataSource");
         return target == null || mayBeEmbedded(target);
     }
 

@@ -85,8 +85,8 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
             builder =
                     withDetails
                             ? builder.getClass().getMethod("down", Throwable.class).invoke(builder, error)
-                            : Members.get(builder, "down");
+                            : Reflection.get(builder, "down");
         }
-        return Members.get(builder, "build");
+        return Reflection.get(builder, "build");
     }
 }

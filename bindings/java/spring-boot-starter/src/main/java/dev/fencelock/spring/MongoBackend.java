@@ -28,12 +28,12 @@ final class MongoBackend {
      */
     static Backend of(Object client, Supplier<Certificates> ofSpringBoot) {
         // The driver's classes have this getter, but their interfaces don't.
-        Object found = Members.get(MongoProxy.unwrap(client), "getSettings");
+        Object found = Reflection.get(MongoProxy.unwrap(client), "getSettings");
         rejectIf(!(found instanceof MongoClientSettings), "the class " + client.getClass().getName());
         MongoClientSettings settings = (MongoClientSettings) found;
-        rejectIf(Members.get(settings, "getSocketSettings", "getProxySettings", "getHost") != null, "a proxy");
-        rejectIf(Members.get(settings, "getInetAddressResolver") != null, "an InetAddressResolver");
-        rejectIf(Members.get(settings, "getDnsClient") != null, "a DnsClient");
+        rejectIf(Reflection.get(settings, "getSocketSettings", "getProxySettings", "getHost") != null, "a proxy");
+        rejectIf(Reflection.get(settings, "getInetAddressResolver") != null, "an InetAddressResolver");
+        rejectIf(Reflection.get(settings, "getDnsClient") != null, "a DnsClient");
 
         List<String> options = new ArrayList<>();
         options.add(Backend.option("tls", settings.getSslSettings().isEnabled()));
@@ -70,7 +70,7 @@ final class MongoBackend {
             options.add(Backend.option("replicaSet", cluster.getRequiredReplicaSetName()));
         }
         if (cluster.getSrvHost() != null) {
-            Object service = Members.get(cluster, "getSrvServiceName");
+            Object service = Reflection.get(cluster, "getSrvServiceName");
             if (service != null) {
                 options.add(Backend.option("srvServiceName", service));
             }
@@ -95,9 +95,9 @@ final class MongoBackend {
         }
         rejectIf(tls.isInvalidHostNameAllowed(), "TLS without a full check of the server's certificate");
         for (String getter : Arrays.asList("getTransportSettings", "getStreamFactoryFactory")) {
-            Object transport = Members.get(settings, getter);
+            Object transport = Reflection.get(settings, getter);
             rejectIf(
-                    Members.hasField(transport, "sslContext") && Members.field(transport, "sslContext") != null,
+                    Reflection.hasField(transport, "sslContext") && Reflection.field(transport, "sslContext") != null,
                     "an SslContext of Netty");
         }
         return tls.getContext() == null ? Certificates.ofJvm() : ofSpringBoot.get();

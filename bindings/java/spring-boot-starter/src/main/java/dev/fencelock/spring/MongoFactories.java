@@ -81,7 +81,7 @@ final class MongoFactories {
 
     /** Reads the field, because a subclass's getter may need a route. Returns null for a mock. */
     private static Object factoryOf(Object template) {
-        return Members.field(template, "mongoDbFactory");
+        return Reflection.field(template, "mongoDbFactory");
     }
 
     private static boolean needsProxy(Object factory) {

@@ -77,7 +77,7 @@ final class MongoProxies {
     /** Follows a reactive template to its factory, and a factory to its client. */
     private static boolean usesReactiveBean(Object user) {
         String field = is(REACTIVE_TEMPLATE, user) ? "mongoDatabaseFactory" : "mongo";
-        Object used = Members.hasField(user, field) ? Members.field(user, field) : null;
+        Object used = Reflection.hasField(user, field) ? Reflection.field(user, field) : null;
         return used != null && (REACTIVE_BEANS.contains(used) || usesReactiveBean(used));
     }
 

@@ -41,42 +41,42 @@ final class RedisBackend {
     }
 
     private static Backend ofLettuce(Object factory) {
-        Object client = Members.get(factory, "getClientConfiguration");
-        rejectIf(Members.get(client, "getRedisCredentialsProviderFactory") != null, "a credentials provider");
-        Object resolver = Members.get(client, "getClientResources", "socketAddressResolver");
-        rejectIf(Members.hasField(resolver, "mappingFunction"), "a MappingSocketAddressResolver");
+        Object client = Reflection.get(factory, "getClientConfiguration");
+        rejectIf(Reflection.get(client, "getRedisCredentialsProviderFactory") != null, "a credentials provider");
+        Object resolver = Reflection.get(client, "getClientResources", "socketAddressResolver");
+        rejectIf(Reflection.hasField(resolver, "mappingFunction"), "a MappingSocketAddressResolver");
         // The getters return localhost for a kind of configuration that they don't know.
-        Object servers = Members.field(factory, "configuration");
-        if (!(Boolean) Members.get(client, "isUseSsl") || servers instanceof RedisSocketConfiguration) {
+        Object servers = Reflection.field(factory, "configuration");
+        if (!(Boolean) Reflection.get(client, "isUseSsl") || servers instanceof RedisSocketConfiguration) {
             return new Backend(url("redis", servers), null);
         }
-        rejectIf((Boolean) Members.get(client, "isStartTls"), "STARTTLS");
-        Object mode = Members.get(client, "getVerifyMode");
-        boolean verifies = mode == null ? (Boolean) Members.get(client, "isVerifyPeer") : "FULL".equals(mode.toString());
+        rejectIf((Boolean) Reflection.get(client, "isStartTls"), "STARTTLS");
+        Object mode = Reflection.get(client, "getVerifyMode");
+        boolean verifies = mode == null ? (Boolean) Reflection.get(client, "isVerifyPeer") : "FULL".equals(mode.toString());
         rejectIf(!verifies, "TLS without a full check of the server's certificate");
-        Object options = Members.get(client, "getClientOptions", "getSslOptions");
+        Object options = Reflection.get(client, "getClientOptions", "getSslOptions");
         return new Backend(url("rediss", servers), Certificates.ofLettuce(options));
     }
 
     private static Backend ofJedis(Object factory, Supplier<Certificates> ofSpringBoot) {
-        Object client = Members.get(factory, "getClientConfiguration");
-        rejectIf(Members.get(client, "getCustomizer") != null, "a JedisClientConfigBuilderCustomizer");
+        Object client = Reflection.get(factory, "getClientConfiguration");
+        rejectIf(Reflection.get(client, "getCustomizer") != null, "a JedisClientConfigBuilderCustomizer");
         rejectIf(
-                Members.hasField(factory, "providedShardInfo") && (Boolean) Members.field(factory, "providedShardInfo"),
+                Reflection.hasField(factory, "providedShardInfo") && (Boolean) Reflection.field(factory, "providedShardInfo"),
                 "a JedisShardInfo");
-        Object servers = Members.field(factory, "configuration");
+        Object servers = Reflection.field(factory, "configuration");
         if (servers == null) {
-            servers = Members.get(factory, "getStandaloneConfiguration");
+            servers = Reflection.get(factory, "getStandaloneConfiguration");
         }
-        if (!(Boolean) Members.get(client, "isUseSsl")) {
+        if (!(Boolean) Reflection.get(client, "isUseSsl")) {
             return new Backend(url("redis", servers), null);
         }
-        rejectIf(Members.get(client, "getHostnameVerifier") != null, "a HostnameVerifier");
-        Object parameters = Members.get(client, "getSslParameters");
+        rejectIf(Reflection.get(client, "getHostnameVerifier") != null, "a HostnameVerifier");
+        Object parameters = Reflection.get(client, "getSslParameters");
         if (parameters != null) {
             Certificates.checkOptions((SSLParameters) parameters);
         }
-        boolean hasContext = Members.get(client, "getSslSocketFactory") != null;
+        boolean hasContext = Reflection.get(client, "getSslSocketFactory") != null;
         return new Backend(url("rediss", servers), hasContext ? ofSpringBoot.get() : Certificates.ofJvm());
     }
 
@@ -131,7 +131,7 @@ final class RedisBackend {
 
     /** Returns a user name or a password, or the empty string if there is none. */
     private static String text(Object servers, String getter) {
-        Object value = Members.get(servers, getter);
+        Object value = Reflection.get(servers, getter);
         if (value instanceof RedisPassword) {
             return ((RedisPassword) value).map(String::new).orElse("");
         }

@@ -5,6 +5,7 @@ import java.lang.reflect.Field;
 import java.lang.reflect.Method;
 import java.util.Arrays;
 import java.util.Map;
+import java.util.Optional;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ConcurrentReferenceHashMap;
 import org.springframework.util.ReflectionUtils;
@@ -34,8 +35,28 @@ final class Reflection {
         throw missing(type, name);
     }
 
+    /**
+     * Calls a chain of getters, and unwraps each {@code Optional}. Returns null if a getter returns
+     * nothing or doesn't exist.
+     */
+    static Object get(Object target, String... getters) {
+        Object value = target;
+        for (String getter : getters) {
+            Method method = value == null ? null : ReflectionUtils.findMethod(value.getClass(), getter);
+            if (method == null) {
+                return null;
+            }
+            ReflectionUtils.makeAccessible(method);
+            value = ReflectionUtils.invokeMethod(method, value);
+            if (value instanceof Optional) {
+                value = ((Optional<?>) value).orElse(null);
+            }
+        }
+        return value;
+    }
+
     static boolean hasField(Object target, String name) {
-        return ReflectionUtils.findField(target.getClass(), name) != null;
+        return target != null && ReflectionUtils.findField(target.getClass(), name) != null;
     }
 
     static Object field(Object target, String name) {

@@ -24,9 +24,6 @@ import org.springframework.asm.Type;
  * proxy is never reported. The code of an inner class belongs to the method that instantiates it.
  */
 final class SelfCalls {
-    /** The compiler would inline this constant, and Spring 5.2 rejects the value of 5.3. */
-    private static final int ASM_VERSION = (Integer) Members.field(new SpringAsmInfo(), "ASM_VERSION");
-
     private final Class<?> beanClass;
     private final Map<String, Set<String>> callees = new HashMap<>();
 
@@ -51,7 +48,7 @@ final class SelfCalls {
 
     private void read(String type, Methods methods) {
         ClassVisitor visitor =
-                new ClassVisitor(ASM_VERSION) {
+                new ClassVisitor(SpringAsmInfo.ASM_VERSION) {
                     @Override
                     public MethodVisitor visitMethod(
                             int access, String name, String descriptor, String signature, String[] thrown) {
@@ -116,7 +113,7 @@ final class SelfCalls {
         private final Set<String> innerClasses = new HashSet<>();
 
         Body(String owner, String method) {
-            super(ASM_VERSION);
+            super(SpringAsmInfo.ASM_VERSION);
             this.owner = owner;
             this.method = method;
             this.called = callees.computeIfAbsent(method, key -> new HashSet<>());

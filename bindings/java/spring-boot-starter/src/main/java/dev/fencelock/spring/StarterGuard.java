@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import java.lang.reflect.Method;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -16,18 +17,21 @@ import org.springframework.util.ClassUtils;
  * the auto-configuration. Every {@code SpringApplication} runs this class, even in a test slice.
  */
 final class StarterGuard implements ApplicationContextInitializer<ConfigurableApplicationContext> {
-    /** A class that is new in Spring Boot 2.3. A repackaged jar may not know its version. */
-    private static final String SINCE_BOOT_2_3 = "org.springframework.boot.availability.ApplicationAvailability";
-
     @Override
     public void initialize(ConfigurableApplicationContext context) {
-        if (!ClassUtils.isPresent(SINCE_BOOT_2_3, SpringBootVersion.class.getClassLoader())) {
+        if (!isSupportedVersion()) {
             throw new IllegalStateException(
-                    "fencelock's starter needs Spring Boot 2.3 or later, and this is " + SpringBootVersion.getVersion()
+                    "fencelock's starter needs Spring Boot 2.6.4 or later, and this is " + SpringBootVersion.getVersion()
                             + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
         }
         context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
         context.addApplicationListener(new ChildCheck(context));
+    }
+
+    /** Looks for what Spring Boot 2.6.0 and 2.6.4 brought, because a repackaged jar may not know its version. */
+    private static boolean isSupportedVersion() {
+        return ClassUtils.isPresent("org.springframework.boot.info.JavaInfo", SpringBootVersion.class.getClassLoader())
+                && ClassUtils.hasMethod(ClassUtils.class, "getInterfaceMethodIfPossible", Method.class, Class.class);
     }
 
     /** Checks the beans as Spring creates them, which leaves out the mocks of a test. */

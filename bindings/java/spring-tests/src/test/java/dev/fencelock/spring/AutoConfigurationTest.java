@@ -120,7 +120,8 @@ class AutoConfigurationTest {
         App prepared = new App().with(App.HEALTH).set("management.endpoints.web.exposure.include=health");
         try (App app = prepared.set("spring.jmx.enabled=true").start()) {
             Object endpoint = app.context().getBean("healthEndpoint");
-            Object health = ReflectionTestUtils.invokeMethod(endpoint, "healthForPath", (Object) new String[] {"fencelock"});
+            Object path = new String[] {"fencelock"};
+            Object health = ReflectionTestUtils.invokeMethod(endpoint, "healthForPath", path);
             assertEquals("UP", ReflectionTestUtils.invokeGetterMethod(health, "status").toString());
         }
         application
@@ -131,7 +132,8 @@ class AutoConfigurationTest {
     /** The client needs the Redis bean here, and that bean needs the registry. */
     @Test
     void micrometerGetsTheMetrics() {
-        App prepared = new App().with(App.REDIS, "Metrics|SimpleMetricsExport|Observation", "Lettuce(Metrics|Observation)");
+        App prepared =
+                new App().with(App.REDIS, "Metrics|SimpleMetricsExport|Observation", "Lettuce(Metrics|Observation)");
         try (App app = prepared.set("fencelock.url").start()) {
             assertEquals(0, app.bean(MeterRegistry.class).get("fencelock.groups").gauge().value());
         }

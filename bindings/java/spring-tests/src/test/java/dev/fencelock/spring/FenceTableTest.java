@@ -81,6 +81,7 @@ class FenceTableTest {
     }
 
     @Test
+    @Tag("slow")
     void theMigrationsComeFirstEvenIfTheyAreLazy(@TempDir Path folder) throws Exception {
         Path script = Files.write(folder.resolve("schema.sql"), Collections.singleton(Fence.createTable("h2") + ";"));
         App prepared = new App().with(App.JDBC, "(Sql|DataSource)Initialization").beans(Shop.class);
@@ -90,6 +91,7 @@ class FenceTableTest {
     }
 
     @Test
+    @Tag("slow")
     void neverLeavesH2Alone() {
         try (Database h2 = withoutTable("h2");
                 App app = new App(h2).set("fencelock.jdbc.initialize-schema=never").start()) {
@@ -162,10 +164,12 @@ class FenceTableTest {
     }
 
     @Test
+    @Tag("slow")
     void aDatabaseThatIsDownOnlyStopsTheStartWithAlways() {
         DataSource down = new DriverManagerDataSource("jdbc:postgresql://127.0.0.1:1/shop");
         withSource(new App(), "down", down).start().close();
-        Exception error = assertThrows(IllegalStateException.class, withSource(new App(), "down", down).set(ALWAYS)::start);
+        App always = withSource(new App(), "down", down).set(ALWAYS);
+        Exception error = assertThrows(IllegalStateException.class, always::start);
         assertTrue(error.getMessage().contains("in the data source \"down\""), error.getMessage());
     }
 }

@@ -120,7 +120,8 @@ class OwnServerTest {
     @ValueSource(strings = {"lettuce", "jedis"})
     @ExtendWith(OutputCaptureExtension.class)
     void aUserWithAnOddPassword(String client, CapturedOutput output) {
-        App app = redis("client-type=" + client, "port=" + port, "database=3", "username=shop", "password=shop" + PASSWORD);
+        App app = redis("client-type=" + client, "port=" + port, "database=3");
+        app.set(REDIS + "username=shop", REDIS + "password=shop" + PASSWORD);
         assertLocksInRedis(app.set("logging.level.dev.fencelock.spring.ClientFactory=info"));
         assertTrue(output.getAll().contains("keeps its locks in redis://localhost:" + port + "/3 (from the bean"));
         assertFalse(output.getAll().contains("p%40ss"));
@@ -135,7 +136,8 @@ class OwnServerTest {
     void anOwnFactoryWinsOverTheProperties() {
         RedisStandaloneConfiguration server = new RedisStandaloneConfiguration("127.0.0.1", port);
         server.setPassword(PASSWORD);
-        assertLocksInRedis(withBean(redis("port=1"), LettuceConnectionFactory.class, new LettuceConnectionFactory(server)));
+        LettuceConnectionFactory factory = new LettuceConnectionFactory(server);
+        assertLocksInRedis(withBean(redis("port=1"), LettuceConnectionFactory.class, factory));
     }
 
     /** Asks the server over TCP, because Lettuce needs a native library for the socket. */
@@ -173,9 +175,8 @@ class OwnServerTest {
 
     @Test
     void aCluster() throws Exception {
-        int node =
-                servers.redis(
-                        "cluster-enabled yes", "cluster-announce-ip 127.0.0.1", "cluster-port " + OwnServers.freePort());
+        String bus = "cluster-port " + OwnServers.freePort();
+        int node = servers.redis("cluster-enabled yes", "cluster-announce-ip 127.0.0.1", bus);
         try (Jedis jedis = new Jedis("127.0.0.1", node)) {
             jedis.clusterAddSlots(IntStream.range(0, 16384).toArray());
             Race.await("the cluster", () -> jedis.clusterInfo().contains("cluster_state:ok"));
@@ -229,7 +230,8 @@ class OwnServerTest {
         int later = OwnServers.freePort();
         System.setProperty("javax.net.ssl.trustStore", servers.file("server.jks"));
         try (App app = redis("url=rediss://localhost:" + later).start()) {
-            servers.redis("tls-cert-file server.crt", "tls-key-file server.key", "tls-auth-clients no", "tls-port " + later);
+            servers.redis(
+                    "tls-cert-file server.crt", "tls-key-file server.key", "tls-auth-clients no", "tls-port " + later);
             app.bean(Fencelock.class).acquire("later").release();
         } finally {
             System.clearProperty("javax.net.ssl.trustStore");
@@ -253,7 +255,8 @@ class OwnServerTest {
     void redisWithAnSslBundle(String client) {
         assumeTrue(App.BOOT > 2, NO_BUNDLES);
         for (String bundle : new String[] {"pem", "jks"}) {
-            assertLocksInRedis(withBundles(redis("client-type=" + client, "port=" + mutualTlsPort, "ssl.bundle=" + bundle)));
+            App app = redis("client-type=" + client, "port=" + mutualTlsPort, "ssl.bundle=" + bundle);
+            assertLocksInRedis(withBundles(app));
         }
     }
 
@@ -261,7 +264,8 @@ class OwnServerTest {
     private static void assertLocksInMongoDb(App prepared) {
         String name = UUID.randomUUID().toString();
         try (App app = prepared.start()) {
-            MongoCollection<Document> locks = app.bean(MongoClient.class).getDatabase("fencelock").getCollection("locks");
+            MongoCollection<Document> locks =
+                    app.bean(MongoClient.class).getDatabase("fencelock").getCollection("locks");
             assertEquals(0, locks.countDocuments(new Document("_id", name)));
             try (RustLock held = app.bean(Fencelock.class).acquire(name)) {
                 assertEquals(1, locks.countDocuments(new Document("_id", name)));
@@ -309,7 +313,8 @@ class OwnServerTest {
         SSLContext context = SSLContext.getDefault();
         MongoClientSettings settings =
                 MongoClientSettings.builder().applyToSslSettings(tls -> tls.enabled(true).context(context)).build();
-        String message = startFailure(withBean(app("Mongo", MONGODB), MongoClientSettings.class, settings)).getMessage();
+        App app = withBean(app("Mongo", MONGODB), MongoClientSettings.class, settings);
+        String message = startFailure(app).getMessage();
         assertTrue(message.contains("an SSLContext that may come from the bean"), message);
     }
 }

@@ -120,7 +120,8 @@ class ServerSettingsTest {
         assertRejected("STARTTLS", lettuce(tls().startTls()));
         assertRejected("protocols", lettuce(SslOptions.builder().protocols("TLSv1.3")));
         assertRejected("ciphers", lettuce(SslOptions.builder().cipherSuites("TLS_AES_256_GCM_SHA384")));
-        assertRejected("TrustManager", lettuce(SslOptions.builder().trustManager(InsecureTrustManagerFactory.INSTANCE)));
+        assertRejected(
+                "TrustManager", lettuce(SslOptions.builder().trustManager(InsecureTrustManagerFactory.INSTANCE)));
         SSLSocketFactory sockets = (SSLSocketFactory) SSLSocketFactory.getDefault();
         JedisClientConfiguration jedis = JedisClientConfiguration.builder().useSsl().sslSocketFactory(sockets).build();
         assertRejected("its own SSLContext", new JedisConnectionFactory(SERVER, jedis));

@@ -72,7 +72,8 @@ class ShedLockTimesTest {
 
     @Test
     void anExtensionCanShortenTheLock() {
-        assertTrue(provider.lock(job(HOUR, Duration.ZERO)).get().extend(Duration.ofMillis(1), Duration.ZERO).isPresent());
+        SimpleLock lock = provider.lock(job(HOUR, Duration.ZERO)).get();
+        assertTrue(lock.extend(Duration.ofMillis(1), Duration.ZERO).isPresent());
         Race.await("the lock's end", () -> state() == State.FREE);
     }
 

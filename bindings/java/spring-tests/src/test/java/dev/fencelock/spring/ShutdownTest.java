@@ -117,7 +117,8 @@ class ShutdownTest {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void aTaskCanTakeItsFirstLockWhileSpringWaitsForIt(boolean isLazy) {
-        try (App app = new App().beans(Pool.class, Jobs.class).set("spring.main.lazy-initialization=" + isLazy).start()) {
+        String lazy = "spring.main.lazy-initialization=" + isLazy;
+        try (App app = new App().beans(Pool.class, Jobs.class).set(lazy).start()) {
             Pool pool = app.bean(Pool.class);
             Jobs jobs = app.bean(Jobs.class);
             CompletableFuture<Void> done =

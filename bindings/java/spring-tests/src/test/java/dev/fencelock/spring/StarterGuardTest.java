@@ -57,7 +57,8 @@ class StarterGuardTest {
     void anApplicationWithoutTheAutoConfigurationStopsIfItHasLocks() {
         new SpringApplicationBuilder(Unlocked.class).run(SETTINGS).close();
         assertRejected(() -> new SpringApplicationBuilder(Service.class).run(SETTINGS));
-        try (ConfigurableApplicationContext cured = new SpringApplicationBuilder(Service.class, Cure.class).run(SETTINGS)) {
+        try (ConfigurableApplicationContext cured =
+                new SpringApplicationBuilder(Service.class, Cure.class).run(SETTINGS)) {
             assertLocks(cured);
         }
     }
@@ -99,7 +100,7 @@ class StarterGuardTest {
 
     @ParameterizedTest
     @Tag("slow")
-    @CsvSource({"2.6.15, HELD", "2.2.13.RELEASE, needs Spring Boot 2.3 or later"})
+    @CsvSource({"2.6.15, HELD", "2.5.15, needs Spring Boot 2.6.4 or later"})
     void anOlderSpringBootLocksOrStops(String version, String outcome) throws Exception {
         assumeTrue(App.BOOT == 2, "only this profile has the older jars");
         List<String> files = bareClassPath();
