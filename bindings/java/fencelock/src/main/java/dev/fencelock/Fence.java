@@ -73,12 +73,12 @@ public final class Fence implements AutoCloseable {
         JOINED
     }
 
-    /** The fences of one thread, and the connections that it has used under them. */
+    /** The fences of one thread, and its transactions under them. */
     static final class Scope {
         final List<Fence> fences = new ArrayList<>();
 
-        /** The connections whose open transaction has a fence. */
-        final List<FencedConnection> connections = new ArrayList<>();
+        /** The open JDBC transactions that have a fence. */
+        final List<OpenFences> transactions = new ArrayList<>();
     }
 
     /** Has no entry for a thread without a lock. */
@@ -326,7 +326,7 @@ public final class Fence implements AutoCloseable {
      * @return false after the commit or rollback
      */
     public boolean isInOpenTransaction() {
-        return scope != null && scope.connections.stream().anyMatch(open -> open.hasFence(this));
+        return scope != null && scope.transactions.stream().anyMatch(open -> open.contains(this));
     }
 
     /** Notes a connection that was lent or has left auto-commit while this was the newest fence. */

@@ -2,16 +2,11 @@ package dev.fencelock;
 
 import dev.fencelock.Fence.Start;
 import dev.fencelock.JdbcProxy.DriverCall;
-import java.lang.reflect.InvocationHandler;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLTransactionRollbackException;
 import java.sql.Savepoint;
 import java.sql.Statement;
-import java.util.ArrayList;
-import java.util.IdentityHashMap;
-import java.util.List;
-import java.util.Map;
 import java.util.logging.Level;
 import javax.sql.DataSource;
 
@@ -33,33 +28,7 @@ import javax.sql.DataSource;
  * After such an exception of the fence, the transaction can only roll back.
  */
 public final class FencedConnection {
-    /** A fence in the open transaction. */
-    private static final class Entry {
-        final Fence fence;
-
-        /** The lease at the time of the entry, because a retry gives the fence another one. */
-        final RustLock lock;
-
-        final Map<String, Long> tokens;
-
-        /** False if another connection holds the row. */
-        final boolean holdsRow;
-
-        /** Null once it's verified. */
-        FencedTransaction transaction;
-
-        Entry(Fence fence, boolean holdsRow, FencedTransaction transaction) {
-            this.fence = fence;
-            this.lock = fence.lock();
-            this.tokens = lock.tokens();
-            this.holdsRow = holdsRow;
-            this.transaction = transaction;
-        }
-
-        boolean covers(Fence other) {
-            return tokens.entrySet().containsAll(other.lock().tokens().entrySet());
-        }
-    }
+    // JdbcProxy routes the calls here. This class decides when a fence is due, and OpenFences keeps it.
 
     final Connection proxy;
     private final Connection target;
@@ -83,10 +52,7 @@ public final class FencedConnection {
 
     // The state of the open transaction.
 
-    private final List<Entry> entries = new ArrayList<>();
-
-    /** The number of entries at the time of each savepoint. */
-    private final Map<Savepoint, Integer> savepoints = new IdentityHashMap<>();
+    private final OpenFences openFences;
 
     /** True if the transaction began by leaving auto-commit, so that it carries nothing older. */
     private boolean isFresh;
@@ -96,15 +62,13 @@ public final class FencedConnection {
     /** True if the driver has been told to allow the write of the fence, despite {@link #isReadOnly}. */
     private boolean isReadOnlyLifted;
 
-    /** True if another connection has committed under the rows of this transaction. */
-    private boolean wasReliedOn;
-
     /** The exception after which nothing may run or commit, even if the work catches it. */
     private Throwable failure;
 
     private FencedConnection(Connection target, boolean isLazy) {
         this.target = target;
         this.session = new JdbcSession(target);
+        this.openFences = new OpenFences(session);
         this.isLazy = isLazy;
         this.proxy = JdbcProxy.create(Connection.class, new JdbcProxy(this, target, null));
         offerToNewestFence();
@@ -118,17 +82,7 @@ public final class FencedConnection {
      * @return a data source that passes each call on
      */
     public static DataSource wrap(DataSource source) {
-        InvocationHandler handler =
-                (self, method, arguments) -> {
-                    if (method.getName().equals("equals")) {
-                        return self == arguments[0];
-                    } else if (JdbcProxy.asksForFence(method, arguments)) {
-                        return true;
-                    }
-                    Object result = JdbcProxy.call(source, method, arguments);
-                    return result instanceof Connection ? wrap((Connection) result, false) : result;
-                };
-        return JdbcProxy.create(DataSource.class, handler);
+        return JdbcProxy.ofDataSource(source);
     }
 
     /**
@@ -156,22 +110,25 @@ public final class FencedConnection {
     // Raising.
 
     private void offerToNewestFence() {
-        Fence.Scope current = Fence.currentScope();
+        Fence.Scope current = followThread();
         if (current != null) {
-            scope = current;
             current.fences.get(current.fences.size() - 1).addCandidate(this);
         }
     }
 
+    /** Adopts and returns the scope of the current thread. Returns null outside a lock. */
+    private Fence.Scope followThread() {
+        Fence.Scope current = Fence.currentScope();
+        if (current != null) {
+            scope = current;
+            openFences.moveTo(current);
+        }
+        return current;
+    }
+
     /** Returns true if the thread is under a lock, or has lent this connection from under one. */
     boolean hasLock() {
-        Fence.Scope current = Fence.currentScope();
-        if (current != null && current != scope) {
-            scope = current;
-            if (!entries.isEmpty()) {
-                scope.connections.add(this);
-            }
-        }
+        followThread();
         return scope != null && !scope.fences.isEmpty();
     }
 
@@ -205,7 +162,7 @@ public final class FencedConnection {
     private void raiseAll(Fence entering) throws SQLException {
         checkFailure();
         for (Fence fence : scope.fences) {
-            if (fence.isShared() || hasFence(fence)) {
+            if (fence.isShared() || openFences.contains(fence)) {
                 continue;
             }
             if (target.getAutoCommit()) {
@@ -219,14 +176,14 @@ public final class FencedConnection {
 
     private void addFence(Fence fence, boolean canRestart) throws SQLException {
         liftReadOnly();
-        if (holderOf(fence) != null) {
-            add(new Entry(fence, false, fence.watch(session, entries.size())));
+        if (openFences.relyOnHolder(fence)) {
+            return;
         } else if (canRestart) {
             // The statements of another fence may have begun a snapshot.
-            raise(fence, isFresh && entries.isEmpty() ? Start.OWN : Start.FOREIGN);
+            openFences.raise(fence, isFresh && openFences.isEmpty() ? Start.OWN : Start.FOREIGN);
         } else {
             boolean wasRaised = fence.wasRaised();
-            raise(fence, hasRunStatement ? Start.JOINED : Start.LATE);
+            openFences.raise(fence, hasRunStatement ? Start.JOINED : Start.LATE);
             if (wasRaised) {
                 // A newer holder may have come and rolled back, which leaves no trace in the row.
                 fence.lock().check();
@@ -254,7 +211,7 @@ public final class FencedConnection {
      */
     private void storeTokensFirst(Fence entering) throws SQLException {
         checkFailure();
-        if (hasRunStatement || wasUnwrapped || borrower != null || !entries.isEmpty()) {
+        if (hasRunStatement || wasUnwrapped || borrower != null || !openFences.isEmpty()) {
             return;
         }
         for (Fence fence : scope.fences) {
@@ -277,46 +234,6 @@ public final class FencedConnection {
     void checkJoin(Fence fence) throws SQLException {
         if (hasRunStatement) {
             fence.checkJoin(session);
-        }
-    }
-
-    private void raise(Fence fence, Start start) throws SQLException {
-        add(new Entry(fence, true, fence.raise(session, start, entries.size())));
-    }
-
-    private void add(Entry entry) {
-        if (entries.isEmpty()) {
-            scope.connections.add(this);
-        }
-        entries.add(entry);
-    }
-
-    boolean hasFence(Fence fence) {
-        // A transaction can join thousands of locks, so the cheap comparison comes first.
-        return entries.stream().anyMatch(entry -> entry.fence == fence && entry.lock == fence.lock())
-                || entries.stream().anyMatch(entry -> entry.covers(fence));
-    }
-
-    /** Returns the other connection of the thread that holds the fence's rows here, or null. */
-    private FencedConnection holderOf(Fence fence) throws SQLException {
-        for (FencedConnection other : scope.connections) {
-            if (other != this
-                    && other.entries.stream().anyMatch(entry -> entry.holdsRow && entry.covers(fence))
-                    && session.hasSameTable(other.session)) {
-                return other;
-            }
-        }
-        return null;
-    }
-
-    /** Returns true if this transaction can still hold the rows, and now does so. */
-    private boolean confirm(Fence fence) {
-        try (FencedTransaction again = fence.raise(session, Start.JOINED, entries.size())) {
-            again.verify();
-            wasReliedOn = true;
-            return true;
-        } catch (SQLException | UnfencedException ended) {
-            return false;
         }
     }
 
@@ -353,37 +270,13 @@ public final class FencedConnection {
         }
     }
 
-    private void verifyFrom(int depth) throws SQLException {
-        for (int i = entries.size() - 1; i >= depth; i--) {
-            Entry entry = entries.get(i);
-            try (FencedTransaction transaction = entry.transaction) {
-                entry.transaction = null;
-                if (transaction != null) {
-                    orFail(transaction::verify);
-                }
-            }
-        }
-    }
-
-    /** Ensures that this thread holds all rows, here or on another connection. */
-    private void confirmRows() throws SQLException {
-        for (Entry entry : new ArrayList<>(entries)) {
-            if (!entry.holdsRow) {
-                FencedConnection holder = holderOf(entry.fence);
-                if (holder == null || !holder.confirm(entry.fence)) {
-                    raise(entry.fence, Start.JOINED);
-                }
-            }
-        }
-    }
-
     void commit() throws SQLException {
         checkFailure();
-        if (wasUnwrapped && entries.isEmpty()) {
+        if (wasUnwrapped && openFences.isEmpty()) {
             raiseAll();
         }
-        verifyFrom(0);
-        orFail(this::confirmRows);
+        orFail(openFences::verifyAll);
+        orFail(openFences::confirmRows);
         try {
             target.commit();
         } finally {
@@ -395,9 +288,7 @@ public final class FencedConnection {
     void rollback() throws SQLException {
         try {
             target.rollback();
-            if (wasReliedOn) {
-                storeTokensAfterRollback();
-            }
+            storeTokensAfterRollback();
         } finally {
             endTransaction();
         }
@@ -406,10 +297,8 @@ public final class FencedConnection {
     /** Commits the tokens, so that an older holder can't overwrite the other connection's work. */
     private void storeTokensAfterRollback() throws SQLException {
         try {
-            for (Entry entry : entries) {
-                if (entry.holdsRow && scope.fences.contains(entry.fence)) {
-                    storeToken(entry.fence);
-                }
+            for (Fence fence : openFences.reliedOn()) {
+                storeToken(fence);
             }
         } catch (SQLException | FencelockException overtaken) {
             Native.LOG.log(Level.FINE, "the fence was not raised after a rollback", overtaken);
@@ -421,20 +310,18 @@ public final class FencedConnection {
         // The fence comes first, or a rollback to the savepoint would undo it.
         prepareStatement();
         Savepoint savepoint = (Savepoint) call.run();
-        savepoints.put(savepoint, entries.size());
+        openFences.addSavepoint(savepoint);
         return savepoint;
     }
 
     void releaseSavepoint(Savepoint savepoint) throws SQLException {
-        // The database also releases the later savepoints of the fences.
-        verifyFrom(savepoints.getOrDefault(savepoint, entries.size()));
-        savepoints.remove(savepoint);
+        orFail(() -> openFences.beforeRelease(savepoint));
         target.releaseSavepoint(savepoint);
     }
 
     void rollback(Savepoint savepoint) throws SQLException {
         target.rollback(savepoint);
-        dropEntriesFrom(savepoints.getOrDefault(savepoint, entries.size()));
+        openFences.afterRollback(savepoint);
     }
 
     void close() throws SQLException {
@@ -449,23 +336,9 @@ public final class FencedConnection {
         target.close();
     }
 
-    private void dropEntriesFrom(int depth) {
-        while (entries.size() > depth) {
-            FencedTransaction transaction = entries.remove(entries.size() - 1).transaction;
-            if (transaction != null) {
-                transaction.close();
-            }
-        }
-        if (entries.isEmpty() && scope != null) {
-            scope.connections.remove(this);
-        }
-    }
-
     private void endTransaction() {
-        dropEntriesFrom(0);
-        savepoints.clear();
+        openFences.clear();
         hasRunStatement = false;
-        wasReliedOn = false;
         failure = null;
         if (isReadOnlyLifted) {
             isReadOnlyLifted = false;
@@ -492,7 +365,7 @@ public final class FencedConnection {
             throw borrower.autoCommitError();
         }
         boolean changes = autoCommit != target.getAutoCommit();
-        if (changes && autoCommit && (failure != null || !entries.isEmpty())) {
+        if (changes && autoCommit && (failure != null || !openFences.isEmpty())) {
             // The driver would commit without the checks.
             commit();
         }
@@ -589,7 +462,7 @@ public final class FencedConnection {
             raiseAll(null);
             result = call.run();
             // One statement that has succeeded needs no verification.
-            confirmRows();
+            openFences.confirmRows();
             target.commit();
         } catch (Throwable error) {
             // After a failed rollback, a return to auto-commit would commit.

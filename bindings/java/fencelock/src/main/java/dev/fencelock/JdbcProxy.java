@@ -10,6 +10,7 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.Savepoint;
 import java.sql.Statement;
+import javax.sql.DataSource;
 
 /** Routes the calls of a connection, and of each object that leads back to it, to its wrapper. */
 final class JdbcProxy implements InvocationHandler {
@@ -34,6 +35,21 @@ final class JdbcProxy implements InvocationHandler {
         return type.cast(Proxy.newProxyInstance(Fence.class.getClassLoader(), new Class<?>[] {type}, handler));
     }
 
+    /** Returns a proxy that wraps each connection of the source. */
+    static DataSource ofDataSource(DataSource source) {
+        InvocationHandler handler =
+                (self, method, arguments) -> {
+                    if (method.getName().equals("equals")) {
+                        return self == arguments[0];
+                    } else if (asksForFence(method, arguments)) {
+                        return true;
+                    }
+                    Object result = call(source, method, arguments);
+                    return result instanceof Connection ? FencedConnection.wrap((Connection) result, false) : result;
+                };
+        return create(DataSource.class, handler);
+    }
+
     /** Returns the handler of one of these proxies, and null for any other object. */
     static JdbcProxy of(Object object) {
         boolean isProxy = object != null && Proxy.isProxyClass(object.getClass());
@@ -41,7 +57,7 @@ final class JdbcProxy implements InvocationHandler {
         return handler instanceof JdbcProxy ? (JdbcProxy) handler : null;
     }
 
-    static Object call(Object target, Method method, Object[] arguments) throws Throwable {
+    private static Object call(Object target, Method method, Object[] arguments) throws Throwable {
         try {
             return method.invoke(target, arguments);
         } catch (InvocationTargetException error) {
@@ -50,7 +66,7 @@ final class JdbcProxy implements InvocationHandler {
     }
 
     /** Returns true for {@code isWrapperFor(FencedConnection.class)}. */
-    static boolean asksForFence(Method method, Object[] arguments) {
+    private static boolean asksForFence(Method method, Object[] arguments) {
         return method.getName().equals("isWrapperFor") && arguments[0] == FencedConnection.class;
     }
 
