@@ -52,7 +52,8 @@ final class RedisBackend {
         }
         rejectIf((Boolean) Reflection.get(client, "isStartTls"), "STARTTLS");
         Object mode = Reflection.get(client, "getVerifyMode");
-        boolean verifies = mode == null ? (Boolean) Reflection.get(client, "isVerifyPeer") : "FULL".equals(mode.toString());
+        boolean verifies =
+                mode == null ? (Boolean) Reflection.get(client, "isVerifyPeer") : "FULL".equals(mode.toString());
         rejectIf(!verifies, "TLS without a full check of the server's certificate");
         Object options = Reflection.get(client, "getClientOptions", "getSslOptions");
         return new Backend(url("rediss", servers), Certificates.ofLettuce(options));
@@ -62,7 +63,8 @@ final class RedisBackend {
         Object client = Reflection.get(factory, "getClientConfiguration");
         rejectIf(Reflection.get(client, "getCustomizer") != null, "a JedisClientConfigBuilderCustomizer");
         rejectIf(
-                Reflection.hasField(factory, "providedShardInfo") && (Boolean) Reflection.field(factory, "providedShardInfo"),
+                Reflection.hasField(factory, "providedShardInfo")
+                        && (Boolean) Reflection.field(factory, "providedShardInfo"),
                 "a JedisShardInfo");
         Object servers = Reflection.field(factory, "configuration");
         if (servers == null) {

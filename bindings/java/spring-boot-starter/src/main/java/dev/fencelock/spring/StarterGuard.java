@@ -21,7 +21,8 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
     public void initialize(ConfigurableApplicationContext context) {
         if (!isSupportedVersion()) {
             throw new IllegalStateException(
-                    "fencelock's starter needs Spring Boot 2.6.4 or later, and this is " + SpringBootVersion.getVersion()
+                    "fencelock's starter needs Spring Boot 2.6.4 or later, and this is "
+                            + SpringBootVersion.getVersion()
                             + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
         }
         context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
