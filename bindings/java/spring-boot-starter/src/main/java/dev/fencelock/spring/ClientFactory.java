@@ -3,14 +3,12 @@ package dev.fencelock.spring;
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.UnsupportedException;
-import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.regex.Pattern;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.beans.factory.annotation.AnnotatedBeanDefinition;
 import org.springframework.beans.factory.config.BeanDefinition;
@@ -20,7 +18,6 @@ import org.springframework.boot.context.properties.source.InvalidConfigurationPr
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.MethodMetadata;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
 
 /**
@@ -91,10 +88,7 @@ final class ClientFactory {
     }
 
     private Backend read(String name) {
-        Object bean = beans.getBean(name);
-        while (AopProxyUtils.getSingletonTarget(bean) != null) {
-            bean = AopProxyUtils.getSingletonTarget(bean);
-        }
+        Object bean = Reflection.withoutProxies(beans.getBean(name));
         try {
             if (namesOf(REDIS).contains(name)) {
                 return RedisBackend.of(bean, () -> certificates(name, CHANGES_JEDIS, "spring.data.redis"));
@@ -125,8 +119,7 @@ final class ClientFactory {
             return Certificates.ofJvm();
         }
         Class<?> type = ClassUtils.resolveClassName("org.springframework.boot.ssl.SslBundles", loader());
-        Method getBundle = ClassUtils.getMethod(type, "getBundle", String.class);
-        return Certificates.ofBundle(ReflectionUtils.invokeMethod(getBundle, beans.getBean(type), bundle));
+        return Certificates.ofBundle(Reflection.call(beans.getBean(type), "getBundle", bundle));
     }
 
     private boolean hasType(String name, Pattern simpleNames) {

@@ -35,10 +35,6 @@ import org.springframework.util.ReflectionUtils;
  * transactions with code that has the proxy.
  */
 final class DataSourceProxy implements InvocationHandler, MethodInterceptor {
-    static final boolean HAS_SPRING_JDBC =
-            ClassUtils.isPresent(
-                    "org.springframework.jdbc.datasource.ConnectionProxy", DataSourceProxy.class.getClassLoader());
-
     /** Gives the only method that the superclass lacks a callback of its own. */
     private static final CallbackFilter CALLBACK_INDEX = method -> asksForTarget(method) ? 1 : 0;
 
@@ -59,8 +55,7 @@ final class DataSourceProxy implements InvocationHandler, MethodInterceptor {
     /** Returns a proxy that extends the target's class, or null if that class doesn't allow one. */
     static DataSource withClassOf(DataSource target) {
         Class<?> type = ClassUtils.getUserClass(target);
-        if (Modifier.isFinal(type.getModifiers())
-                || Arrays.stream(ReflectionUtils.getAllDeclaredMethods(type)).anyMatch(DataSourceProxy::escapes)) {
+        if (Modifier.isFinal(type.getModifiers()) || Reflection.finalMethods(type).anyMatch(Modifier::isPublic)) {
             return null;
         }
         Enhancer enhancer = new Enhancer();
@@ -83,15 +78,6 @@ final class DataSourceProxy implements InvocationHandler, MethodInterceptor {
             // For example, its constructors are private, its jar is signed, or a container has loaded it.
             return null;
         }
-    }
-
-    /** Returns true if callers would run the method on the empty fields of a proxy. */
-    private static boolean escapes(Method method) {
-        int modifiers = method.getModifiers();
-        return Modifier.isFinal(modifiers)
-                && Modifier.isPublic(modifiers)
-                && !Modifier.isStatic(modifiers)
-                && method.getDeclaringClass() != Object.class;
     }
 
     /** Returns a proxy that only has the target's interfaces. */
@@ -145,7 +131,8 @@ final class DataSourceProxy implements InvocationHandler, MethodInterceptor {
         }
         Object result = AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
         if (type == Connection.class && result != null) {
-            return FencedConnection.wrap((Connection) result, HAS_SPRING_JDBC && isLazy((Connection) result));
+            Connection connection = (Connection) result;
+            return FencedConnection.wrap(connection, Libraries.HAS_SPRING_JDBC && isLazy(connection));
         }
         return result == target && keepsProxy(self, method, arguments) ? self : result;
     }

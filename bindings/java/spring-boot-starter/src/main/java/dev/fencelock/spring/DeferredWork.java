@@ -8,8 +8,6 @@ import java.util.Set;
 import java.util.concurrent.Future;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
-import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
 
 /** Recognises results whose work can run after their method has returned. */
 final class DeferredWork {
@@ -33,7 +31,7 @@ final class DeferredWork {
                             "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
                             "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody"));
 
-    private static final String HTTP_ENTITY = "org.springframework.http.HttpEntity";
+    private static final Class<?> HTTP_ENTITY = Libraries.find("org.springframework.http.HttpEntity");
 
     private static final ClassValue<Boolean> IS_DEFERRED =
             new ClassValue<Boolean>() {
@@ -44,7 +42,7 @@ final class DeferredWork {
                                     || type.isSynthetic() && type.getName().contains("$$Lambda");
                     // Spring Data's Streamable is a functional interface that holds loaded rows.
                     return isFunction && !Iterable.class.isAssignableFrom(type)
-                            || LockedPointcut.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
+                            || Reflection.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
                             || ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null;
                 }
             };
@@ -81,11 +79,8 @@ final class DeferredWork {
         if (result instanceof Optional) {
             return findInValue(((Optional<?>) result).orElse(null));
         }
-        for (Class<?> type = result.getClass(); type != null; type = type.getSuperclass()) {
-            if (type.getName().equals(HTTP_ENTITY)) {
-                return findInValue(
-                        ReflectionUtils.invokeMethod(ClassUtils.getMethod(type, "getBody"), result));
-            }
+        if (Libraries.is(HTTP_ENTITY, result)) {
+            return findInValue(Reflection.get(result, "getBody"));
         }
         return IS_DEFERRED.get(result.getClass()) ? result : null;
     }

@@ -18,7 +18,6 @@ import java.util.Set;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.annotation.Condition;
@@ -51,23 +50,21 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
         }
     }
 
-    private final ListableBeanFactory beans;
-    private final FencelockProperties properties;
+    private final DatabaseBeans databases;
     private final boolean onlyEmbedded;
 
     /** The data sources that are unfenced or already done. */
     private final Set<Object> skipped = Collections.newSetFromMap(new IdentityHashMap<>());
 
-    FenceTableInitializer(ListableBeanFactory beans, FencelockProperties properties) {
-        this.beans = beans;
-        this.properties = properties;
+    FenceTableInitializer(DatabaseBeans databases, FencelockProperties properties) {
+        this.databases = databases;
         this.onlyEmbedded = properties.getJdbc().getInitializeSchema() == InitializeSchema.EMBEDDED;
     }
 
     @Override
     public void afterSingletonsInstantiated() {
-        Map<String, DataSource> sources = beans.getBeansOfType(DataSource.class, false, true);
-        properties.getUnfenced().forEach(name -> skipped.add(sources.get(name)));
+        Map<String, DataSource> sources = databases.beans().getBeansOfType(DataSource.class, false, true);
+        sources.keySet().stream().filter(databases::isListed).map(sources::get).forEach(skipped::add);
         sources.forEach(this::initialize);
     }
 

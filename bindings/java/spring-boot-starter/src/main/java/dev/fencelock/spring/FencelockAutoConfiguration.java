@@ -69,8 +69,8 @@ public class FencelockAutoConfiguration {
     @Lazy(false)
     @DependsOnDatabaseInitialization
     @Conditional(FenceTableInitializer.IsNeeded.class)
-    FenceTableInitializer fenceTableInitializer(ConfigurableListableBeanFactory beans, FencelockProperties properties) {
-        return new FenceTableInitializer(beans, properties);
+    FenceTableInitializer fenceTableInitializer(DatabaseBeans databases, FencelockProperties properties) {
+        return new FenceTableInitializer(databases, properties);
     }
 
     /** Isn't lazy, because Spring creates no beans during a shutdown, when running methods may still lock. */
@@ -81,9 +81,8 @@ public class FencelockAutoConfiguration {
             Fencelock client,
             ObjectProvider<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DataSourceProxies dataSources,
-            OrmFactories orms) {
-        return new Locks(client, manager::getObject, properties, dataSources, orms);
+            DatabaseBeans databases) {
+        return new Locks(client, manager::getObject, properties, databases);
     }
 
     /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */
@@ -119,13 +118,7 @@ public class FencelockAutoConfiguration {
 
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static DataSourceProxies fencelockDataSourceProxies(Environment environment) {
-        return new DataSourceProxies(environment);
-    }
-
-    @Bean
-    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static OrmFactories fencelockOrmFactories() {
-        return new OrmFactories();
+    static DatabaseBeans fencelockDatabaseBeans(Environment environment) {
+        return new DatabaseBeans(environment);
     }
 }

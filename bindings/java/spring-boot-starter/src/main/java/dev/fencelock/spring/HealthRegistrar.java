@@ -12,7 +12,6 @@ import org.springframework.context.EnvironmentAware;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotationMetadata;
-import org.springframework.util.ClassUtils;
 
 /**
  * Registers a health indicator that asks the backend for the state of a lock. The indicator is a proxy,
@@ -20,10 +19,12 @@ import org.springframework.util.ClassUtils;
  */
 final class HealthRegistrar implements ImportBeanDefinitionRegistrar, EnvironmentAware {
     private static final String BEAN = "fencelockHealthIndicator";
-    private static final String[] INTERFACES = {
-        "org.springframework.boot.health.contributor.HealthIndicator",
-        "org.springframework.boot.actuate.health.HealthIndicator"
-    };
+
+    /** The interface of this Spring Boot, or null without Actuator. */
+    private static final Class<?> INDICATOR =
+            Libraries.find(
+                    "org.springframework.boot.health.contributor.HealthIndicator",
+                    "org.springframework.boot.actuate.health.HealthIndicator");
 
     private boolean isEnabled;
 
@@ -35,31 +36,19 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
 
     @Override
     public void registerBeanDefinitions(AnnotationMetadata configuration, BeanDefinitionRegistry registry) {
-        if (isEnabled && indicatorType() != null && !registry.containsBeanDefinition(BEAN)) {
+        if (isEnabled && INDICATOR != null && !registry.containsBeanDefinition(BEAN)) {
             RootBeanDefinition definition = new RootBeanDefinition(HealthRegistrar.class);
             definition.setFactoryMethodName("indicator");
             definition.setAutowireMode(AbstractBeanDefinition.AUTOWIRE_CONSTRUCTOR);
-            definition.setTargetType(indicatorType());
+            definition.setTargetType(INDICATOR);
             registry.registerBeanDefinition(BEAN, definition);
         }
     }
 
-    /** Returns the interface of this Spring Boot, or null without Actuator. */
-    private static Class<?> indicatorType() {
-        ClassLoader loader = HealthRegistrar.class.getClassLoader();
-        for (String name : INTERFACES) {
-            if (ClassUtils.isPresent(name, loader)) {
-                return ClassUtils.resolveClassName(name, loader);
-            }
-        }
-        return null;
-    }
-
     static Object indicator(Fencelock client) {
-        Class<?> type = indicatorType();
         return Proxy.newProxyInstance(
-                type.getClassLoader(),
-                new Class<?>[] {type},
+                INDICATOR.getClassLoader(),
+                new Class<?>[] {INDICATOR},
                 (proxy, method, arguments) -> {
                     switch (method.getName()) {
                         case "equals":

@@ -2,8 +2,6 @@ package dev.fencelock.spring;
 
 import dev.fencelock.Fence;
 import dev.fencelock.UnsupportedException;
-import java.lang.reflect.Field;
-import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -13,8 +11,7 @@ import javax.sql.DataSource;
 import org.springframework.aop.scope.ScopedObject;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
+import org.springframework.util.StringUtils;
 
 /**
  * Finds the beans that reach a database without a fenced connection. Any locked code may use such
@@ -53,17 +50,16 @@ final class HiddenDatabases {
         final Class<?> type;
 
         /** The getters or fields that lead to the bean's data source; null if it can't have a fence. */
-        final String path;
+        final String[] path;
 
         Kind(String type, String path) {
-            ClassLoader loader = Kind.class.getClassLoader();
-            this.type = ClassUtils.isPresent(type, loader) ? ClassUtils.resolveClassName(type, loader) : null;
-            this.path = path;
+            this.type = Libraries.find(type);
+            this.path = path == null ? null : StringUtils.tokenizeToStringArray(path, " ");
         }
 
         static Kind of(Object bean) {
             for (Kind kind : values()) {
-                if (kind.type != null && kind.type.isInstance(bean)) {
+                if (Libraries.is(kind.type, bean)) {
                     return kind;
                 }
             }
@@ -71,7 +67,7 @@ final class HiddenDatabases {
         }
     }
 
-    private final DataSourceProxies dataSources;
+    private final DatabaseBeans databases;
 
     /** The beans that haven't passed the check yet. An application without locks never runs it. */
     private final Map<String, Object> suspects = new ConcurrentSkipListMap<>();
@@ -81,8 +77,8 @@ final class HiddenDatabases {
 
     private volatile boolean hasAllSingletons;
 
-    HiddenDatabases(DataSourceProxies dataSources) {
-        this.dataSources = dataSources;
+    HiddenDatabases(DatabaseBeans databases) {
+        this.databases = databases;
     }
 
     /** Notes a new bean. Fails if work under a lock has created it, and mustn't use it. */
@@ -95,32 +91,32 @@ final class HiddenDatabases {
     }
 
     private void note(String name, Object bean) {
-        String mongoProblem = bean instanceof ScopedObject ? null : MongoProxies.problemOf(bean);
-        if (mongoProblem != null && !dataSources.isListed(name)) {
+        String mongoProblem = bean instanceof ScopedObject ? null : MongoBeans.problemOf(bean);
+        if (mongoProblem != null && !databases.isListed(name)) {
             mongoProblems.put(name, mongoProblem);
         }
         Kind kind = Kind.of(bean);
         if (kind == null || bean instanceof ScopedObject) {
             return;
-        } else if (!dataSources.isListed(name)) {
+        } else if (!databases.isListed(name)) {
             suspects.put(name, bean);
             return;
         }
         DataSource source = sourceOf(bean, kind);
         if (source != null) {
-            dataSources.leaveUnfenced(source);
+            databases.leaveUnfenced(source);
         }
     }
 
     /** Notes the beans that no post-processor has seen: registered ones, and those of a parent. */
     private void noteUnprocessedSingletons() {
-        BeanFactory next = dataSources.beans();
+        BeanFactory next = databases.beans();
         while (next instanceof ConfigurableListableBeanFactory) {
             ConfigurableListableBeanFactory factory = (ConfigurableListableBeanFactory) next;
             for (String name : factory.getSingletonNames()) {
-                if (factory != dataSources.beans() || !factory.containsBeanDefinition(name)) {
+                if (factory != databases.beans() || !factory.containsBeanDefinition(name)) {
                     // It's too late to replace the bean, but not the client inside a template.
-                    MongoProxies.cover(factory.getSingleton(name), name, dataSources.isListed(name));
+                    MongoBeans.cover(factory.getSingleton(name), name, databases.isListed(name));
                     note(name, factory.getSingleton(name));
                 }
             }
@@ -173,7 +169,7 @@ final class HiddenDatabases {
         DataSource source = sourceOf(bean, kind);
         if (source == null) {
             return kind == Kind.JPA || kind == Kind.HIBERNATE || kind == Kind.HIBERNATE_7 ? NO_SOURCE : null;
-        } else if (dataSources.isCovered(source)) {
+        } else if (databases.isCovered(source)) {
             return null;
         }
         return kind != Kind.SOURCE
@@ -184,27 +180,7 @@ final class HiddenDatabases {
 
     /** Follows the path of a bean's kind. Returns null if it leads to no data source. */
     private static DataSource sourceOf(Object bean, Kind kind) {
-        if (kind.path == null) {
-            return null;
-        }
-        Object value = bean;
-        for (String member : kind.path.split(" ")) {
-            value = value == null || member.isEmpty() ? value : read(value, member);
-        }
+        Object value = kind.path == null ? null : Reflection.get(bean, kind.path);
         return value instanceof DataSource ? (DataSource) value : null;
-    }
-
-    private static Object read(Object object, String member) {
-        Method getter = ReflectionUtils.findMethod(object.getClass(), member);
-        if (getter != null) {
-            ReflectionUtils.makeAccessible(getter);
-            return ReflectionUtils.invokeMethod(getter, object);
-        }
-        Field field = ReflectionUtils.findField(object.getClass(), member);
-        if (field == null) {
-            return null;
-        }
-        ReflectionUtils.makeAccessible(field);
-        return ReflectionUtils.getField(field, object);
     }
 }

@@ -193,10 +193,7 @@ final class LockedBeans
             }
             return;
         }
-        Object target = bean;
-        while (AopProxyUtils.getSingletonTarget(target) != null) {
-            target = AopProxyUtils.getSingletonTarget(target);
-        }
+        Object target = Reflection.withoutProxies(bean);
         if (AopUtils.isAopProxy(target)) {
             // The target of a scoped proxy is a bean, which has its own check.
             return;
@@ -281,7 +278,7 @@ final class LockedBeans
             checkModifiers(method, type, report);
             if (isStarted && locked.settings.isFenced && !report.hasDatabases) {
                 report.hasDatabases = true;
-                beans.getBean(DataSourceProxies.class).hidden.problems().forEach(each -> report.add(method, each));
+                beans.getBean(DatabaseBeans.class).hidden.problems().forEach(each -> report.add(method, each));
             }
             if (isLifecycleMethod(name, method, type)) {
                 report.add(

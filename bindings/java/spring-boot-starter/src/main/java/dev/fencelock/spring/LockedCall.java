@@ -27,7 +27,7 @@ final class LockedCall {
 
     private final String name;
     private final Locks.LockSettings settings;
-    private final DataSourceProxies dataSources;
+    private final DatabaseBeans dataSources;
 
     /** The lock; null for a re-entry. */
     private final RustLock lock;
@@ -48,7 +48,7 @@ final class LockedCall {
     LockedCall(
             String name,
             Locks.LockSettings settings,
-            DataSourceProxies dataSources,
+            DatabaseBeans dataSources,
             RustLock lock,
             Fence fence) {
         this.name = name;
@@ -85,7 +85,7 @@ final class LockedCall {
                 // A retry needs a rollback, which would detach the caller's entities.
                 if (fence != null && !orm.holdsEntities()) {
                     fence.enter();
-                    MongoProxies.enter(fence);
+                    MongoBeans.enter(fence);
                 }
             }
         } catch (SQLException error) {
@@ -96,7 +96,7 @@ final class LockedCall {
 
     /** Fails unless the open transaction uses connections that raise the fence. */
     private void checkTransaction() throws SQLException {
-        boolean hasDatabase = MongoProxies.checkTransactions(name);
+        boolean hasDatabase = MongoBeans.checkTransactions(name);
         for (Map.Entry<Object, Object> bound : TransactionSynchronizationManager.getResourceMap().entrySet()) {
             Object resource = bound.getKey();
             if (resource instanceof DataSource) {
@@ -126,7 +126,7 @@ final class LockedCall {
             return false;
         }
         outer.endsLock =
-                fence == null || fence.isInOpenTransaction() || MongoProxies.isInOpenTransaction(fence);
+                fence == null || fence.isInOpenTransaction() || MongoBeans.isInOpenTransaction(fence);
         return outer.endsLock;
     }
 

@@ -78,20 +78,17 @@ public final class Locks {
     private final Fencelock client;
     private final Supplier<PlatformTransactionManager> manager;
     private final FencelockProperties properties;
-    private final DataSourceProxies dataSources;
-    private final OrmFactories orms;
+    private final DatabaseBeans dataSources;
 
     Locks(
             Fencelock client,
             Supplier<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DataSourceProxies dataSources,
-            OrmFactories orms) {
+            DatabaseBeans dataSources) {
         this.client = client;
         this.manager = manager;
         this.properties = properties;
         this.dataSources = dataSources;
-        this.orms = orms;
     }
 
     /**
@@ -176,7 +173,7 @@ public final class Locks {
             if (settings.isFenced) {
                 dataSources.hidden.check(lock.name());
             }
-            orms.check(lock.name());
+            dataSources.orms.check(lock.name());
             Work<T, E> fresh = new OrmScope(lock.name(), settings.isShared).around(work);
             return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);
         } catch (NestedRuntimeException error) {

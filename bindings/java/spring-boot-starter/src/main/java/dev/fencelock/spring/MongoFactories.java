@@ -5,11 +5,9 @@ import com.mongodb.client.MongoDatabase;
 import dev.fencelock.Fence;
 import dev.fencelock.UnsupportedException;
 import java.lang.reflect.Field;
-import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Proxy;
 import java.sql.SQLException;
-import java.util.Arrays;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
@@ -33,13 +31,13 @@ import org.springframework.util.ReflectionUtils;
  */
 final class MongoFactories {
     /** The factories whose client is settled. The first bean that leads to a factory decides. */
-    private static final Set<Object> SEEN = MongoProxies.newWeakSet();
+    private static final Set<Object> SEEN = DatabaseBeans.newWeakSet();
 
     /** The clients and factories that {@code fencelock.unfenced} exempts. */
-    private static final Set<Object> UNFENCED = MongoProxies.newWeakSet();
+    private static final Set<Object> UNFENCED = DatabaseBeans.newWeakSet();
 
     /** The proxies of routing factories. */
-    private static final Set<Object> PROXIES = MongoProxies.newWeakSet();
+    private static final Set<Object> PROXIES = DatabaseBeans.newWeakSet();
 
     private MongoFactories() {}
 
@@ -99,17 +97,8 @@ final class MongoFactories {
         if (Proxy.isProxyClass(type)) {
             return true;
         }
-        Method[] methods = ReflectionUtils.getAllDeclaredMethods(ClassUtils.getUserClass(type));
         return !Modifier.isFinal(type.getModifiers())
-                && Arrays.stream(methods).noneMatch(MongoFactories::bypassesProxy);
-    }
-
-    private static boolean bypassesProxy(Method method) {
-        int modifiers = method.getModifiers();
-        return method.getDeclaringClass() != Object.class
-                && Modifier.isFinal(modifiers)
-                && !Modifier.isPrivate(modifiers)
-                && !Modifier.isStatic(modifiers);
+                && Reflection.finalMethods(ClassUtils.getUserClass(type)).allMatch(Modifier::isPrivate);
     }
 
     /** Returns true if the factory may choose its client or database for each call. */
@@ -203,10 +192,7 @@ final class MongoFactories {
         for (Map.Entry<Object, Object> bound : resources.entrySet()) {
             if (bound.getKey() instanceof MongoDatabaseFactory) {
                 // The holder's class isn't public.
-                Object holder = bound.getValue();
-                Method getter = ReflectionUtils.findMethod(holder.getClass(), "getRequiredSession");
-                ReflectionUtils.makeAccessible(getter);
-                Object session = ReflectionUtils.invokeMethod(getter, holder);
+                Object session = Reflection.get(bound.getValue(), "getRequiredSession");
                 sessions.put((MongoDatabaseFactory) bound.getKey(), session);
             }
         }

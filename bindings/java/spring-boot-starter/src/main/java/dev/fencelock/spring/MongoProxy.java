@@ -1,18 +1,17 @@
 package dev.fencelock.spring;
 
-import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.Set;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.Advised;
+import org.springframework.aop.support.AopUtils;
 import org.springframework.cglib.proxy.Enhancer;
 import org.springframework.cglib.proxy.Factory;
 import org.springframework.cglib.proxy.MethodInterceptor;
 import org.springframework.cglib.proxy.MethodProxy;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
 
 /**
  * Handles the calls of a proxy that has all interfaces of a driver's object.
@@ -87,7 +86,6 @@ abstract class MongoProxy implements MethodInterceptor, org.aopalliance.intercep
     /** Handles a call of a bean, which is one of Spring's own proxies. */
     @Override
     public final Object invoke(MethodInvocation call) throws Throwable {
-        ReflectionUtils.makeAccessible(call.getMethod());
         return intercept(null, call.getMethod(), call.getArguments(), null);
     }
 
@@ -95,10 +93,6 @@ abstract class MongoProxy implements MethodInterceptor, org.aopalliance.intercep
     abstract Object handle(Method method, Object[] arguments) throws Throwable;
 
     final Object passOn(Method method, Object[] arguments) throws Throwable {
-        try {
-            return method.invoke(target, arguments);
-        } catch (InvocationTargetException error) {
-            throw error.getCause();
-        }
+        return AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
     }
 }

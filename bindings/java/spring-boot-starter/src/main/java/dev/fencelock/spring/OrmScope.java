@@ -10,7 +10,6 @@ import java.util.Map;
 import java.util.function.BooleanSupplier;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
-import org.springframework.util.ClassUtils;
 
 /**
  * Keeps one call under a lock from using what an ORM remembers from before the lock.
@@ -19,10 +18,6 @@ import org.springframework.util.ClassUtils;
  * scope refreshes its entities, because changes of detached entities would be lost.
  */
 final class OrmScope {
-    static final boolean HAS_JPA = isPresent("org.springframework.orm.jpa.EntityManagerHolder");
-    static final boolean HAS_HIBERNATE = isPresent("org.hibernate.Session");
-    static final boolean HAS_MYBATIS = isPresent("org.mybatis.spring.SqlSessionHolder");
-
     private static final ThreadLocal<OrmScope> CURRENT = new ThreadLocal<>();
 
     /** The scope of the enclosing lock, or null. */
@@ -46,7 +41,7 @@ final class OrmScope {
     OrmScope(String name, boolean isShared) {
         this.name = name;
         for (Object session : boundSessions()) {
-            if (!HAS_HIBERNATE || !HibernateSession.isSession(session)) {
+            if (!Libraries.HAS_HIBERNATE || !HibernateSession.isSession(session)) {
                 throw new UnsupportedException(
                         message("an EntityManager is open, and fencelock can only refresh Hibernate's"
                                 + " entities. Set spring.jpa.open-in-view=false, and acquire the lock"
@@ -56,13 +51,9 @@ final class OrmScope {
         }
         // Other pending writes wait for the fence, but a shared lock would reject them.
         older.forEach(session -> session.beforeAcquire(isShared));
-        if (HAS_MYBATIS && isShared) {
+        if (Libraries.HAS_MYBATIS && isShared) {
             MyBatisSessions.flush();
         }
-    }
-
-    private static boolean isPresent(String type) {
-        return ClassUtils.isPresent(type, OrmScope.class.getClassLoader());
     }
 
     /** Returns the scope of the innermost body that the thread runs, or null. */
@@ -117,7 +108,7 @@ final class OrmScope {
 
     private void beforeBody() {
         strayChanges.clear();
-        if (HAS_MYBATIS) {
+        if (Libraries.HAS_MYBATIS) {
             MyBatisSessions.flush();
         }
         List<Object> bound = boundSessions();
@@ -137,7 +128,7 @@ final class OrmScope {
                     message("the method changed an object that was loaded before the lock, outside the"
                             + " method's transaction. Pass the entity's id, and load it under the lock"));
         }
-        if (HAS_MYBATIS && joins) {
+        if (Libraries.HAS_MYBATIS && joins) {
             MyBatisSessions.flush();
         }
         List<Object> bound = boundSessions();
@@ -159,7 +150,7 @@ final class OrmScope {
     private static List<Object> boundSessions() {
         List<Object> sessions = new ArrayList<>();
         for (Object holder : TransactionSynchronizationManager.getResourceMap().values()) {
-            if (HAS_JPA && holder instanceof EntityManagerHolder) {
+            if (Libraries.HAS_JPA && holder instanceof EntityManagerHolder) {
                 Object manager = Reflection.field(holder, "entityManager");
                 if (manager != null) {
                     sessions.add(Reflection.call(manager, "getDelegate"));

@@ -3,14 +3,18 @@ package dev.fencelock.spring;
 import dev.fencelock.UnsupportedException;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
 import java.util.Arrays;
 import java.util.Map;
 import java.util.Optional;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ConcurrentReferenceHashMap;
 import org.springframework.util.ReflectionUtils;
 
-/** Uses members that are private, or whose types differ between the versions of a library. */
+/** Inspects classes and proxies, and uses members that are private or differ between versions. */
 final class Reflection {
     private static final Map<Object, Method> METHODS = new ConcurrentReferenceHashMap<>();
 
@@ -36,23 +40,27 @@ final class Reflection {
     }
 
     /**
-     * Calls a chain of getters, and unwraps each {@code Optional}. Returns null if a getter returns
-     * nothing or doesn't exist.
+     * Follows a chain of getters or fields, and unwraps each {@code Optional}. Returns null if a member
+     * is empty or doesn't exist.
      */
-    static Object get(Object target, String... getters) {
+    static Object get(Object target, String... members) {
         Object value = target;
-        for (String getter : getters) {
-            Method method = value == null ? null : ReflectionUtils.findMethod(value.getClass(), getter);
-            if (method == null) {
-                return null;
-            }
-            ReflectionUtils.makeAccessible(method);
-            value = ReflectionUtils.invokeMethod(method, value);
+        for (int i = 0; i < members.length && value != null; i++) {
+            value = read(value, members[i]);
             if (value instanceof Optional) {
                 value = ((Optional<?>) value).orElse(null);
             }
         }
         return value;
+    }
+
+    private static Object read(Object target, String member) {
+        Method getter = ReflectionUtils.findMethod(target.getClass(), member);
+        if (getter == null) {
+            return hasField(target, member) ? field(target, member) : null;
+        }
+        ReflectionUtils.makeAccessible(getter);
+        return ReflectionUtils.invokeMethod(getter, target);
     }
 
     static boolean hasField(Object target, String name) {
@@ -80,5 +88,28 @@ final class Reflection {
         return new UnsupportedException(
                 "this version of " + type.getName()
                         + " has no member \"" + member + "\". Update fencelock");
+    }
+
+    /** Returns a type, and then its superclasses and interfaces. */
+    static Stream<Class<?>> supertypes(Class<?> type) {
+        if (type == null) {
+            return Stream.empty();
+        }
+        Stream<Class<?>> parents = Stream.concat(Stream.of(type.getSuperclass()), Arrays.stream(type.getInterfaces()));
+        return Stream.concat(Stream.of(type), parents.flatMap(Reflection::supertypes)).distinct();
+    }
+
+    /** Returns the modifiers of each final method. Such a method would run on the empty fields of a proxy. */
+    static IntStream finalMethods(Class<?> type) {
+        return Arrays.stream(ReflectionUtils.getAllDeclaredMethods(type))
+                .filter(method -> method.getDeclaringClass() != Object.class)
+                .mapToInt(Method::getModifiers)
+                .filter(modifiers -> Modifier.isFinal(modifiers) && !Modifier.isStatic(modifiers));
+    }
+
+    /** Returns the object behind all of Spring's proxies that have a fixed target. */
+    static Object withoutProxies(Object bean) {
+        Object target = AopProxyUtils.getSingletonTarget(bean);
+        return target == null ? bean : withoutProxies(target);
     }
 }

@@ -35,7 +35,7 @@ final class SelfCalls {
 
     SelfCalls(Class<?> beanClass) {
         this.beanClass = beanClass;
-        LockedPointcut.supertypes(beanClass)
+        Reflection.supertypes(beanClass)
                 .filter(type -> !type.getName().startsWith("java."))
                 .map(Type::getInternalName)
                 .forEach(owner -> read(owner, (access, name, types) -> declare(owner, access, name, types)));

@@ -29,42 +29,38 @@ import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.SimpleConnectionHandle;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
-import org.springframework.util.ClassUtils;
 
 /**
  * Gives each {@link DataSource} bean a {@link DataSourceProxy}, and knows which data sources lend
- * fenced connections. It passes the other beans to {@link MongoProxies}.
+ * fenced connections. It passes the other beans to {@link MongoBeans} and {@link OrmBeans}.
  *
  * <p>The factory gets this post-processor before it creates any other. So it also sees the beans
  * that other post-processors and advisors create early.
  */
-final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrdered {
-    private static final boolean HAS_POOL_METADATA =
-            ClassUtils.isPresent(
-                    "org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider",
-                    DataSourceProxies.class.getClassLoader());
-
+final class DatabaseBeans implements BeanFactoryPostProcessor, PriorityOrdered {
     /** The beans that reach a database past the proxies. */
     final HiddenDatabases hidden = new HiddenDatabases(this);
+
+    final OrmBeans orms = new OrmBeans();
 
     /** The names in {@code fencelock.unfenced}, and their aliases. */
     private final Set<String> unfencedNames = ConcurrentHashMap.newKeySet();
 
     /** The data sources of the beans with those names. */
-    private final Set<DataSource> unfenced = weakSet();
+    private final Set<DataSource> unfenced = newWeakSet();
 
     /** The targets of the proxies. */
-    private final Set<DataSource> targets = weakSet();
+    private final Set<DataSource> targets = newWeakSet();
 
     private ConfigurableListableBeanFactory beans;
 
-    DataSourceProxies(Environment environment) {
+    DatabaseBeans(Environment environment) {
         Binder.get(environment)
                 .bind("fencelock.unfenced", Bindable.setOf(String.class))
                 .ifBound(unfencedNames::addAll);
     }
 
-    private static Set<DataSource> weakSet() {
+    static <T> Set<T> newWeakSet() {
         return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     }
 
@@ -90,6 +86,7 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
         return beans;
     }
 
+    /** Returns true if {@code fencelock.unfenced} has this bean, under any of its names. */
     boolean isListed(String name) {
         boolean isScoped = ScopedProxyUtils.isScopedTarget(name);
         return unfencedNames.contains(isScoped ? ScopedProxyUtils.getOriginalBeanName(name) : name);
@@ -112,9 +109,9 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
             return true;
         }
         try {
-            if (DataSourceProxy.HAS_SPRING_JDBC && source instanceof DelegatingDataSource) {
+            if (Libraries.HAS_SPRING_JDBC && source instanceof DelegatingDataSource) {
                 return isCovered(((DelegatingDataSource) source).getTargetDataSource());
-            } else if (DataSourceProxy.HAS_SPRING_JDBC && source instanceof AbstractRoutingDataSource) {
+            } else if (Libraries.HAS_SPRING_JDBC && source instanceof AbstractRoutingDataSource) {
                 return areRoutesCovered((AbstractRoutingDataSource) source);
             }
             return source.isWrapperFor(FencedConnection.class);
@@ -148,7 +145,7 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
     private DataSource cover(DataSource source, String name) {
         if (isListed(name) || source instanceof ScopedObject || DataSourceProxy.targetOf(source) != source) {
             return source;
-        } else if (DataSourceProxy.HAS_SPRING_JDBC && source instanceof TransactionAwareDataSourceProxy) {
+        } else if (Libraries.HAS_SPRING_JDBC && source instanceof TransactionAwareDataSourceProxy) {
             // A transaction manager takes the target out of this class, and uses it directly.
             TransactionAwareDataSourceProxy aware = (TransactionAwareDataSourceProxy) source;
             if (!isCovered(aware.getTargetDataSource())) {
@@ -178,6 +175,7 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
         return factory == null || !factory.getReturnType().isInterface();
     }
 
+    /** Isn't a bean, or Spring would count it twice and warn that no bean is fully processed. */
     private final class Processor implements SmartInstantiationAwareBeanPostProcessor {
         /** The data sources that a circular reference has needed before their initialization. */
         private final Map<String, Object> early = new ConcurrentHashMap<>();
@@ -197,12 +195,13 @@ final class DataSourceProxies implements BeanFactoryPostProcessor, PriorityOrder
                 // Spring itself replaces the bean with its early reference.
                 return early.remove(name) == bean ? bean : inspect(cover((DataSource) bean, name), name);
             }
-            Object covered = MongoProxies.cover(bean, name, isListed(name));
-            return inspect(HAS_POOL_METADATA ? PoolMetadata.ofTargets(covered) : covered, name);
+            Object covered = MongoBeans.cover(bean, name, isListed(name));
+            return inspect(Libraries.HAS_POOL_METADATA ? PoolMetadata.ofTargets(covered) : covered, name);
         }
 
         private Object inspect(Object bean, String name) {
             hidden.add(name, bean);
+            orms.add(name, bean);
             return bean;
         }
     }

@@ -1,12 +1,12 @@
 package dev.fencelock.spring;
 
+import static dev.fencelock.spring.Libraries.find;
+import static dev.fencelock.spring.Libraries.is;
+
 import dev.fencelock.Fence;
 import java.sql.SQLException;
-import java.util.Collections;
 import java.util.Set;
-import java.util.WeakHashMap;
 import org.springframework.aop.scope.ScopedObject;
-import org.springframework.util.ClassUtils;
 
 /**
  * Puts a {@link FencedMongo} around each MongoDB client that a bean leads to, and finds the beans
@@ -14,11 +14,7 @@ import org.springframework.util.ClassUtils;
  *
  * <p>This class is the only entry to the code that fences MongoDB, and it loads without the driver.
  */
-final class MongoProxies {
-    private static final boolean HAS_DRIVER = find("com.mongodb.client.MongoClient") != null;
-    private static final boolean HAS_SPRING_DATA =
-            HAS_DRIVER && find("org.springframework.data.mongodb.MongoDatabaseFactory") != null;
-
+final class MongoBeans {
     // Each of these is null if the application lacks the library.
     private static final Class<?> LEGACY_CLIENT = find("com.mongodb.MongoClient");
     private static final Class<?> REACTIVE_CLIENT = find("com.mongodb.reactivestreams.client.MongoClient");
@@ -28,32 +24,19 @@ final class MongoProxies {
             find("org.springframework.data.mongodb.core.ReactiveMongoOperations");
 
     /** The reactive beans so far. A bean that uses one of them needs no report of its own. */
-    private static final Set<Object> REACTIVE_BEANS = newWeakSet();
+    private static final Set<Object> REACTIVE_BEANS = DatabaseBeans.newWeakSet();
 
-    private MongoProxies() {}
-
-    private static Class<?> find(String type) {
-        ClassLoader loader = MongoProxies.class.getClassLoader();
-        return ClassUtils.isPresent(type, loader) ? ClassUtils.resolveClassName(type, loader) : null;
-    }
-
-    private static boolean is(Class<?> type, Object bean) {
-        return type != null && type.isInstance(bean);
-    }
-
-    static Set<Object> newWeakSet() {
-        return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
-    }
+    private MongoBeans() {}
 
     /** Wraps the bean, or the client inside it. Returns the bean to use. */
     static Object cover(Object bean, String name, boolean isUnfenced) {
-        if (!HAS_DRIVER || bean instanceof ScopedObject) {
+        if (!Libraries.HAS_MONGODB || bean instanceof ScopedObject) {
             return bean;
         } else if (!FencedMongo.isDriverObject(bean)) {
-            return HAS_SPRING_DATA ? MongoFactories.cover(bean, name, isUnfenced) : bean;
+            return Libraries.HAS_SPRING_MONGODB ? MongoFactories.cover(bean, name, isUnfenced) : bean;
         } else if (!isUnfenced) {
             return FencedMongo.wrapBean(bean, name);
-        } else if (HAS_SPRING_DATA) {
+        } else if (Libraries.HAS_SPRING_MONGODB) {
             MongoFactories.leaveUnfenced(bean);
         }
         return bean;
@@ -68,10 +51,10 @@ final class MongoProxies {
                     : "is reactive, so the fence can't follow its work. Use MongoTemplate under a lock";
         } else if (is(LEGACY_CLIENT, bean)) {
             return "is a client of MongoDB's legacy driver. Use com.mongodb.client.MongoClient";
-        } else if (HAS_DRIVER && FencedMongo.isDriverObject(bean) && MongoProxy.handlerOf(bean) == null) {
+        } else if (Libraries.HAS_MONGODB && FencedMongo.isDriverObject(bean) && MongoProxy.handlerOf(bean) == null) {
             return "has no proxy that raises the fence. Create it in a @Bean method";
         }
-        return HAS_SPRING_DATA ? MongoFactories.problemOf(bean) : null;
+        return Libraries.HAS_SPRING_MONGODB ? MongoFactories.problemOf(bean) : null;
     }
 
     /** Follows a reactive template to its factory, and a factory to its client. */
@@ -87,18 +70,18 @@ final class MongoProxies {
      * @throws dev.fencelock.UnsupportedException if such a transaction can't be fenced
      */
     static boolean checkTransactions(String lock) {
-        return HAS_SPRING_DATA && MongoFactories.checkTransactions(lock);
+        return Libraries.HAS_SPRING_MONGODB && MongoFactories.checkTransactions(lock);
     }
 
     /** Does the same as {@link Fence#enter}, for Spring's MongoDB transactions. */
     static void enter(Fence fence) throws SQLException {
-        if (HAS_SPRING_DATA) {
+        if (Libraries.HAS_SPRING_MONGODB) {
             MongoFactories.enter(fence);
         }
     }
 
     /** Does the same as {@link Fence#isInOpenTransaction}, for MongoDB. */
     static boolean isInOpenTransaction(Fence fence) {
-        return HAS_DRIVER && FencedMongoSession.isInOpenTransaction(fence);
+        return Libraries.HAS_MONGODB && FencedMongoSession.isInOpenTransaction(fence);
     }
 }

@@ -5,27 +5,27 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.FactoryBean;
-import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
-import org.springframework.beans.factory.config.BeanPostProcessor;
-import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.orm.jpa.EntityManagerFactoryInfo;
 
 /** Sees the application's ORMs, so that none of their shared caches answers under a lock. */
-final class OrmFactories implements BeanFactoryPostProcessor {
+final class OrmBeans {
     /** The JPA factories by name, until they have passed the check. */
     private final Map<String, Object> unchecked = new ConcurrentHashMap<>();
 
-    /** Comes before other post-processors, which can create mappers early. */
-    @Override
-    public void postProcessBeanFactory(ConfigurableListableBeanFactory factory) {
-        factory.addBeanPostProcessor(new Processor());
+    void add(String name, Object bean) {
+        if (Libraries.HAS_MYBATIS) {
+            MyBatisSessions.install(bean);
+        }
+        if (Libraries.HAS_JPA && bean instanceof EntityManagerFactoryInfo && !(bean instanceof FactoryBean)) {
+            unchecked.put(name, bean);
+        }
     }
 
     /** Fails if a JPA provider may have a shared cache that fencelock can't bypass. */
     void check(String lock) {
         for (Map.Entry<String, Object> bean : unchecked.entrySet()) {
             Object factory = Reflection.call(bean.getValue(), "getNativeEntityManagerFactory");
-            if (!(OrmScope.HAS_HIBERNATE && HibernateCaches.covers(factory)) && !isCacheOff(factory)) {
+            if (!(Libraries.HAS_HIBERNATE && HibernateCaches.covers(factory)) && !isCacheOff(factory)) {
                 throw new UnsupportedException(
                         "lock \"" + lock + "\": fencelock can't bypass the shared cache of the bean "
                                 + bean.getKey() + ", which may hold old values. Set its JPA property"
@@ -41,21 +41,5 @@ final class OrmFactories implements BeanFactoryPostProcessor {
         return Stream.of("jakarta", "javax")
                 .map(prefix -> properties.get(prefix + ".persistence.sharedCache.mode"))
                 .anyMatch(mode -> String.valueOf(mode).equals("NONE"));
-    }
-
-    /** Isn't a bean, or Spring would count it twice and warn that no bean is fully processed. */
-    private final class Processor implements BeanPostProcessor {
-        @Override
-        public Object postProcessAfterInitialization(Object bean, String name) {
-            if (OrmScope.HAS_MYBATIS) {
-                MyBatisSessions.install(bean);
-            }
-            if (OrmScope.HAS_JPA
-                    && bean instanceof EntityManagerFactoryInfo
-                    && !(bean instanceof FactoryBean)) {
-                unchecked.put(name, bean);
-            }
-            return bean;
-        }
     }
 }
