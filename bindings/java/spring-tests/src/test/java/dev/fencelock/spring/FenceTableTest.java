@@ -138,7 +138,8 @@ class FenceTableTest {
             router.setTargetDataSources(Collections.singletonMap("route", route.source()));
             router.setDefaultTargetDataSource(fallback.source());
             router.afterPropertiesSet();
-            App app = new App().set(ALWAYS, "fencelock.unfenced=audit");
+            App app = new App().set(ALWAYS, "fencelock.unfenced=alias");
+            app.customize(builder -> builder.initializers(it -> it.getBeanFactory().registerAlias("audit", "alias")));
             withSource(app, "main", new LazyConnectionDataSourceProxy(router));
             withSource(app, "second", second.source());
             withSource(app, "audit", audit.source()).start().close();
