@@ -190,7 +190,13 @@ public final class FencelockLockProvider implements ExtensibleLockProvider {
         private void release() {
             nextCheck.cancel(false);
             // ShedLock expects no error here. The lease ends with its ttl at the latest.
-            held.releaseAsync().exceptionally(ignored -> null).join();
+            try {
+                join(held.releaseAsync());
+            } catch (LockLostException expired) {
+                // The end of lockAtMostFor is normal, and the core logs any other loss.
+            } catch (RuntimeException error) {
+                LOG.warn("ShedLock's lock \"" + held.name() + "\" was not released: " + error.getMessage());
+            }
         }
     }
 }

@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo.State;
+import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.UUID;
@@ -21,6 +23,12 @@ import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.logging.LogLevel;
+import org.springframework.boot.logging.LoggingSystem;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 
 /** Tests extensions and long times on every version of ShedLock. {@code ShedLockTest} needs Java 17. */
 class ShedLockTimesTest {
@@ -68,6 +76,20 @@ class ShedLockTimesTest {
         SimpleLock lock = provider.lock(job(HOUR, Duration.ZERO)).get();
         other.forceRelease("job");
         assertFalse(lock.extend(HOUR, Duration.ZERO).isPresent());
+    }
+
+    @Test
+    @Tag("slow")
+    @ExtendWith(OutputCaptureExtension.class)
+    void aFailedReleaseIsLoggedAndNotThrown(@TempDir Path folder, CapturedOutput output) throws IOException {
+        LoggingSystem.get(getClass().getClassLoader()).setLogLevel(provider.getClass().getName(), LogLevel.WARN);
+        try (OwnServers servers = new OwnServers(folder);
+                Fencelock own = Fencelock.connect("redis://127.0.0.1:" + servers.redis())) {
+            SimpleLock lock = new FencelockLockProvider(own).lock(job(HOUR, Duration.ZERO)).get();
+            servers.close();
+            lock.unlock();
+            assertTrue(output.getAll().contains("lock \"job\" was not released"), output.getAll());
+        }
     }
 
     @Test
