@@ -40,7 +40,7 @@ import org.bson.BsonDocument;
  * </ul>
  */
 final class FencedMongoSession extends MongoProxy {
-    private static final Log LOG = LogFactory.getLog("dev.fencelock");
+    private static final Log LOG = LogFactory.getLog(FencedMongoSession.class);
 
     /** The entries of all open transactions. */
     private static final Set<Entry> OPEN = ConcurrentHashMap.newKeySet();

@@ -27,6 +27,8 @@ import org.springframework.util.ClassUtils;
  * still reach the caches. Hibernate loads this class as a service; it isn't for your code.
  *
  * <p>A session's cache mode wouldn't do, because query hints override it and natural ids ignore it.
+ *
+ * @hidden
  */
 public final class HibernateCaches implements SessionFactoryServiceContributor {
     /** Creates the service. */

@@ -27,6 +27,8 @@ import org.hibernate.service.spi.SessionFactoryServiceRegistry;
  * Rejects a merge under a lock if it overwrites a row that Hibernate hasn't read under that lock.
  * The merged entity may be older than the lock, and only a version would show that. Hibernate loads
  * this class as a service; it isn't for your code.
+ *
+ * @hidden
  */
 public final class HibernateMerges implements Integrator {
     /** Limits the memory of a long job. Merges of further rows are not checked. */

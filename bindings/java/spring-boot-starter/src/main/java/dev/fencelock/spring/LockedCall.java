@@ -23,11 +23,11 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * </ul>
  */
 final class LockedCall {
-    private static final Log LOG = LogFactory.getLog("dev.fencelock");
+    private static final Log LOG = LogFactory.getLog(LockedCall.class);
 
     private final String name;
-    private final Locks.LockSettings settings;
-    private final DatabaseBeans dataSources;
+    private final LockSettings settings;
+    private final DatabaseBeans databases;
 
     /** The lock; null for a re-entry. */
     private final RustLock lock;
@@ -45,15 +45,10 @@ final class LockedCall {
     private boolean isReleased;
     private boolean isKeptAfterCommit;
 
-    LockedCall(
-            String name,
-            Locks.LockSettings settings,
-            DatabaseBeans dataSources,
-            RustLock lock,
-            Fence fence) {
+    LockedCall(String name, LockSettings settings, DatabaseBeans databases, RustLock lock, Fence fence) {
         this.name = name;
         this.settings = settings;
-        this.dataSources = dataSources;
+        this.databases = databases;
         this.lock = lock;
         this.fence = fence;
         this.outer = isInTransaction() ? new Link() : null;
@@ -101,7 +96,7 @@ final class LockedCall {
             Object resource = bound.getKey();
             if (resource instanceof DataSource) {
                 hasDatabase = true;
-                if (!dataSources.coversTransaction((DataSource) resource, bound.getValue())) {
+                if (!databases.coversTransaction((DataSource) resource, bound.getValue())) {
                     throw new UnsupportedException(
                             "lock \"" + name + "\": the transaction uses a " + resource.getClass().getName()
                                     + " that isn't a fenced bean, so fencelock can't raise a fence there. Give"

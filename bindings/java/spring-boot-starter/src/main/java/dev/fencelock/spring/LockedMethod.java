@@ -34,7 +34,7 @@ import org.springframework.scheduling.config.TaskManagementConfigUtils;
 /** The parsed and checked {@link Locked} of one method. It can only be used if it has no mistakes. */
 final class LockedMethod {
     final Method method;
-    final Locks.LockSettings settings;
+    final LockSettings settings;
     final boolean isAsync;
 
     /** The mistakes in the annotation and in the method's signature. */
@@ -151,7 +151,7 @@ final class LockedMethod {
         return resolved;
     }
 
-    private Locks.LockSettings parseSettings(Locked locked) {
+    private LockSettings parseSettings(Locked locked) {
         LockOptions options = LockOptions.defaults().minHold(parseTime("minHold", locked.minHold()));
         if (locked.shared()) {
             options = options.shared();
@@ -164,7 +164,7 @@ final class LockedMethod {
         }
         boolean isShared = locked.shared() || locked.limit() != 1;
         Duration timeout = parseTime("timeout", locked.timeout());
-        return new Locks.LockSettings(options, isShared, locked.fence(), timeout, locked.skipIfLocked());
+        return new LockSettings(options, isShared, locked.fence(), timeout, locked.skipIfLocked());
     }
 
     /** Returns null for an empty text, and for a mistake. */

@@ -30,37 +30,6 @@ import org.springframework.transaction.support.TransactionTemplate;
  * or for a part of a method. The bean is called {@code locks}.
  */
 public final class Locks {
-    /** The settings of {@link Locked}, apart from the name. */
-    static final class LockSettings {
-        private static final LockSettings DEFAULTS =
-                new LockSettings(LockOptions.defaults(), false, true, null, false);
-
-        final LockOptions options;
-
-        /** True if others can have the lock at the same time. */
-        final boolean isShared;
-
-        final boolean isFenced;
-
-        /** The longest wait for the lock; null = the time from the properties. */
-        final Duration timeout;
-
-        final boolean skipsIfLocked;
-
-        LockSettings(
-                LockOptions options,
-                boolean isShared,
-                boolean isFenced,
-                Duration timeout,
-                boolean skipsIfLocked) {
-            this.options = options;
-            this.isShared = isShared;
-            this.isFenced = isFenced;
-            this.timeout = timeout;
-            this.skipsIfLocked = skipsIfLocked;
-        }
-    }
-
     /** The user's code. */
     @FunctionalInterface
     interface Body<T, E extends Throwable> {
@@ -73,22 +42,22 @@ public final class Locks {
         T run(LockedCall call) throws E;
     }
 
-    private static final Log LOG = LogFactory.getLog("dev.fencelock");
+    private static final Log LOG = LogFactory.getLog(Locks.class);
 
     private final Fencelock client;
     private final Supplier<PlatformTransactionManager> manager;
     private final FencelockProperties properties;
-    private final DatabaseBeans dataSources;
+    private final DatabaseBeans databases;
 
     Locks(
             Fencelock client,
             Supplier<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DatabaseBeans dataSources) {
+            DatabaseBeans databases) {
         this.client = client;
         this.manager = manager;
         this.properties = properties;
-        this.dataSources = dataSources;
+        this.databases = databases;
     }
 
     /**
@@ -167,13 +136,13 @@ public final class Locks {
         }
         try {
             if (missing.isEmpty()) {
-                return work.run(new LockedCall(names.get(0), settings, dataSources, null, null));
+                return work.run(new LockedCall(names.get(0), settings, databases, null, null));
             }
             NamedLock lock = lock(missing, settings.options);
             if (settings.isFenced) {
-                dataSources.hidden.check(lock.name());
+                databases.hidden.check(lock.name());
             }
-            dataSources.orms.check(lock.name());
+            databases.orms.check(lock.name());
             Work<T, E> fresh = new OrmScope(lock.name(), settings.isShared).around(work);
             return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);
         } catch (NestedRuntimeException error) {
@@ -220,7 +189,7 @@ public final class Locks {
                 lock,
                 TransactionOptions.defaults().timeout(timeout).evictStale(properties.isEvictStale()),
                 fence -> {
-                    LockedCall call = new LockedCall(lock.name(), settings, dataSources, fence.lock(), fence);
+                    LockedCall call = new LockedCall(lock.name(), settings, databases, fence.lock(), fence);
                     try {
                         return work.run(call);
                     } finally {
@@ -233,7 +202,7 @@ public final class Locks {
 
     private <T, E extends Throwable> T runWithoutRow(RustLock held, LockSettings settings, Work<T, E> work)
             throws E {
-        LockedCall call = new LockedCall(held.name(), settings, dataSources, held, null);
+        LockedCall call = new LockedCall(held.name(), settings, databases, held, null);
         Release release =
                 () -> {
                     if (!call.handOverToTransaction()) {

@@ -61,7 +61,7 @@ final class SelfCalls {
                 new ClassReader(file).accept(visitor, ClassReader.SKIP_DEBUG | ClassReader.SKIP_FRAMES);
             }
         } catch (IOException | IllegalArgumentException error) {
-            LogFactory.getLog("dev.fencelock")
+            LogFactory.getLog(SelfCalls.class)
                     .warn(type + " can't be checked for calls that bypass @Locked: " + error);
         }
     }

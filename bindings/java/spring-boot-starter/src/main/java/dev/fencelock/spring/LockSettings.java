@@ -1,0 +1,29 @@
+package dev.fencelock.spring;
+
+import dev.fencelock.LockOptions;
+import java.time.Duration;
+
+/** The settings of {@link Locked}, apart from the name. */
+final class LockSettings {
+    static final LockSettings DEFAULTS = new LockSettings(LockOptions.defaults(), false, true, null, false);
+
+    final LockOptions options;
+
+    /** True if others can have the lock at the same time. */
+    final boolean isShared;
+
+    final boolean isFenced;
+
+    /** The longest wait for the lock; null = the time from the properties. */
+    final Duration timeout;
+
+    final boolean skipsIfLocked;
+
+    LockSettings(LockOptions options, boolean isShared, boolean isFenced, Duration timeout, boolean skipsIfLocked) {
+        this.options = options;
+        this.isShared = isShared;
+        this.isFenced = isFenced;
+        this.timeout = timeout;
+        this.skipsIfLocked = skipsIfLocked;
+    }
+}
