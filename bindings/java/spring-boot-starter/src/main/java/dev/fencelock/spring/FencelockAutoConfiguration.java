@@ -77,7 +77,7 @@ public class FencelockAutoConfiguration {
     @Bean
     @Lazy(false)
     @ConditionalOnMissingBean
-    Locks locks(
+    Locks fencelockLocks(
             Fencelock client,
             ObjectProvider<PlatformTransactionManager> manager,
             FencelockProperties properties,

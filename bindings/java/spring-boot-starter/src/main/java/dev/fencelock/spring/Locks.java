@@ -27,7 +27,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 
 /**
  * Runs transactions under a lock where {@link Locked} has no effect: inside the same object,
- * or for a part of a method. The bean is called {@code locks}.
+ * or for a part of a method. Inject the bean by its type.
  */
 public final class Locks {
     /** The user's code. */

@@ -93,6 +93,14 @@ class AutoConfigurationTest {
     }
 
     @Test
+    void theApplicationCanHaveItsOwnBeanCalledLocks() {
+        application
+                .withPropertyValues(memory())
+                .withBean("locks", Object.class)
+                .run(context -> assertEquals(1, context.getBeansOfType(Locks.class).size()));
+    }
+
+    @Test
     void withoutAUrlRedisOrMongoDbTheStartFails() {
         application.run(
                 context -> {

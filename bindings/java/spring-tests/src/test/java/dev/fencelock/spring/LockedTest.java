@@ -153,7 +153,7 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void noUnitIsSoldTwice(String kind) throws Exception {
         start(kind);
-        Locks locks = app.context().getBean("locks", Locks.class);
+        Locks locks = app.bean(Locks.class);
         ExecutorService threads = Executors.newFixedThreadPool(6);
         List<Future<Integer>> sales = new ArrayList<>();
         for (int i = 0; i < 30; i++) {
