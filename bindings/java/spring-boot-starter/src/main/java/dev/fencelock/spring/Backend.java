@@ -5,6 +5,7 @@ import dev.fencelock.Fencelock;
 import dev.fencelock.UnavailableException;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 
 /** The server that keeps the locks, and the certificates for it. */
@@ -54,7 +55,7 @@ final class Backend {
         return withOptions(url, options);
     }
 
-    /** Returns the URL without its credentials and options. */
+    /** Returns the URL without its credentials, and with only those options that say where the locks are. */
     @Override
     public String toString() {
         String beforeOptions = url.split("\\?", 2)[0];
@@ -62,7 +63,9 @@ final class Backend {
             // A password has an unescaped `?` or `@`, so no part after the scheme is safe to show.
             return url.substring(0, url.indexOf(':') + 1);
         }
-        return beforeOptions.replaceFirst("(?s)(:/*).*@", "$1");
+        List<String> options = new ArrayList<>(Arrays.asList(url.substring(beforeOptions.length()).split("[?&]")));
+        options.removeIf(option -> !option.matches("fl\\.(prefix|collection|root)=.*"));
+        return withOptions(beforeOptions.replaceFirst("(?s)(:/*).*@", "$1"), options);
     }
 
     // Parts of URLs.

@@ -190,6 +190,7 @@ class ServerSettingsTest {
                 "redis-sentinel://a,b/s?fl.sentinel_password=secret | redis-sentinel://a,b/s",
                 "redis://:sec?ret@a                                | redis:",
                 "redis://a?password=sec@ret                        | redis:",
+                "redis://a?password=secret&fl.prefix=lock:         | redis://a?fl.prefix=lock:",
                 "memory:shop                                       | memory:shop"
             })
     void theLogShowsNoSecret(String url, String shown) {
