@@ -41,7 +41,7 @@ import reactor.core.publisher.Mono;
 
 /** Tests the beans for different properties and libraries. */
 class AutoConfigurationTest {
-    private static final String REDIS = System.getenv("FENCELOCK_TEST_REDIS_URL");
+    private static final String REDIS = Database.serverUrl("redis");
 
     private final ApplicationContextRunner application =
             new ApplicationContextRunner()

@@ -1,6 +1,7 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.Fence;
+import com.zaxxer.hikari.HikariDataSource;
 import java.net.URI;
 import java.util.Locale;
 import java.util.Objects;
@@ -30,7 +31,10 @@ final class Database implements AutoCloseable {
     /** The kind of the server itself, which differs from {@link #kind} for PgBouncer. */
     private final String server;
 
-    private final JdbcTemplate jdbc;
+    /** Tests poll the database, and PostgreSQL starts a process for each new connection. */
+    private final HikariDataSource pool = new HikariDataSource();
+
+    private final JdbcTemplate jdbc = new JdbcTemplate(pool);
 
     Database(String kind) {
         this.kind = kind;
@@ -39,7 +43,8 @@ final class Database implements AutoCloseable {
         if (!kind.equals("h2")) {
             connect(url(server, null)).execute("CREATE DATABASE " + name);
         }
-        jdbc = connect(url(server, name));
+        pool.setJdbcUrl(url(server, name));
+        pool.setMinimumIdle(0);
         run(
                 Fence.createTable(server),
                 "CREATE TABLE product (id int PRIMARY KEY, stock int)",
@@ -140,8 +145,9 @@ final class Database implements AutoCloseable {
     @Override
     public void close() {
         String drop = "DROP DATABASE " + name;
+        pool.close();
         if (kind.equals("h2")) {
-            jdbc.execute("SHUTDOWN");
+            connect(url).execute("SHUTDOWN");
         } else if (server.equals("postgresql")) {
             connect(url(server, null)).execute(kind.equals("pgbouncer") ? drop + " WITH (FORCE)" : drop);
         } else {

@@ -6,17 +6,18 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockInfo;
 import java.time.Duration;
+import java.util.UUID;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
-/** Runs ShedLock's own tests for lock providers. */
+/** Runs ShedLock's own tests for lock providers. They need Java 17, so the profile boot2 leaves them out. */
 @Tag("slow")
 class ShedLockTest extends AbstractExtensibleLockProviderIntegrationTest {
     private static final Fencelock CLIENT =
-            Fencelock.connect(System.getenv("FENCELOCK_TEST_REDIS_URL"));
+            Fencelock.connect(Database.serverUrl("redis") + "?fl.prefix=" + UUID.randomUUID());
 
     @AfterAll
     static void close() {

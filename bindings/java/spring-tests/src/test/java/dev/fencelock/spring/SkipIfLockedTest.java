@@ -21,6 +21,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.boot.logging.LogLevel;
+import org.springframework.boot.logging.LoggingSystem;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.scheduling.annotation.EnableScheduling;
@@ -67,7 +69,7 @@ class SkipIfLockedTest {
     @BeforeAll
     static void start() {
         database = new Database("postgresql");
-        app = new App(database).beans(Jobs.class, Shop.class).set("logging.level.dev.fencelock=info").start();
+        app = new App(database).beans(Jobs.class, Shop.class).start();
         jobs = app.bean(Jobs.class);
     }
 
@@ -80,6 +82,8 @@ class SkipIfLockedTest {
     @Test
     @ExtendWith(OutputCaptureExtension.class)
     void aTakenLockSkipsTheMethodQuietly(CapturedOutput output) throws Exception {
+        // Another test's application may have reset the levels.
+        LoggingSystem.get(getClass().getClassLoader()).setLogLevel("dev.fencelock", LogLevel.INFO);
         try (RustLock taken = app.other().acquire(Race.NAME)) {
             assertThat(jobs.run(() -> "ran")).isNull();
             assertThat(jobs.optional()).isEmpty();

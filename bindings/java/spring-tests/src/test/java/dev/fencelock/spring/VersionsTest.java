@@ -1,7 +1,11 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.fencelock.Fencelock;
+import java.nio.file.Path;
+import java.nio.file.Paths;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
@@ -12,6 +16,15 @@ class VersionsTest {
     @Test
     void springBootHasTheVersionOfTheProfile() {
         assertEquals(System.getProperty("expected.boot"), SpringBootVersion.getVersion());
+    }
+
+    /** Maven's local repository may have an older build with the same version. */
+    @Test
+    void fencelockComesFromThisCheckout() throws Exception {
+        for (Class<?> type : new Class<?>[] {Fencelock.class, Locked.class}) {
+            Path file = Paths.get(type.getProtectionDomain().getCodeSource().getLocation().toURI());
+            assertTrue(file.toRealPath().startsWith(Paths.get("..").toRealPath()), file.toString());
+        }
     }
 
     @Test
