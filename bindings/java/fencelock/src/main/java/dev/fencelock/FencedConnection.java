@@ -442,19 +442,19 @@ public final class FencedConnection {
             // The driver ignores the fetch size in auto-commit. The commit would close its cursor.
             statement.setFetchSize(0);
             try {
-                return inOwnTransaction(call);
+                return inOwnTransaction(kind, call);
             } finally {
                 statement.setFetchSize(fetchSize);
             }
         } else if (fetchSize < 0 && kind == SqlKind.QUERY) {
             // MySQL's driver can't commit while it streams, so the query follows the fence's commit.
-            inOwnTransaction(() -> null);
+            inOwnTransaction(kind, () -> null);
             return call.run();
         }
-        return inOwnTransaction(call);
+        return inOwnTransaction(kind, call);
     }
 
-    private Object inOwnTransaction(DriverCall call) throws Throwable {
+    private Object inOwnTransaction(SqlKind kind, DriverCall call) throws Throwable {
         target.setAutoCommit(false);
         hasRunStatement = false;
         Object result;
@@ -462,6 +462,9 @@ public final class FencedConnection {
             raiseAll(null);
             result = call.run();
             // One statement that has succeeded needs no verification.
+            if (kind == SqlKind.SCRIPT) {
+                openFences.verifyAll();
+            }
             openFences.confirmRows();
             target.commit();
         } catch (Throwable error) {

@@ -4,9 +4,11 @@ import dev.fencelock.Fence.Start;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * The fences in the open transaction of one {@link FencedConnection}, oldest first. The transaction
@@ -43,6 +45,9 @@ final class OpenFences {
     private final JdbcSession session;
     private final List<Entry> entries = new ArrayList<>();
 
+    /** The locks of the entries. A transaction can join thousands, and each statement looks for all. */
+    private final Set<RustLock> locks = new HashSet<>();
+
     /** The number of entries at the time of each savepoint. */
     private final Map<Savepoint, Integer> savepoints = new IdentityHashMap<>();
 
@@ -69,9 +74,7 @@ final class OpenFences {
     }
 
     boolean contains(Fence fence) {
-        // A transaction can join thousands of locks, so the cheap comparison comes first.
-        return entries.stream().anyMatch(entry -> entry.fence == fence && entry.lock == fence.lock())
-                || entries.stream().anyMatch(entry -> entry.covers(fence));
+        return locks.contains(fence.lock()) || entries.stream().anyMatch(entry -> entry.covers(fence));
     }
 
     /** Writes the fence's rows in this transaction. */
@@ -93,6 +96,7 @@ final class OpenFences {
             scope.transactions.add(this);
         }
         entries.add(entry);
+        locks.add(entry.lock);
     }
 
     /** Returns the other transaction of the thread that holds the fence's rows here, or null. */
@@ -181,9 +185,10 @@ final class OpenFences {
 
     private void dropFrom(int depth) {
         while (entries.size() > depth) {
-            FencedTransaction transaction = entries.remove(entries.size() - 1).transaction;
-            if (transaction != null) {
-                transaction.close();
+            Entry entry = entries.remove(entries.size() - 1);
+            locks.remove(entry.lock);
+            if (entry.transaction != null) {
+                entry.transaction.close();
             }
         }
         if (entries.isEmpty() && scope != null) {

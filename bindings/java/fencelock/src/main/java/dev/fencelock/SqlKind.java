@@ -1,5 +1,6 @@
 package dev.fencelock;
 
+import java.util.Arrays;
 import java.util.regex.Pattern;
 
 /** The purpose of a SQL statement, judging by its first words. */
@@ -13,23 +14,42 @@ enum SqlKind {
     SET_TRANSACTION("set\\s+transaction"),
     /** Looks like a read. A function that it calls may still write. */
     QUERY(
-            "select|show|values|table|explain|describe|set"
-                    + "|with\\b(?!.*\\b(insert\\s+into|(?<!for\\s)update|delete\\s+from|merge\\s+into)\\b)"),
+            "select|show|values|table|describe|set|(with|explain)\\b"
+                    + "(?!.*\\b(insert\\s+into|(?<!for\\s)update|delete\\s+from|merge\\s+into)\\b)"),
+    /** Runs several statements, and may commit between them. */
+    SCRIPT("[{?=\\s]*+call|execute"),
     OTHER("");
 
-    private static final String SPACE = "(?:[\\s(]++|--[^\\n]*+|/\\*.*?\\*/)*+";
+    /** Matches quoted text and comments, except for the comments that MySQL and MariaDB run. */
+    private static final Pattern IGNORED =
+            Pattern.compile("(?sm)'[^']*+'|\"[^\"]*+\"|(--|^#)[^\\n]*+|/\\*(?!M?!).*?(\\*/|\\z)");
 
     private final Pattern start;
 
     SqlKind(String words) {
         int flags = Pattern.CASE_INSENSITIVE | Pattern.DOTALL;
-        this.start = Pattern.compile(SPACE + "(?:" + words + ")\\b", flags);
+        this.start = Pattern.compile("[\\s(]*+(?:" + words + ")\\b", flags);
     }
 
-    /** Returns the kind of a statement. Null stands for a batch or a change of a result's row. */
+    /** Returns the kind of a text. Null stands for a batch or a change of a result's row. */
     static SqlKind of(String sql) {
+        if (sql == null) {
+            return SCRIPT;
+        }
+        SqlKind[] kinds =
+                Arrays.stream(IGNORED.matcher(sql).replaceAll(" ").split(";"))
+                        .filter(statement -> !statement.trim().isEmpty())
+                        .map(SqlKind::ofStatement)
+                        .toArray(SqlKind[]::new);
+        if (Arrays.stream(kinds).allMatch(kind -> kind == QUERY)) {
+            return QUERY;
+        }
+        return kinds.length == 1 || kinds[0] == TRANSACTION_CONTROL ? kinds[0] : SCRIPT;
+    }
+
+    private static SqlKind ofStatement(String statement) {
         for (SqlKind kind : values()) {
-            if (sql != null && kind.start.matcher(sql).lookingAt()) {
+            if (kind.start.matcher(statement).lookingAt()) {
                 return kind;
             }
         }

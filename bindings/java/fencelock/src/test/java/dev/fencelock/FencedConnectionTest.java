@@ -253,6 +253,31 @@ class FencedConnectionTest {
     }
 
     @Test
+    void g11_aScriptCannotLeaveTheFenceInSilence() throws Exception {
+        open("postgresql");
+        String write = "UPDATE product SET stock = 0";
+        TransactionBody.WithoutResult<Exception> overtaken =
+                connection -> {
+                    overtake();
+                    Shop.run(connection, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; " + write);
+                };
+        assertThrows(LockLostException.class, () -> locked(lock, overtaken));
+        assertEquals(99, shop.stock());
+        String commits = write + "; COMMIT; " + write;
+        assertThrows(UnfencedException.class, () -> locked(lock, connection -> Shop.run(connection, commits)));
+    }
+
+    @Test
+    void aTextIsAQueryOnlyIfAllItsStatementsRead() throws Exception {
+        open("postgresql");
+        assertEquals(SqlKind.QUERY, SqlKind.of("# it's\nWITH a AS (SELECT '; update') TABLE a; -- end"));
+        assertEquals(SqlKind.SCRIPT, SqlKind.of("SELECT 1 /* it's */; DELETE FROM sale WHERE id = ''"));
+        assertEquals(SqlKind.SCRIPT, SqlKind.of("{? = call sell()}"));
+        assertEquals(SqlKind.OTHER, SqlKind.of("EXPLAIN ANALYZE DELETE FROM sale"));
+        assertEquals(SqlKind.OTHER, SqlKind.of("/*!50000 DELETE FROM sale WHERE id IN */ (SELECT 1)"));
+    }
+
+    @Test
     void g11_aQueryThatWritesIsFenced() throws Exception {
         open("postgresql");
         Shop.run(source, "CREATE FUNCTION sell() RETURNS void AS 'UPDATE product SET stock = stock - 1' LANGUAGE sql");

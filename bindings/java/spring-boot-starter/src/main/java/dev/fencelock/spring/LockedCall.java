@@ -2,14 +2,18 @@ package dev.fencelock.spring;
 
 import dev.fencelock.Fence;
 import dev.fencelock.FencelockException;
+import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import java.sql.SQLException;
+import java.util.HashMap;
 import java.util.Map;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.dao.DataAccessException;
 import org.springframework.transaction.CannotCreateTransactionException;
+import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -41,6 +45,15 @@ final class LockedCall {
     /** Null for a re-entry. */
     private OrmScope orm;
 
+    /** The fence of a shared lock, which ends with that lock; or null. */
+    Fence readsOnly;
+
+    /** The resources of the ended transaction whose callback makes this call; or else empty. */
+    private final Map<Object, Object> ended = new HashMap<>();
+
+    /** The exception that has ended the body, or null. */
+    private RuntimeException failure;
+
     private boolean joins;
     private boolean isReleased;
     private boolean isKeptAfterCommit;
@@ -52,6 +65,9 @@ final class LockedCall {
         this.lock = lock;
         this.fence = fence;
         this.outer = isInTransaction() ? new Link() : null;
+        if (outer == null && TransactionSynchronizationManager.isActualTransactionActive()) {
+            ended.putAll(TransactionSynchronizationManager.getResourceMap());
+        }
     }
 
     LockedCall with(OrmScope scope) {
@@ -64,11 +80,31 @@ final class LockedCall {
                 && TransactionSynchronizationManager.isSynchronizationActive();
     }
 
+    /** Runs the work. A rollback that fails doesn't hide fencelock's reason for the rollback. */
+    <T, E extends Throwable> T run(Locks.Work<T, E> work) throws E {
+        try {
+            return work.run(this);
+        } catch (DataAccessException | TransactionException error) {
+            if (!(failure instanceof FencelockException) || Locks.unwrap(error) != error) {
+                throw error;
+            }
+            failure.addSuppressed(error);
+            throw failure;
+        }
+    }
+
     /** Runs the body. Call this inside the method's transaction, if it has one. */
     <T, E extends Throwable> T runBody(Locks.Body<T, E> body) throws E {
         if (isReleased) {
             // Advice inside the lock repeats the method after its commit.
             lock.check();
+        }
+        if (!ended.isEmpty()
+                && isInTransaction()
+                && ended.equals(TransactionSynchronizationManager.getResourceMap())) {
+            throw new InvalidArgumentException(
+                    "lock \"" + name + "\": the call would join a transaction that has ended, so Spring"
+                            + " wouldn't commit its writes. Use REQUIRES_NEW in a transaction's listener");
         }
         joins = outer != null && !outer.isSuspended;
         try {
@@ -86,7 +122,13 @@ final class LockedCall {
         } catch (SQLException error) {
             throw new CannotCreateTransactionException("The lock's fence was not raised", error);
         }
-        return orm == null ? body.run() : orm.run(body, joins);
+        try {
+            failure = null;
+            return orm == null ? body.run() : orm.run(body, joins);
+        } catch (FencelockException | DataAccessException | TransactionException error) {
+            failure = Locks.unwrap(error);
+            throw error;
+        }
     }
 
     /** Fails unless the open transaction uses connections that raise the fence. */
@@ -135,6 +177,9 @@ final class LockedCall {
             return;
         }
         isReleased = true;
+        if (readsOnly != null) {
+            readsOnly.close();
+        }
         try {
             if (fence == null) {
                 lock.close();

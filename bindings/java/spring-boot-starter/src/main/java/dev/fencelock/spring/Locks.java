@@ -18,9 +18,10 @@ import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.core.NestedRuntimeException;
+import org.springframework.dao.DataAccessException;
 import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.TransactionCallback;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -129,14 +130,10 @@ public final class Locks {
     <T, E extends Throwable> T runLocked(List<String> names, LockSettings settings, Work<T, E> work)
             throws E, SQLException {
         List<String> missing = new ArrayList<>(names);
-        for (Fence fence : Fence.ofThisThread()) {
-            if (!fence.isShared()) {
-                missing.removeAll(fence.lock().tokens().keySet());
-            }
-        }
+        missing.removeIf(this::isReentry);
         try {
             if (missing.isEmpty()) {
-                return work.run(new LockedCall(names.get(0), settings, databases, null, null));
+                return new LockedCall(names.get(0), settings, databases, null, null).run(work);
             }
             NamedLock lock = lock(missing, settings.options);
             if (settings.isFenced) {
@@ -145,9 +142,22 @@ public final class Locks {
             databases.orms.check(lock.name());
             Work<T, E> fresh = new OrmScope(lock.name(), settings.isShared).around(work);
             return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);
-        } catch (NestedRuntimeException error) {
+        } catch (DataAccessException | TransactionException error) {
             throw unwrap(error);
         }
+    }
+
+    /** Returns true if the thread works under an exclusive fence of this name. */
+    private boolean isReentry(String name) {
+        boolean isFenced =
+                Fence.ofThisThread().stream()
+                        .anyMatch(fence -> !fence.isShared() && fence.lock().tokens().containsKey(name));
+        if (isFenced && client.lock(name).holdCount() == 0) {
+            throw new InvalidArgumentException(
+                    "lock \"" + name + "\": this thread holds the name through another client, whose"
+                            + " server may differ. Share one Fencelock bean, or use another name");
+        }
+        return isFenced;
     }
 
     /** Checks the names and the options, and returns their lock without acquiring it. */
@@ -191,7 +201,7 @@ public final class Locks {
                 fence -> {
                     LockedCall call = new LockedCall(lock.name(), settings, databases, fence.lock(), fence);
                     try {
-                        return work.run(call);
+                        return call.run(work);
                     } finally {
                         if (call.handOverToTransaction()) {
                             fence.keep();
@@ -211,7 +221,8 @@ public final class Locks {
                 };
         try (Release last = release;
                 Fence readsOnly = settings.isFenced ? Fence.shared(held) : null) {
-            return work.run(call);
+            call.readsOnly = readsOnly;
+            return call.run(work);
         }
     }
 
@@ -222,7 +233,7 @@ public final class Locks {
     }
 
     /** Returns the fence's own exception if Spring, JPA or MyBatis has wrapped it. */
-    private static RuntimeException unwrap(NestedRuntimeException error) {
+    static RuntimeException unwrap(RuntimeException error) {
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
             if (cause instanceof FencelockException) {
                 return (FencelockException) cause;

@@ -9,9 +9,11 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.zaxxer.hikari.HikariDataSource;
 import dev.fencelock.Fence;
+import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
+import dev.fencelock.TransactionOptions;
 import dev.fencelock.UnfencedException;
 import java.sql.Connection;
 import java.util.ArrayList;
@@ -30,6 +32,7 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.dao.DataAccessException;
+import org.springframework.http.HttpStatus;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.Propagation;
@@ -39,6 +42,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.util.ReflectionUtils;
+import org.springframework.web.server.ResponseStatusException;
 
 /** Locks with several transactions: inside an open one, around two, and behind a frozen one. */
 class OpenTransactionsTest {
@@ -75,6 +79,11 @@ class OpenTransactionsTest {
         @Transactional(propagation = Propagation.REQUIRES_NEW)
         public void onPaid(Paid event) {
             event.work.run();
+        }
+
+        @TransactionalEventListener
+        public void afterCommit(Runnable event) {
+            event.run();
         }
     }
 
@@ -206,10 +215,21 @@ class OpenTransactionsTest {
                     killOwnSession();
                     app.other().forceRelease(Race.NAME);
                     assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
-                    return assertThrows(LockLostException.class, () -> shop.inNewTransaction(() -> write(stock)));
+                    return shop.inNewTransaction(() -> write(stock));
                 };
-        assertThrows(RuntimeException.class, () -> shop.locked(1, body));
+        assertThrows(LockLostException.class, () -> shop.locked(1, body));
         assertEquals(1, database.sold());
+    }
+
+    @Test
+    void anApplicationsOwnExceptionKeepsItsType() {
+        start("postgresql");
+        Callable<Object> body =
+                () -> {
+                    throw new ResponseStatusException(
+                            HttpStatus.SERVICE_UNAVAILABLE, "try again", new UnfencedException("text"));
+                };
+        assertThrows(ResponseStatusException.class, () -> shop.locked(1, body));
     }
 
     /** Ends the database session of the open transaction, as an idle timeout would. */
@@ -319,6 +339,38 @@ class OpenTransactionsTest {
         inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work);
         assertEquals(98, database.stock());
         Checks.sellsOnce(app, database, () -> shop.transactional(work));
+    }
+
+    @Test
+    void g11_aListenerCannotJoinATransactionThatHasEnded() throws Exception {
+        start("postgresql");
+        List<Throwable> errors = new ArrayList<>();
+        Runnable event = () -> errors.add(Race.errorOf(() -> steps.unfenced(shop::sell)));
+        shop.transactional(() -> publish(event));
+        assertTrue(String.valueOf(errors.get(0)).contains("Use REQUIRES_NEW"), errors.toString());
+        assertEquals(0, database.sold());
+    }
+
+    @Test
+    void aListenerCanWriteAfterASharedLock() throws Exception {
+        start("postgresql");
+        shop.shared(1, () -> publish(new Paid(shop::sell)));
+        assertEquals(1, database.sold());
+    }
+
+    private Object publish(Object event) {
+        app.context().publishEvent(event);
+        return null;
+    }
+
+    @Test
+    void aLockOfAnotherClientIsNotAReentry() {
+        start("postgresql");
+        try (Fencelock elsewhere = Fencelock.connect("memory:elsewhere-" + database.name)) {
+            Fence.Body<Object, Exception> body = fence -> steps.unfenced(shop::sell);
+            Executable nested = () -> Fence.run(elsewhere.lock(Race.NAME), TransactionOptions.defaults(), body);
+            Checks.fails(InvalidArgumentException.class, nested, "another client");
+        }
     }
 
     // Without a fence.
