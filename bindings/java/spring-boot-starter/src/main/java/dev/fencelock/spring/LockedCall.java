@@ -2,11 +2,9 @@ package dev.fencelock.spring;
 
 import dev.fencelock.Fence;
 import dev.fencelock.FencelockException;
-import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import java.sql.SQLException;
-import java.util.HashMap;
 import java.util.Map;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
@@ -48,9 +46,6 @@ final class LockedCall {
     /** The fence of a shared lock, which ends with that lock; or null. */
     Fence readsOnly;
 
-    /** The resources of the ended transaction whose callback makes this call; or else empty. */
-    private final Map<Object, Object> ended = new HashMap<>();
-
     /** The exception that has ended the body, or null. */
     private RuntimeException failure;
 
@@ -65,9 +60,6 @@ final class LockedCall {
         this.lock = lock;
         this.fence = fence;
         this.outer = isInTransaction() ? new Link() : null;
-        if (outer == null && TransactionSynchronizationManager.isActualTransactionActive()) {
-            ended.putAll(TransactionSynchronizationManager.getResourceMap());
-        }
     }
 
     LockedCall with(OrmScope scope) {
@@ -98,13 +90,6 @@ final class LockedCall {
         if (isReleased) {
             // Advice inside the lock repeats the method after its commit.
             lock.check();
-        }
-        if (!ended.isEmpty()
-                && isInTransaction()
-                && ended.equals(TransactionSynchronizationManager.getResourceMap())) {
-            throw new InvalidArgumentException(
-                    "lock \"" + name + "\": the call would join a transaction that has ended, so Spring"
-                            + " wouldn't commit its writes. Use REQUIRES_NEW in a transaction's listener");
         }
         joins = outer != null && !outer.isSuspended;
         try {

@@ -133,7 +133,9 @@ public final class Locks {
         missing.removeIf(this::isReentry);
         try {
             if (missing.isEmpty()) {
-                return new LockedCall(names.get(0), settings, databases, null, null).run(work);
+                try (EndedTransaction ended = EndedTransaction.suspend()) {
+                    return new LockedCall(names.get(0), settings, databases, null, null).run(work);
+                }
             }
             NamedLock lock = lock(missing, settings.options);
             if (settings.isFenced) {
@@ -141,7 +143,9 @@ public final class Locks {
             }
             databases.orms.check(lock.name());
             Work<T, E> fresh = new OrmScope(lock.name(), settings.isShared).around(work);
-            return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);
+            try (EndedTransaction ended = EndedTransaction.suspend()) {
+                return settings.skipsIfLocked ? runOrSkip(lock, settings, fresh) : run(lock, settings, fresh);
+            }
         } catch (DataAccessException | TransactionException error) {
             throw unwrap(error);
         }

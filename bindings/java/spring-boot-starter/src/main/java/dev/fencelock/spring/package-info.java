@@ -12,6 +12,7 @@ package dev.fencelock.spring;
 //   LockedMethod        parses the annotation into NameTemplates and LockSettings; NameValues formats their values
 //   Locks               acquires the lock, and puts the thread under its Fence
 //   LockedCall          ties the lock to the transaction, and releases the lock after the commit
+//   EndedTransaction    gives a call from a transaction listener a transaction of its own
 //
 // The fence on JDBC
 //   DatabaseBeans       sees each new bean, and knows which ones are fenced or in fencelock.unfenced

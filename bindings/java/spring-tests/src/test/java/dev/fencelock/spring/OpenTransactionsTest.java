@@ -342,13 +342,18 @@ class OpenTransactionsTest {
     }
 
     @Test
-    void g11_aListenerCannotJoinATransactionThatHasEnded() throws Exception {
+    void g11_aListenerCommitsItsOwnTransactionUnderTheLock() throws Exception {
         start("postgresql");
-        List<Throwable> errors = new ArrayList<>();
-        Runnable event = () -> errors.add(Race.errorOf(() -> steps.unfenced(shop::sell)));
+        List<Integer> stored = new ArrayList<>();
+        Runnable event =
+                () -> {
+                    assertNull(Race.errorOf(() -> steps.unfenced(shop::sell)));
+                    stored.add(database.sold());
+                    assertNull(Race.errorOf(() -> shop.locked(1, shop::sell)));
+                    stored.add(database.sold());
+                };
         shop.transactional(() -> publish(event));
-        assertTrue(String.valueOf(errors.get(0)).contains("Use REQUIRES_NEW"), errors.toString());
-        assertEquals(0, database.sold());
+        assertEquals(Arrays.asList(1, 2), stored);
     }
 
     @Test

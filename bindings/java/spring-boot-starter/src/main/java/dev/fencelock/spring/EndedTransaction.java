@@ -1,0 +1,40 @@
+package dev.fencelock.spring;
+
+import java.util.HashMap;
+import java.util.Map;
+import org.springframework.transaction.support.ResourceHolder;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * Suspends a transaction that has ended, and whose listeners are running.
+ *
+ * <p>Spring keeps such a transaction on the thread. A method would join it, and no commit would
+ * follow under the lock. A rejection wouldn't help, because Spring only logs a listener's exception.
+ */
+final class EndedTransaction implements AutoCloseable {
+    private final Map<Object, Object> resources = new HashMap<>();
+    private final boolean wasReadOnly = TransactionSynchronizationManager.isCurrentTransactionReadOnly();
+
+    private EndedTransaction() {
+        resources.putAll(TransactionSynchronizationManager.getResourceMap());
+        resources.values().removeIf(resource -> !(resource instanceof ResourceHolder));
+        resources.keySet().forEach(TransactionSynchronizationManager::unbindResource);
+        TransactionSynchronizationManager.setActualTransactionActive(false);
+        TransactionSynchronizationManager.setCurrentTransactionReadOnly(false);
+    }
+
+    /** Returns null if the thread has no such transaction. */
+    static EndedTransaction suspend() {
+        boolean hasEnded =
+                TransactionSynchronizationManager.isActualTransactionActive()
+                        && !TransactionSynchronizationManager.isSynchronizationActive();
+        return hasEnded ? new EndedTransaction() : null;
+    }
+
+    @Override
+    public void close() {
+        resources.forEach(TransactionSynchronizationManager::bindResource);
+        TransactionSynchronizationManager.setActualTransactionActive(true);
+        TransactionSynchronizationManager.setCurrentTransactionReadOnly(wasReadOnly);
+    }
+}
