@@ -7,6 +7,7 @@ import java.util.Arrays;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.IdentityHashMap;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -21,6 +22,7 @@ import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.PersistenceContext;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.engine.spi.Status;
+import org.hibernate.persister.collection.CollectionPersister;
 import org.hibernate.persister.entity.EntityPersister;
 import org.hibernate.type.Type;
 import org.springframework.dao.OptimisticLockingFailureException;
@@ -33,6 +35,9 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 final class HibernateSession {
     /** The fields in which Hibernate's collections keep their elements. */
     private static final String[] ELEMENT_FIELDS = {"bag", "collection", "list", "map", "set", "values"};
+
+    /** Hibernate counts an attribute as changed if it doesn't equal its own copy. */
+    private static final String EQUALS_HINT = ". If you changed nothing, give each converted attribute equals()";
 
     private final SessionImplementor session;
     private final PersistenceContext context;
@@ -86,7 +91,7 @@ final class HibernateSession {
         if (session.isDirty()) {
             throw new InvalidArgumentException(
                     scope.message("entities were changed before the lock was acquired, so they may be"
-                            + " based on old values. Load and change them under the lock"));
+                            + " based on old values. Load and change them under the lock" + EQUALS_HINT));
         }
     }
 
@@ -101,7 +106,7 @@ final class HibernateSession {
                 throw new OptimisticLockingFailureException(
                         scope.message("a " + each.getValue().getEntityName() + " was changed before the"
                                 + " lock was acquired, and another transaction has changed its row. Load"
-                                + " and change it under the lock"));
+                                + " and change it under the lock" + EQUALS_HINT));
             }
         }
         translateErrors(session::flush);
@@ -150,6 +155,7 @@ final class HibernateSession {
                     translateErrors(() -> session.refresh(each.getKey()));
                 }
             }
+            collections().forEach((key, successor) -> keepElements(oldCollections.get(key), successor));
         } catch (ObjectRetrievalFailureException deleted) {
             throw new OptimisticLockingFailureException(
                     scope.message("an entity was loaded before the lock was acquired, and its row has been"
@@ -185,6 +191,52 @@ final class HibernateSession {
         }
     }
 
+    /**
+     * Moves the elements of a replaced collection to its successor, unless they are outdated. So the
+     * caller's iterators and embedded elements stay valid.
+     */
+    private void keepElements(PersistentCollection old, PersistentCollection successor) {
+        if (old == null || old == successor || !old.wasInitialized()) {
+            return;
+        }
+        translateErrors(successor::forceInitialization);
+        CollectionPersister persister = persisterOf(successor);
+        if (!hasSameElements(old, successor, persister)) {
+            watchElements(old, persister);
+            return;
+        }
+        for (String field : ELEMENT_FIELDS) {
+            if (Reflection.hasField(old, field)) {
+                Reflection.setField(successor, field, Reflection.field(old, field));
+            }
+        }
+        // A flush now compares the elements, because an old iterator doesn't report its changes.
+        Reflection.setField(successor, "directlyAccessible", true);
+    }
+
+    private boolean hasSameElements(
+            PersistentCollection old, PersistentCollection successor, CollectionPersister persister) {
+        Iterator<?> before = old.entries(persister);
+        Iterator<?> now = successor.entries(persister);
+        while (before.hasNext() && now.hasNext()) {
+            Object element = old.getElement(before.next());
+            if (!isEqual(persister.getElementType(), element, successor.getElement(now.next()))) {
+                return false;
+            }
+        }
+        // A lookup also fails if the refresh has changed a hash code.
+        return !before.hasNext() && !now.hasNext() && keysOf(old).containsAll(keysOf(successor));
+    }
+
+    private static Set<?> keysOf(Object collection) {
+        Object keys = collection instanceof Map ? ((Map<?, ?>) collection).keySet() : collection;
+        return keys instanceof Set ? (Set<?>) keys : Collections.emptySet();
+    }
+
+    private CollectionPersister persisterOf(PersistentCollection collection) {
+        return context.getCollectionEntry(collection).getLoadedPersister();
+    }
+
     /** Turns a collection that a refresh has replaced into a view of its successor. */
     private void forward(PersistentCollection old, PersistentCollection successor) {
         if (old != null && successor != old) {
@@ -214,13 +266,25 @@ final class HibernateSession {
                 }
             }
         }
-        collections().values().forEach(collection -> scope.rejectLater(collection::isDirty));
+        for (PersistentCollection collection : collections().values()) {
+            scope.rejectLater(collection::isDirty);
+            watchElements(collection, persisterOf(collection));
+        }
         // The body can load further entities through lazy proxies and collections.
         scope.rejectLater(
                 () ->
                         entities().stream()
                                 .filter(each -> !watched.contains(each.getKey()))
                                 .anyMatch(each -> isDirty(each.getKey(), each.getValue())));
+    }
+
+    private void watchElements(PersistentCollection collection, CollectionPersister persister) {
+        if (collection.wasInitialized() && persister != null && persister.getElementType().isMutable()) {
+            for (Iterator<?> entries = collection.entries(persister); entries.hasNext(); ) {
+                Object element = collection.getElement(entries.next());
+                watch(persister.getElementType(), () -> element);
+            }
+        }
     }
 
     private void watch(Type type, Supplier<Object> value) {
@@ -236,7 +300,15 @@ final class HibernateSession {
         } else if (session.isDirty()) {
             throw new UnfencedException(
                     scope.message("the method changed entities outside a writing transaction, so a later"
-                            + " one would store them without the lock. Make the method @Transactional"));
+                            + " one would store them without the lock. Make the method @Transactional"
+                            + EQUALS_HINT));
+        }
+    }
+
+    /** Detaches the entities as a rollback does, if a later transaction would store a failed change. */
+    void afterFailure() {
+        if (session.isOpen() && !session.isTransactionInProgress() && session.isDirty()) {
+            session.clear();
         }
     }
 

@@ -11,6 +11,7 @@ import org.apache.ibatis.mapping.MappedStatement;
 import org.apache.ibatis.plugin.Interceptor;
 import org.apache.ibatis.plugin.Invocation;
 import org.apache.ibatis.session.Configuration;
+import org.apache.ibatis.session.ExecutorType;
 import org.apache.ibatis.session.ResultHandler;
 import org.apache.ibatis.session.RowBounds;
 import org.apache.ibatis.session.SqlSession;
@@ -47,7 +48,10 @@ final class MyBatisSessions implements Interceptor {
             if (resource instanceof SqlSessionHolder) {
                 SqlSessionHolder holder = (SqlSessionHolder) resource;
                 try {
-                    holder.getSqlSession().flushStatements();
+                    // The executor REUSE would close its statements, and so end an open cursor early.
+                    if (holder.getExecutorType() == ExecutorType.BATCH) {
+                        holder.getSqlSession().flushStatements();
+                    }
                 } catch (PersistenceException error) {
                     PersistenceExceptionTranslator translator = holder.getPersistenceExceptionTranslator();
                     throw translator == null

@@ -71,10 +71,10 @@ final class OrmScope {
         return call -> {
             try {
                 return work.run(call.with(this));
-            } catch (Throwable error) {
-                // Another wait may follow. A method reference would need Hibernate on the class path.
+            } finally {
+                // Another wait may follow, and a connection without auto-commit may still hold the row.
+                // A method reference would need Hibernate on the class path.
                 older.forEach(session -> session.disconnect());
-                throw error;
             }
         };
     }
@@ -94,15 +94,28 @@ final class OrmScope {
         CURRENT.set(this);
         try {
             beforeBody();
-            T result = body.run();
-            afterBody(joins);
-            return result;
+            return runBody(body, joins);
         } finally {
             if (outer == null) {
                 CURRENT.remove();
             } else {
                 CURRENT.set(outer);
             }
+        }
+    }
+
+    private <T, E extends Throwable> T runBody(Locks.Body<T, E> body, boolean joins) throws E {
+        try {
+            T result = body.run();
+            afterBody(joins);
+            return result;
+        } catch (Throwable error) {
+            try {
+                older.forEach(session -> session.afterFailure());
+            } catch (RuntimeException second) {
+                error.addSuppressed(second);
+            }
+            throw error;
         }
     }
 

@@ -3,6 +3,8 @@ package dev.fencelock.carts;
 import dev.fencelock.spring.Product;
 import jakarta.persistence.Cacheable;
 import jakarta.persistence.CascadeType;
+import jakarta.persistence.CollectionTable;
+import jakarta.persistence.ElementCollection;
 import jakarta.persistence.Embeddable;
 import jakarta.persistence.Embedded;
 import jakarta.persistence.Entity;
@@ -28,13 +30,16 @@ import org.hibernate.annotations.NaturalIdCache;
 public class Cart {
     public static final String[] TABLES = {
         "CREATE TABLE cart (id int PRIMARY KEY, code text, cents int)",
+        "CREATE TABLE voucher (cart int, cents int)",
         "CREATE TABLE item (id serial PRIMARY KEY, cart int, amount int, version int, product int)"
     };
 
-    /** Cart 1 has the code "a", 100 cents and the item 1001. */
+    /** Cart 1 has the code "a", 100 cents, a voucher of 10 cents and the item 1001. */
     public static final String[] ROWS = {
         "DELETE FROM item",
         "DELETE FROM cart",
+        "DELETE FROM voucher",
+        "INSERT INTO voucher VALUES (1, 10)",
         "INSERT INTO cart VALUES (1, 'a', 100)",
         "INSERT INTO item VALUES (1001, 1, 1, 0)"
     };
@@ -69,6 +74,10 @@ public class Cart {
     @JoinColumn(name = "cart")
     @Cache(usage = CacheConcurrencyStrategy.READ_WRITE)
     public List<Item> items = new ArrayList<>();
+
+    @ElementCollection
+    @CollectionTable(name = "voucher", joinColumns = @JoinColumn(name = "cart"))
+    public List<Credit> vouchers = new ArrayList<>();
 
     /** Also works on a lazy proxy, unlike the field. */
     public Credit credit() {

@@ -17,6 +17,7 @@ import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.sql.Connection;
 import java.util.Collections;
+import java.util.Iterator;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
@@ -301,6 +302,39 @@ class OpenInViewTest {
         assertEquals(4, database.number("SELECT count(*) FROM item WHERE cart = 1"));
     }
 
+    @ParameterizedTest
+    @EnumSource
+    void anIteratorFromBeforeTheLockStoresItsChange(Caller caller) {
+        caller.run(
+                () -> {
+                    Iterator<Cart.Item> items = entities.find(Cart.class, 1).items.iterator();
+                    items.next();
+                    service.otherLock(() -> {});
+                    service.locked(items::remove);
+                });
+        assertEquals(0, database.number("SELECT count(*) FROM item WHERE cart = 1"));
+    }
+
+    @Test
+    void aChangeOfAnEmbeddedElementIsStoredUnlessItIsOutdatedOrSuspended() {
+        Caller.REQUEST.run(
+                () -> {
+                    Cart.Credit voucher = entities.find(Cart.class, 1).vouchers.get(0);
+                    service.locked(() -> voucher.cents--);
+                    assertEquals(9, database.number("SELECT cents FROM voucher"));
+
+                    elsewhere("UPDATE voucher SET cents = 5");
+                    Executable spend = () -> service.locked(() -> voucher.cents--);
+                    assertRejects(UnfencedException.class, "load it under", spend);
+                });
+        Runnable outer =
+                () -> {
+                    Cart.Credit voucher = entities.find(Cart.class, 1).vouchers.get(0);
+                    service.separate(() -> voucher.cents--);
+                };
+        assertRejects(UnfencedException.class, "load it under", () -> service.transaction(outer));
+    }
+
     @Test
     void aCollectionFromBeforeTheLockCanNotBeAssignedAgain() {
         Runnable work =
@@ -416,6 +450,32 @@ class OpenInViewTest {
     void aChangeWithoutATransactionIsRejected() {
         Runnable work = () -> service.bare(() -> product().stock--);
         assertRejects(UnfencedException.class, "@Transactional", () -> Caller.REQUEST.run(work));
+    }
+
+    @Test
+    void aLaterTransactionDoesNotStoreTheChangeOfAFailedCall() {
+        Runnable fail =
+                () -> {
+                    product().stock--;
+                    throw new IllegalStateException();
+                };
+        Caller.REQUEST.run(
+                () -> {
+                    assertThrows(IllegalStateException.class, () -> service.bare(fail));
+                    service.transaction(() -> {});
+                });
+        assertEquals(100, database.stock());
+    }
+
+    /** In a pool without auto-commit, that connection would keep the fence's row. */
+    @Test
+    void aRequestKeepsNoConnectionAfterTheCall() throws Exception {
+        HikariDataSource pool = app.bean(DataSource.class).unwrap(HikariDataSource.class);
+        Caller.REQUEST.run(
+                () -> {
+                    service.bare(OpenInViewTest::product);
+                    assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
+                });
     }
 
     @Test

@@ -21,6 +21,7 @@ import org.apache.ibatis.annotations.Options;
 import org.apache.ibatis.annotations.Result;
 import org.apache.ibatis.annotations.Select;
 import org.apache.ibatis.annotations.Update;
+import org.apache.ibatis.cursor.Cursor;
 import org.apache.ibatis.session.ExecutorType;
 import org.apache.ibatis.session.SqlSessionFactory;
 import org.hibernate.CacheMode;
@@ -65,6 +66,9 @@ class OrmCachesTest {
         @Select("UPDATE product SET stock = stock - 1 WHERE id = 1 RETURNING stock")
         @Options(flushCache = Options.FlushCachePolicy.TRUE)
         int take();
+
+        @Select("SELECT id FROM product")
+        Cursor<Integer> ids();
 
         @Update("UPDATE product SET stock = #{stock} WHERE id = 1")
         void write(int stock);
@@ -217,6 +221,13 @@ class OrmCachesTest {
         service.transaction(() -> service.locked(() -> batch.write(6)));
         assertEquals(6, database.stock());
         assertEquals(1, database.fences());
+    }
+
+    @Test
+    void aLockDoesNotEndTheCursorOfAReusedStatement() {
+        Stock reuse = mapper(ExecutorType.REUSE);
+        service.transaction(() -> reuse.ids().forEach(id -> service.locked(reuse::take)));
+        assertEquals(98, database.stock());
     }
 
     @Test
