@@ -5,7 +5,10 @@ import dev.fencelock.FencelockException;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnsupportedException;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.Map;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -39,6 +42,9 @@ final class LockedCall {
 
     /** The link to the transaction that was open before the call, or null. */
     private final Link outer;
+
+    /** The {@link #transactions} from before the call. */
+    private final List<Object> older = transactions().collect(Collectors.toList());
 
     /** Null for a re-entry. */
     private OrmScope orm;
@@ -85,6 +91,13 @@ final class LockedCall {
         }
     }
 
+    /** Returns Spring's holder for each database that the thread has open. */
+    private static Stream<Object> transactions() {
+        return TransactionSynchronizationManager.getResourceMap().entrySet().stream()
+                .filter(bound -> bound.getKey() instanceof DataSource || MongoBeans.isFactory(bound.getKey()))
+                .map(Map.Entry::getValue);
+    }
+
     /** Runs the body. Call this inside the method's transaction, if it has one. */
     <T, E extends Throwable> T runBody(Locks.Body<T, E> body) throws E {
         if (isReleased) {
@@ -98,6 +111,8 @@ final class LockedCall {
             }
             if (isInTransaction() && !joins) {
                 new Link().endsLock = true;
+                // A chain of managers runs the callbacks after the first of its commits.
+                isKeptAfterCommit |= transactions().filter(each -> !older.contains(each)).count() > 1;
                 // A retry needs a rollback, which would detach the caller's entities.
                 if (fence != null && !orm.holdsEntities()) {
                     fence.enter();

@@ -16,6 +16,7 @@ import org.springframework.aop.scope.ScopedObject;
  */
 final class MongoBeans {
     // Each of these is null if the application lacks the library.
+    private static final Class<?> FACTORY = find("org.springframework.data.mongodb.MongoDatabaseFactory");
     private static final Class<?> LEGACY_CLIENT = find("com.mongodb.MongoClient");
     private static final Class<?> REACTIVE_CLIENT = find("com.mongodb.reactivestreams.client.MongoClient");
     private static final Class<?> REACTIVE_FACTORY =
@@ -71,6 +72,10 @@ final class MongoBeans {
      */
     static boolean checkTransactions(String lock) {
         return Libraries.HAS_SPRING_MONGODB && MongoFactories.checkTransactions(lock);
+    }
+
+    static boolean isFactory(Object object) {
+        return FACTORY != null && FACTORY.isInstance(object);
     }
 
     /** Does the same as {@link Fence#enter}, for Spring's MongoDB transactions. */

@@ -117,8 +117,20 @@ class ManagersTest {
 
     static class WithChain {
         @Bean
-        PlatformTransactionManager manager(DataSource source) {
-            return new ChainedTransactionManager(new DataSourceTransactionManager(source));
+        @Primary
+        DataSource source() {
+            return database.source();
+        }
+
+        @Bean
+        DataSource second() {
+            return database.source();
+        }
+
+        @Bean
+        PlatformTransactionManager manager(DataSource source, @Qualifier("second") DataSource second) {
+            return new ChainedTransactionManager(
+                    new DataSourceTransactionManager(source), new DataSourceTransactionManager(second));
         }
     }
 

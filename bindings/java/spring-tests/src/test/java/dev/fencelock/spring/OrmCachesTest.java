@@ -67,7 +67,7 @@ class OrmCachesTest {
         @Options(flushCache = Options.FlushCachePolicy.TRUE)
         int take();
 
-        @Select("SELECT id FROM product")
+        @Select("SELECT id FROM product ORDER BY id")
         Cursor<Integer> ids();
 
         @Update("UPDATE product SET stock = #{stock} WHERE id = 1")
@@ -226,8 +226,8 @@ class OrmCachesTest {
     @Test
     void aLockDoesNotEndTheCursorOfAReusedStatement() {
         Stock reuse = mapper(ExecutorType.REUSE);
-        service.transaction(() -> reuse.ids().forEach(id -> service.locked(reuse::take)));
-        assertEquals(98, database.stock());
+        service.transaction(() -> reuse.ids().forEach(id -> service.locked(() -> reuse.write(id))));
+        assertEquals(2, database.stock());
     }
 
     @Test
