@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.fencelock.FencedConnection;
@@ -149,7 +150,9 @@ class HiddenDatabasesTest {
         try (App app = app(OwnTemplate.class).set("spring.main.lazy-initialization=true").start()) {
             Executable work =
                     () -> app.bean(Locks.class).runInTransaction("a", status -> app.context().getBean("hidden"));
-            Checks.fails(UnsupportedException.class, work, "the bean hidden ");
+            assertThat(Race.errorOf(work))
+                    .hasRootCauseInstanceOf(UnsupportedException.class)
+                    .hasMessageContaining("the bean hidden ");
         }
     }
 
