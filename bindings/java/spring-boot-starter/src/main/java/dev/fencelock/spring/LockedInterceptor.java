@@ -167,11 +167,21 @@ final class LockedInterceptor implements MethodInterceptor {
                     "lock \"" + name + "\": " + DeferredWork.describe(deferred.getClass()));
         }
 
-        private static void await(Future<?> future) throws InterruptedException {
-            try {
-                future.get();
-            } catch (ExecutionException | CancellationException ended) {
-                // Spring gets the outcome from the future itself.
+        /** Outlasts an interrupt, as from a shutdown, which wouldn't stop the future's work. */
+        private static void await(Future<?> future) {
+            boolean wasInterrupted = false;
+            while (!future.isDone()) {
+                try {
+                    future.get();
+                } catch (InterruptedException interrupt) {
+                    wasInterrupted = true;
+                } catch (ExecutionException | CancellationException ended) {
+                    // Spring gets the outcome from the future itself.
+                    break;
+                }
+            }
+            if (wasInterrupted) {
+                Thread.currentThread().interrupt();
             }
         }
     }

@@ -48,6 +48,17 @@ class DeferredWorkTest {
 
     /** Shows when a thread has begun to wait for it. */
     private static final class Unfinished extends CompletableFuture<String> {
+        volatile boolean interruptsFirstWait;
+
+        @Override
+        public String get() throws InterruptedException, ExecutionException {
+            if (interruptsFirstWait) {
+                interruptsFirstWait = false;
+                throw new InterruptedException();
+            }
+            return super.get();
+        }
+
         Unfinished afterSale() {
             shop.sell();
             return this;
@@ -140,6 +151,17 @@ class DeferredWorkTest {
         work.complete("sold");
         assertThat(call.get()).isEqualTo("sold");
         assertThat(state()).isEqualTo(LockInfo.State.FREE);
+    }
+
+    @Test
+    void anInterruptDoesNotFreeTheLockOfAnUnfinishedFuture() throws Exception {
+        Unfinished work = new Unfinished();
+        work.interruptsFirstWait = true;
+        CompletableFuture<String> call = app.bean(Service.class).unfenced(() -> work);
+        Race.await("another wait, or the end", () -> work.getNumberOfDependents() > 0 || call.isDone());
+        assertThat(state()).isEqualTo(LockInfo.State.HELD);
+        work.complete("sold");
+        assertThat(call.get()).isEqualTo("sold");
     }
 
     @Test
