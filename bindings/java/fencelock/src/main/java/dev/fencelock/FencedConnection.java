@@ -427,7 +427,7 @@ public final class FencedConnection {
             if (fence.isShared()) {
                 throw new InvalidArgumentException(
                         "lock \"" + fence.lock().name() + "\": others can have it at the same time, so"
-                                + " it can't protect a write. Use an exclusive lock, or turn the fence off");
+                                + " it can't protect a write. Use an exclusive lock, or @Locked(fence = false)");
             }
         }
         if (isReadOnly && !target.getAutoCommit()) {

@@ -81,7 +81,9 @@ public class FencelockAutoConfiguration {
             Fencelock client,
             ObjectProvider<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DatabaseBeans databases) {
+            DatabaseBeans databases,
+            Environment environment) {
+        FencelockProperties.checkUnits(environment);
         return new Locks(client, manager::getObject, properties, databases);
     }
 

@@ -4,7 +4,10 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.core.Ordered;
+import org.springframework.core.env.Environment;
 
 /** The properties of fencelock. */
 @ConfigurationProperties("fencelock")
@@ -40,6 +43,20 @@ class FencelockProperties {
     private List<String> unfenced = new ArrayList<>();
 
     private final Jdbc jdbc = new Jdbc();
+
+    /** Returns true for a bare number, which Spring would take for milliseconds. */
+    static boolean lacksUnit(String time) {
+        return time.trim().matches("[+-]?0*[1-9]\\d*");
+    }
+
+    static void checkUnits(Environment environment) {
+        for (String name : new String[] {"fencelock.timeout", "fencelock.ttl"}) {
+            String time = Binder.get(environment).bind(name, String.class).orElse("");
+            if (lacksUnit(time)) {
+                throw new InvalidConfigurationPropertyValueException(name, time, "Add a unit, as in 500ms or 30s");
+            }
+        }
+    }
 
     public String getUrl() {
         return url;

@@ -171,8 +171,7 @@ final class LockedMethod {
     private Duration parseTime(String attribute, String source) {
         try {
             String text = resolvePlaceholders(source).trim();
-            // Spring would take a bare number for milliseconds.
-            if (!text.matches("[+-]?0*[1-9]\\d*")) {
+            if (!FencelockProperties.lacksUnit(text)) {
                 return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
             }
         } catch (InvalidArgumentException unresolved) {

@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -25,6 +26,8 @@ import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -98,6 +101,14 @@ class AutoConfigurationTest {
                 .withPropertyValues(memory())
                 .withBean("locks", Object.class)
                 .run(context -> assertEquals(1, context.getBeansOfType(Locks.class).size()));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"fencelock.timeout", "fencelock.ttl"})
+    void aTimeWithoutAUnitStopsTheStart(String name) {
+        application
+                .withPropertyValues(memory(), name + "=600")
+                .run(context -> assertThat(context).getFailure().hasStackTraceContaining("Add a unit"));
     }
 
     @Test

@@ -25,6 +25,7 @@ import org.springframework.context.annotation.Primary;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.dao.DataAccessException;
 import org.springframework.data.transaction.ChainedTransactionManager;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
@@ -291,7 +292,7 @@ class ManagersTest {
     static class ReadsFromReplica {
         @Bean
         DataSource source() {
-            DataSource replica = new DriverManagerDataSource(Database.url("postgresql_replica", null));
+            DataSource replica = new DriverManagerDataSource(Database.url("postgresql_replica", database.name));
             return new LazyConnectionDataSourceProxy(new Router(database.source(), "replica", replica));
         }
     }
@@ -299,6 +300,9 @@ class ManagersTest {
     @Test
     @Tag("slow")
     void g11_aReadFromAReplicaIsRejected() {
+        JdbcTemplate replica =
+                new JdbcTemplate(new DriverManagerDataSource(Database.url("postgresql_replica", database.name)));
+        Race.await("the replica's tables", () -> Race.errorOf(() -> replica.execute("TABLE product")) == null);
         try (App app = app(ReadsFromReplica.class).start()) {
             Shop shop = app.bean(Shop.class);
             Checks.fails(FencelockException.class, () -> shop.lockedAndReadOnly(1, shop::stock), "a replica");

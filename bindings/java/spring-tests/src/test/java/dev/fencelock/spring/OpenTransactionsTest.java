@@ -13,6 +13,7 @@ import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
+import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
 import dev.fencelock.UnfencedException;
 import java.sql.Connection;
@@ -387,6 +388,24 @@ class OpenTransactionsTest {
         assertFalse(inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
         assertEquals(99, database.stock());
         assertEquals(0, database.fences());
+    }
+
+    @Test
+    void withoutAFenceALockThatIsKnownToBeLostRollsBack() {
+        start("postgresql");
+        Callable<Integer> work =
+                () -> {
+                    try (RustLock sameLease = app.bean(Fencelock.class).acquire(Race.NAME)) {
+                        shop.sell();
+                        app.other().forceRelease(Race.NAME);
+                        sameLease.renew();
+                    } catch (LockLostException noticed) {
+                        // The method ignores the loss.
+                    }
+                    return 0;
+                };
+        assertThrows(LockLostException.class, () -> steps.unfenced(work));
+        assertEquals(0, database.sold());
     }
 
     // A frozen holder.
