@@ -87,8 +87,8 @@ class LockedMistakesTest {
         @Reports("#offset is unknown. The method has #ids")
         public void unknownVariable(List<Long> ids) {}
 
-        @Locked("#{@nobody.id()}")
-        @Reports("there is no bean nobody")
+        @Locked("#{@unknown.id()}")
+        @Reports("there is no bean unknown")
         public void unknownBean() {}
 
         @Locked("${shop.missing}/import")
