@@ -14,7 +14,7 @@ MUTANTS = [
     ("acquire_fast: the record expires while the lock is in use", LUA + "acquire_fast.lua",
            "string.sub(record, 1, 8) == string.sub(time[1], 1, 8) and ", ""),
     ("acquire_fast: the record expires before a long lease", LUA + "acquire_fast.lua",
-           " and tonumber(ARGV[3]) < 100000", ""),
+           " and keep < 100000", ""),
     ("acquire: no idempotence", LUA + "acquire.lua", "if holder == caller then\n  -- The caller",
            "if false then\n  -- The caller"),
     ("acquire: a poll enqueues", LUA + "acquire.lua",
@@ -57,6 +57,13 @@ MUTANTS = [
            LUA + "acquire_fast.lua", "0, token - 1)", "0, 0)"),
     ("record: an expired lease does not count as lost", LUA + "queue.lua",
            "  if flag == 'H' then\n    lost_token = token\n  end\n", ""),
+    ("record: expires before the clock reaches its token", LUA + "common.lua",
+           "math.max(lease_ttl, ahead)", "lease_ttl"),
+    ("acquire_fast: the record expires before the clock reaches its token", LUA + "acquire_fast.lua",
+           "math.max(keep, math.floor((ARGV[5] - token) / 1000))", "keep"),
+    ("renew: shortens the record", LUA + "renew.lua", "elseif record_left < 500000 + left then", "else"),
+    ("renew: a restored record expires before the clock reaches its token", LUA + "renew.lua",
+           "math.max(left, ahead)", "left"),
     # Release.
     ("release: a withdrawal keeps a granted lease", LUA + "release.lua",
            "is_holder = holder == caller\n", "is_holder = holder == caller and caller_token > 0\n"),
@@ -81,7 +88,7 @@ MUTANTS = [
     # Renew, force_release.
     ("force_release: no message", LUA + "force_release.lua", "if client then", "if false then"),
     # Keys that never expire.
-    ("no ttl: record", LUA + "common.lua", ", text, 'PX', RECORD_TTL + lease_ttl)", ", text)"),
+    ("no ttl: record", LUA + "common.lua", ", text, 'PX', RECORD_TTL + math.max(lease_ttl, ahead))", ", text)"),
     ("no ttl: lock", LUA + "queue.lua", "owner, 'PX', ttl, 'NX')", "owner, 'NX')"),
     # Keys, connections, messages.
     ("keys: one tag for all slots", REDIS + "keys.rs",
@@ -155,7 +162,7 @@ MUTANTS = [
     ("renew: renews another owner's lease", LUA + "renew.lua",
      "if holder == ARGV[1] then", "if holder and not KEYS[3] then"),
     ("renew: the record is not restored", LUA + "renew.lua",
-     "600000 + left) == 0 then", "600000 + left) == 2 then"),
+     "if record_left == -2 then", "if false then"),
     ("force_release: ends any lease", LUA + "force_release.lua",
      "elseif holder == value then", "elseif holder then"),
     ("no ttl: queue", LUA + "acquire.lua",

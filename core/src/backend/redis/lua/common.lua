@@ -86,7 +86,10 @@ local function read_record()
 end
 
 -- Writes the token record. It uses %.0f, because Lua's default format would round 16-digit tokens.
+-- The record outlives the lease, and lasts until the clock has passed the token. The token is ahead
+-- if the clock was set back, and without the record the next token would be lower.
 local function write_record(lease_ttl)
   local text = string.format('%016.0f %s %016.0f', token, flag, lost_token)
-  redis.call('SET', RECORD, text, 'PX', RECORD_TTL + lease_ttl)
+  local ahead = math.floor((token - now()) / 1000)
+  redis.call('SET', RECORD, text, 'PX', RECORD_TTL + math.max(lease_ttl, ahead))
 end

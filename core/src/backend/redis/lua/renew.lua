@@ -2,7 +2,7 @@
 -- KEYS: lock, token record, and with a limit above 1 also the leases; see queue.lua
 -- ARGV: 1 owner value, 2 ttl ms, 3 token
 -- Returns 1 if the lease now lasts for at least a full ttl, or 0 if it has ended.
--- Redis calls: 4, and 8 if the lease shares the lock.
+-- Redis calls: usually 4, and 8 if the lease shares the lock.
 local left, flag = tonumber(ARGV[2]), 'H'
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] then
@@ -23,8 +23,15 @@ elseif KEYS[3] and holder and string.find(holder, '^fl1:limit:') then
 else
   return 0
 end
-if redis.call('PEXPIRE', KEYS[2], 600000 + left) == 0 then
+-- The record's expiry only rises, because its token may be ahead of the clock; see write_record.
+-- Raising it once in 100 s is enough.
+local record_left = redis.call('PTTL', KEYS[2])
+if record_left == -2 then
+  local time = redis.call('TIME')
+  local ahead = math.floor(ARGV[3] / 1000) - time[1] * 1000 - math.floor(time[2] / 1000)
   local text = string.format('%016.0f %s %016.0f', ARGV[3], flag, ARGV[3] - 1)
-  redis.call('SET', KEYS[2], text, 'PX', 600000 + left)
+  redis.call('SET', KEYS[2], text, 'PX', 600000 + math.max(left, ahead))
+elseif record_left < 500000 + left then
+  redis.call('PEXPIRE', KEYS[2], 600000 + left)
 end
 return 1
