@@ -1,6 +1,7 @@
 //! Tests of every branch of `acquire.lua` except the handovers.
 
 use super::*;
+use crate::protocol::messages::Renewal;
 use crate::ErrorKind;
 use crate::protocol::timing::Validity;
 
@@ -274,6 +275,40 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     assert_eq!(expect_queued(fixture.enqueue(&waiting).await).min_token, ahead + 2);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(expect_granted(fixture.poll(&waiting).await).get(), ahead + 2);
+}
+
+#[tokio::test]
+async fn g3_the_token_record_lasts_until_the_clock_has_passed_its_token() {
+    for limit in [1, 2] {
+        let mut fixture = Fixture::new().await;
+        let (record, hour) = (keys("n").record, ms(3_600_000));
+        let ahead = fixture.micros() + hour.as_micros() as u64;
+        let check = |fixture: &mut Fixture, step: &str| {
+            let expiry = fixture.pttl(&record) + fixture.micros() as i64 / 1000;
+            let after_token = expiry - ahead as i64 / 1000;
+            assert!((599_000..660_000).contains(&after_token), "{step}, {limit}: {after_token}");
+        };
+        fixture.set(&record, format!("{ahead} R {}", ahead - 1));
+        // With a limit of 1, the later rounds take the fast path, because the client knows the token.
+        for round in ["slow path", "fast path", "fast path after a recent lease"] {
+            if round != "slow path" {
+                let recent = fixture.micros() - if round == "fast path" { 200_000_000 } else { 1 };
+                let text = format!("{recent} R {}", recent - 1);
+                let () = fixture.command(&["SET", &record, &text, "PX", "600000"]);
+            }
+            let holder = limited("n", TTL, limit);
+            let token = expect_granted(fixture.enqueue(&holder).await);
+            check(&mut fixture, round);
+            let renewal = vec![Renewal::new(holder.clone(), token)];
+            fixture.redis.renew(renewal.clone()).await.unwrap();
+            check(&mut fixture, "renewal");
+            let () = fixture.command(&["DEL", &record]);
+            fixture.redis.renew(renewal).await.unwrap();
+            check(&mut fixture, "restored record");
+            fixture.redis.release(&holder, Some(token), false).await.unwrap();
+            check(&mut fixture, "release");
+        }
+    }
 }
 
 #[tokio::test]
