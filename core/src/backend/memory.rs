@@ -219,6 +219,10 @@ impl LockRecordContext for MemoryContext {
         self.notify(to.client, |events| events.on_granted(to.id, token.get()));
     }
 
+    fn on_lock_changed(&mut self, to: &Owner) {
+        self.notify(to.client, |events| events.on_lock_changed(to.id));
+    }
+
     fn on_revoked(&mut self, from: &Owner) {
         self.notify(from.client, |events| events.on_revoked(from.id));
     }

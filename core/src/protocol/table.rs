@@ -65,6 +65,8 @@ pub(crate) trait LockRecordContext {
     fn is_alive(&mut self, client: ClientId) -> bool;
     /// Notifies a waiter of a handover.
     fn on_granted(&mut self, to: &Owner, token: Token);
+    /// Tells a waiter to poll.
+    fn on_lock_changed(&mut self, to: &Owner);
     /// Notifies a holder of a forced release.
     fn on_revoked(&mut self, from: &Owner);
 }
@@ -262,19 +264,28 @@ impl LockRecord {
     ///
     /// Other waiters get only the claim window, so that a dead one doesn't block the lock for a
     /// whole ttl.
+    ///
+    /// No operation runs when a cooldown ends, so the first waiter must know when to poll. During a
+    /// cooldown, this wakes that waiter after each release, and if the waiter is new in that place.
     fn grant_to_waiters(
         &mut self,
         requester: Option<OwnerId>,
         env: &mut impl LockRecordContext,
     ) -> Option<Token> {
         let mut requester_token = None;
-        while self.has_capacity(NO_LIMIT)
+        let has_cooldown = self.holders.iter().any(Holder::is_in_cooldown);
+        let queue_length = self.queue.len();
+        while (has_cooldown || self.has_capacity(NO_LIMIT))
             && let Some(head) = self.queue.front()
         {
             let is_requester = requester == Some(head.owner.id);
             let is_alive =
                 is_requester || head.alive_until > env.now() && env.is_alive(head.owner.client);
             if is_alive && !self.has_capacity(head.owner.limit) {
+                let is_stale = requester.is_none() || self.queue.len() < queue_length;
+                if has_cooldown && is_stale && !is_requester {
+                    env.on_lock_changed(&head.owner);
+                }
                 break;
             }
             let Some(QueueEntry { owner, .. }) = self.queue.pop_front() else { break };
@@ -300,10 +311,14 @@ impl LockRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::testing::{expect_granted, ms};
+    use crate::backend::testing::{expect_granted, expect_queued, ms};
 
-    /// An environment with a frozen clock and clients that never die.
-    struct FrozenEnv;
+    /// An environment whose clock stands still, and whose clients die only on request.
+    #[derive(Default)]
+    struct FrozenEnv {
+        dead: Vec<ClientId>,
+        woken: Vec<OwnerId>,
+    }
 
     impl LockRecordContext for FrozenEnv {
         fn now(&self) -> Instant {
@@ -315,22 +330,53 @@ mod tests {
         fn min_token(&self) -> u64 {
             1
         }
-        fn is_alive(&mut self, _: ClientId) -> bool {
-            true
+        fn is_alive(&mut self, client: ClientId) -> bool {
+            !self.dead.contains(&client)
         }
         fn on_granted(&mut self, _: &Owner, _: Token) {}
+        fn on_lock_changed(&mut self, to: &Owner) {
+            self.woken.push(to.id);
+        }
         fn on_revoked(&mut self, _: &Owner) {}
+    }
+
+    fn owner(limit: u32) -> Owner {
+        let (id, client) = (OwnerId::random(), ClientId::random());
+        Owner { id, client, ttl: ms(100), limit, metadata: "".into() }
+    }
+
+    #[test]
+    fn g4_a_cooldown_wakes_each_waiter_that_becomes_the_first() {
+        for limit in [1, NO_LIMIT] {
+            let (mut record, env) = (LockRecord::default(), &mut FrozenEnv::default());
+            let holder = owner(limit);
+            let [impatient, dead, first, second, third, last] = [1; 6].map(owner);
+            for owner in [&holder, &impatient, &dead, &first, &second, &third, &last] {
+                record.acquire(owner.clone(), AcquireMode::Enqueue, env);
+            }
+            record.release(impatient.id, None, Duration::ZERO, env);
+            env.dead.push(dead.client);
+            record.release(holder.id, None, ms(50), env);
+            record.acquire(last.clone(), AcquireMode::Poll, env);
+            assert_eq!(env.woken, [first.id]);
+            record.release(first.id, None, Duration::ZERO, env);
+            env.dead.push(second.client);
+            record.acquire(last, AcquireMode::Poll, env);
+            assert_eq!(env.woken, [first.id, second.id, third.id]);
+            let reply = expect_queued(record.acquire(third, AcquireMode::Poll, env));
+            assert_eq!((reply.first, reply.remaining), (true, Some(ms(50))));
+        }
     }
 
     #[test]
     fn g1_no_late_request_shortens_a_lease() {
-        let (id, client) = (OwnerId::random(), ClientId::random());
-        let requester = Owner { id, client, ttl: ms(100), limit: 1, metadata: "".into() };
-        let mut record = LockRecord::default();
-        expect_granted(record.acquire(requester.clone(), AcquireMode::Enqueue, &mut FrozenEnv));
-        record.renew(id, ms(900), &FrozenEnv);
-        record.renew(id, requester.ttl, &FrozenEnv);
-        expect_granted(record.acquire(requester, AcquireMode::Poll, &mut FrozenEnv));
-        assert_eq!(record.holders[0].until, FrozenEnv.now().plus(ms(900)));
+        let requester = owner(1);
+        let id = requester.id;
+        let (mut record, env) = (LockRecord::default(), &mut FrozenEnv::default());
+        expect_granted(record.acquire(requester.clone(), AcquireMode::Enqueue, env));
+        record.renew(id, ms(900), env);
+        record.renew(id, requester.ttl, env);
+        expect_granted(record.acquire(requester, AcquireMode::Poll, env));
+        assert_eq!(record.holders[0].until, env.now().plus(ms(900)));
     }
 }

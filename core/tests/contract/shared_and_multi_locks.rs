@@ -17,6 +17,7 @@ on_each_backend!(
     g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow,
     g4_a_stream_of_readers_does_not_starve_a_writer,
     g4_100_readers_behind_a_writer_are_granted_together_slow,
+    g4_waiters_get_the_lock_when_each_cooldown_ends_slow,
     g5_locks_over_overlapping_names_never_deadlock_slow,
 );
 
@@ -140,6 +141,25 @@ async fn g4_100_readers_behind_a_writer_are_granted_together_slow(fixture: Fixtu
     }
 }
 
+async fn g4_waiters_get_the_lock_when_each_cooldown_ends_slow(fixture: Fixture) {
+    if fixture.has_session_leases() || !fixture.supports_sharing().await {
+        return;
+    }
+    let client = fixture.client().await;
+    let lock = client.lock_with("a", LockOptions::new().ttl(TTL).min_hold(ms(100))).unwrap();
+    let work = async || {
+        for _ in 0..4 {
+            let lease = lock.acquire().await.unwrap();
+            tokio::time::sleep(ms(30)).await;
+            lease.release().await.unwrap();
+        }
+    };
+    let start = Instant::now();
+    expect_soon("12 grants", async { tokio::join!(work(), work(), work()) }).await;
+    // Each waiter that relies on its periodic poll adds about 2 s.
+    assert!(start.elapsed() < ms(5_000), "{:?}", start.elapsed());
+}
+
 async fn g1_a_name_is_in_cooldown_until_its_min_hold_is_over_slow(fixture: Fixture) {
     let client = fixture.client().await;
     let hold = ms(1_500);
@@ -162,7 +182,7 @@ async fn g1_a_name_is_in_cooldown_until_its_min_hold_is_over_slow(fixture: Fixtu
     let attempt = next.try_acquire().await.unwrap();
     assert!(attempt.is_none() || start.elapsed() >= hold);
     drop(attempt);
-    // The first waiter polls when the cooldown ends. No message wakes it.
+    // The first waiter polls when the cooldown ends.
     drop(expect_soon("the end of the cooldown", next.acquire()).await.unwrap());
     assert!(start.elapsed() >= hold, "after {:?}", start.elapsed());
     // After a hold longer than `min_hold`, the name has no cooldown.

@@ -60,4 +60,10 @@ MUTANTS = [
      "holder.until.max(now.plus(requester.ttl))", "now.plus(requester.ttl)"),
     ("client: min_hold in a file ignores a reboot", CORE + "backend/file/text.rs",
      "now.rebase_cooldowns(&mut record, written);", "let _ = written;"),
+    # Wake-ups in `memory:` and `file:`.
+    ("client: a cooldown in the table wakes no waiter", CORE + "protocol/table.rs",
+           "has_cooldown && is_stale && !is_requester", "has_cooldown && is_stale && false"),
+    ("client: a dead waiter stays first in the table", CORE + "protocol/table.rs",
+           "(has_cooldown || self.has_capacity(NO_LIMIT))", "self.has_capacity(NO_LIMIT)"),
+    ("client: a full pipe loses grants", CORE + "backend/file/client.rs", "events.on_notifications_missed();", ""),
 ]

@@ -183,4 +183,13 @@ MUTANTS = [
      '"$eq": [{ "$substrBytes": ["$$h.k", 0, 1] }, "o"],', '"$ne": ["$$h.k", ""],'),
     ("mongodb: a release leaves no receipt", MONGODB + "pipeline.rs",
      '["$_tombstone", "$_receipt"]', '["$_tombstone"]'),
+    # Cooldowns, and clocks that are set back.
+    ("mongodb: a cooldown wakes no waiter", MONGODB + "change_stream.rs",
+           "Some((owner, None)) => monitor.events.on_lock_changed(owner),", "Some((_, None)) => {}"),
+    ("mongodb: a withdrawal in a cooldown wakes no waiter", MONGODB + "cooldown.rs",
+           '["$_holds", "$_queued"]', '["$_holds"]'),
+    ("mongodb: a cooldown wakes only one client", MONGODB + "cooldown.rs",
+           "[of_other_clients, 1]", "[of_other_clients, 0]"),
+    ("mongodb: the purge date falls with the clock", MONGODB + "pipeline.rs",
+           '        "$purge",\n', '        { "$min": ["$purge", { "$add": ["$$NOW", 2 * PURGE_DELAY_MS] }] },\n'),
 ]

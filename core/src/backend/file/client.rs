@@ -105,6 +105,10 @@ pub(super) fn grant_notification(owner: OwnerId, token: Token) -> String {
     format!("{owner} {token}\n")
 }
 
+pub(super) fn poll_notification(owner: OwnerId) -> String {
+    format!("{owner} poll\n")
+}
+
 pub(super) fn revocation_notification(owner: OwnerId) -> String {
     format!("{owner} lost\n")
 }
@@ -125,6 +129,7 @@ pub(super) fn notify(files: &DirectoryFiles, id: ClientId, notification: &str) {
 async fn read_notifications(pipe: pipe::Receiver, events: Arc<dyn EventSink>) {
     let mut buffer = [0; 4096];
     let mut pending = Vec::new();
+    let mut may_have_overflowed = false;
     loop {
         if pipe.readable().await.is_err() {
             return;
@@ -132,9 +137,17 @@ async fn read_notifications(pipe: pipe::Receiver, events: Arc<dyn EventSink>) {
         let count = match pipe.try_read(&mut buffer) {
             Ok(0) => return,
             Ok(count) => count,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                if std::mem::take(&mut may_have_overflowed) {
+                    events.on_notifications_missed();
+                }
+                continue;
+            }
             Err(_) => return,
         };
+        // A full pipe drops notifications, for example if one release admits thousands of readers.
+        // The smallest pipe is full at about one buffer.
+        may_have_overflowed |= count > buffer.len() / 2;
         pending.extend_from_slice(&buffer[..count]);
         while let Some(end) = pending.iter().position(|&byte| byte == b'\n') {
             let line: Vec<u8> = pending.drain(..=end).collect();
@@ -148,7 +161,28 @@ fn dispatch_notification(line: &str, events: &dyn EventSink) {
     let Ok(owner) = owner.parse() else { return };
     match event.parse() {
         Ok(token) => events.on_granted(owner, token),
+        Err(_) if event == "poll" => events.on_lock_changed(owner),
         Err(_) if event == "lost" => events.on_revoked(owner),
         Err(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::testing::expect_soon;
+    use crate::leases::registry::Registry;
+    use crate::protocol::waiter::Notification;
+
+    #[tokio::test]
+    async fn g4_waiters_poll_after_a_full_pipe_has_dropped_notifications() {
+        let (sender, receiver) = pipe::pipe().unwrap();
+        let mut sender = File::from(sender.into_nonblocking_fd().unwrap());
+        let grant = grant_notification(OwnerId::random(), Token::new_clamped(1));
+        while sender.write_all(grant.as_bytes()).is_ok() {}
+        let registry = Arc::<Registry>::default();
+        let inbox = registry.add_waiter(OwnerId::random());
+        tokio::spawn(read_notifications(receiver, registry));
+        assert_eq!(expect_soon("a notification", inbox.next()).await, Notification::Changed);
     }
 }

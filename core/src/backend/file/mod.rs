@@ -323,6 +323,10 @@ impl LockRecordContext for FileContext<'_> {
         self.notifications.push((to.client, client::grant_notification(to.id, token)));
     }
 
+    fn on_lock_changed(&mut self, to: &Owner) {
+        self.notifications.push((to.client, client::poll_notification(to.id)));
+    }
+
     fn on_revoked(&mut self, from: &Owner) {
         self.notifications.push((from.client, client::revocation_notification(from.id)));
     }

@@ -286,11 +286,13 @@ impl StreamListener {
         let monitor = &self.monitor;
         let waiter_refs = |field: &str| event.get_str(field).unwrap_or_default().split(' ');
         for waiter_ref in waiter_refs("w") {
-            if let Some((owner, Some(token))) =
-                document::parse_waiter_reference(waiter_ref, monitor.client)
-            {
-                monitor.waiters.remove_if_granted(owner, token);
-                monitor.events.on_granted(owner, token);
+            match document::parse_waiter_reference(waiter_ref, monitor.client) {
+                Some((owner, Some(token))) => {
+                    monitor.waiters.remove_if_granted(owner, token);
+                    monitor.events.on_granted(owner, token);
+                }
+                Some((owner, None)) => monitor.events.on_lock_changed(owner),
+                None => {}
             }
         }
         if let Some((owner, None)) =

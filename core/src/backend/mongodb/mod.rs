@@ -47,6 +47,7 @@ use crate::token::Token;
 
 mod address;
 mod change_stream;
+mod cooldown;
 mod document;
 mod error;
 mod fast_path;

@@ -17,6 +17,7 @@ use mongodb::bson::{
     Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, cstr, doc, rawdoc,
 };
 
+use super::cooldown;
 use super::document::SCHEMA_VERSION;
 use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
@@ -50,12 +51,15 @@ struct PipelineTemplate {
 
 impl PipelineTemplate {
     /// Builds a full pipeline. `first` runs before the waiters are admitted, and `last` runs after.
-    fn new(first: impl IntoIterator<Item = Document>, last: Document) -> Self {
+    fn new(
+        first: impl IntoIterator<Item = Document>,
+        last: impl IntoIterator<Item = Document>,
+    ) -> Self {
         let body = drop_expired_leases_stages()
             .into_iter()
             .chain(first)
             .chain(admit_waiters_stages())
-            .chain([last])
+            .chain(last)
             .chain(save_state_stages());
         PipelineTemplate {
             first_stage: to_raw_document(&initialize_stage()),
@@ -77,7 +81,7 @@ impl PipelineTemplate {
 /// Returns the pipeline for one acquire attempt.
 pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
-        PipelineTemplate::new(enqueue_stages(), dequeue_unless_waiting_stage())
+        PipelineTemplate::new(enqueue_stages(), [dequeue_unless_waiting_stage()])
     });
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
@@ -102,7 +106,10 @@ pub(super) fn release(
     cooldown: Duration,
 ) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
-        PipelineTemplate::new(release_and_dequeue_stages(), add_tombstone_stage())
+        PipelineTemplate::new(
+            release_and_dequeue_stages(),
+            [add_tombstone_stage(), cooldown::wake_stage()],
+        )
     });
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
@@ -118,7 +125,7 @@ pub(super) fn release(
 /// lost.
 pub(super) fn force_release(client: ClientId, max_token: i64) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> =
-        ForkSafeLazy::new(|| PipelineTemplate::new([], doc! { "$set": { "_changed": true } }));
+        ForkSafeLazy::new(|| PipelineTemplate::new([], [doc! { "$set": { "_changed": true } }]));
     TEMPLATE.with_parameters(
         rawdoc! { "_key": "", "_client": client.to_string(), "_revoke_up_to": max_token },
     )
@@ -550,7 +557,7 @@ fn waiter_expiry(waiter: &str) -> Document {
     ] }
 }
 
-fn owner_id_from_key(key: &str) -> Document {
+pub(super) fn owner_id_from_key(key: &str) -> Document {
     doc! { "$substrBytes": [key, 1, 32] }
 }
 

@@ -249,6 +249,20 @@ async fn g7_the_purge_date_is_raised_once_an_hour_and_stays_long_after_the_lease
     assert!(time(&document, "purge") - time(&document, "z") >= 23 * 3_600_000);
 }
 
+/// A clock that was set back leaves a token and a purge date that are both ahead.
+#[tokio::test]
+async fn g3_no_update_lowers_the_purge_date() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    fixture.set_time("purge", 7 * 24 * 3_600_000).await;
+    let purge = time(&fixture.document().await, "purge");
+    fixture.mongo.renew(vec![Renewal::new(holder.clone(), token)]).await.unwrap();
+    fixture.release(&holder, token).await;
+    fixture.use_fast_path();
+    fixture.hold(TTL).await;
+    assert_eq!(time(&fixture.document().await, "purge"), purge);
+}
+
 #[tokio::test]
 async fn g7_the_purge_date_stays_long_after_the_longest_lease_too() {
     let fixture = Fixture::new().await;

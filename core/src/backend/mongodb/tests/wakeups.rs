@@ -4,6 +4,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::leases::registry::Inbox;
+use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::owner::ClientId;
 use crate::protocol::waiter::Notification;
 use crate::runtime::clock;
@@ -311,7 +312,7 @@ async fn g1_malformed_events_are_ignored_slow() {
     for waiter_ref in [
         format!("{client}:"),
         format!("{client}:x:5"),
-        format!("{client}:{owner}"),
+        format!("{client}:{owner}:"),
         format!("{client}:{owner}:x"),
         format!("{client}:{owner}:-1"),
     ] {
@@ -321,4 +322,44 @@ async fn g1_malformed_events_are_ignored_slow() {
     fixture.release(&holder, token).await;
     let token = next_grant(&inbox).await;
     assert_eq!(token, number(&fixture.document().await, "t"));
+}
+
+#[tokio::test]
+async fn g4_a_cooldown_wakes_the_first_waiter_and_the_first_of_another_client() {
+    let fixture = Fixture::new().await;
+    let other = fixture.client().await;
+    let readers = [0; 2].map(|_| waiter_with_limit("n", LONG_TTL, "", NO_LIMIT));
+    let mut tokens = Vec::new();
+    for reader in &readers {
+        tokens.push(expect_granted(fixture.enqueue(reader).await));
+    }
+    let [impatient, dead, first, second, standby, last] = [0; 6].map(|_| waiter("n", TTL));
+    let inbox = fixture.registry.add_waiter(first.owner);
+    for waiter in [&impatient, &dead, &first, &second] {
+        expect_queued(fixture.enqueue(waiter).await);
+    }
+    for waiter in [&standby, &last] {
+        expect_queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
+    }
+    for waiter in [&first, &second, &standby, &last] {
+        fixture.set_time(&queue_field(waiter, "s"), 3_600_000).await;
+    }
+    let field = async || fixture.document().await.get_str("w").unwrap().to_owned();
+    let expected = |first: &LockRequest, caller: &LockRequest| {
+        let (client, other) = (fixture.mongo.inner.client, other.inner.client);
+        format!(" {client}:{} {other}:{} {}", first.owner, standby.owner, caller.owner)
+    };
+    fixture.withdraw(&impatient).await;
+    assert_eq!(field().await, "", "there is no cooldown yet");
+    fixture.set_time(&queue_field(&dead, "s"), -60_000).await;
+    wait_for_stream(&fixture).await;
+    for (reader, token) in readers.iter().zip(tokens) {
+        retry_request(|| fixture.mongo.release_with_cooldown(reader, token, false, LONG_TTL))
+            .await
+            .unwrap();
+        assert_eq!(field().await, expected(&first, reader));
+        assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    }
+    fixture.withdraw(&first).await;
+    assert_eq!(field().await, expected(&second, &first));
 }

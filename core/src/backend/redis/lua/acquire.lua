@@ -76,9 +76,13 @@ if not holder or min_limit then
     return {'busy'}
   end
   rank = rank and redis.call('ZRANK', QUEUE, caller)
+elseif is_cooldown(holder) then
+  -- Remove the dead waiters now, so that a live one is first when the cooldown ends.
+  stop_reason = select(2, hand_over(caller, ttl, true))
+  rank = rank and redis.call('ZRANK', QUEUE, caller)
 end
 
-local remaining = group and group.ms_until_room(limit) or redis.call('PTTL', LOCK)
+local remaining = group and select(2, group.blocker(limit)) or redis.call('PTTL', LOCK)
 local first
 if not rank then
   local last = redis.call('ZREVRANGEBYSCORE', QUEUE, '1e16', '0', 'WITHSCORES', 'LIMIT', '0', '1')

@@ -18,6 +18,10 @@ local has_granted = false
 -- The leases that share the lock, or nil if there are none.
 local group
 
+local function is_cooldown(value)
+  return string.find(value, '^fl1:%x+:%x+:0') ~= nil
+end
+
 -- Creates `group`, and removes the expired leases. `min_limit` comes from the lock's value, or is
 -- nil if the lock is free. Call read_record before this function, and group.save afterwards.
 -- The group's functions are nested, so that calls without a group don't spend time creating them.
@@ -43,7 +47,7 @@ local function load_group(min_limit)
         break
       end
       local id = string.sub(owner, 5, 36)
-      if owner ~= cooldown_value(owner) then
+      if not is_cooldown(owner) then
         record_loss(tonumber(redis.call('ZSCORE', LEASES, id)))
       end
       redis.call('ZREM', LEASES, owner, id)
@@ -86,10 +90,11 @@ local function load_group(min_limit)
     count, min_limit, has_changed = count + 1, math.min(min_limit, limit), true
   end
 
-  -- Returns the ms until there may be room for this limit, if no lease is renewed.
-  function group.ms_until_room(limit)
+  -- Returns the lease whose end makes room for this limit, and the ms until it expires.
+  function group.blocker(limit)
     local index = math.max(0, count - math.min(min_limit, limit))
-    return redis.call('ZRANGE', LEASES, index, index, 'WITHSCORES')[2] - ms
+    local owner, expiry = unpack(redis.call('ZRANGE', LEASES, index, index, 'WITHSCORES'))
+    return owner, expiry - ms
   end
 
   -- Sets the expiry of the lock, the leases key and the token record to cover the longest lease.
@@ -127,16 +132,24 @@ local function grant(owner, ttl, limit)
   return token
 end
 
+-- Tells a waiter to poll.
+local function wake(owner)
+  local client = owner and parse_owner(owner)
+  if client then
+    redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. owner)
+  end
+end
+
 -- Grants the lock to the first live waiter, and to the next ones while there is room. The lock
--- must be free or held by `group`. This also removes the dead waiters before them, at most 100
--- in one call.
+-- must be free, held by `group`, or `in_cooldown` after an exclusive lease. This also removes the
+-- dead waiters before them, at most 100 in one call.
 -- `caller` counts as alive because it is asking right now. It gets `caller_ttl` and no message. All
 -- other waiters get only a claim window, so a dead one can't block the lock for longer.
 -- Returns the token of `caller`, if it got the lock, and why the handover stopped: nil if the queue
 -- is empty, 'no room', or 'more' if the next call must continue.
-local function hand_over(caller, caller_ttl)
+local function hand_over(caller, caller_ttl, in_cooldown)
   local caller_token
-  for _ = 1, MAX_HANDOVER_STEPS do
+  for step = 1, MAX_HANDOVER_STEPS do
     local owner, order = first_waiter()
     if not owner then
       return caller_token
@@ -147,7 +160,13 @@ local function hand_over(caller, caller_ttl)
       local alive_until = redis.call('ZSCORE', QUEUE, id)
       alive = alive_until and tonumber(alive_until) > ID_SCORE_BASE + now()
     end
-    if alive and group and not group.has_room(limit) then
+    if alive and (in_cooldown or group and not group.has_room(limit)) then
+      -- No script runs when a cooldown ends, so the first waiter must know when to poll. Only a
+      -- release or a new first waiter can make that knowledge stale.
+      local is_stale = not caller or step > 1 and owner ~= caller
+      if is_stale and (in_cooldown or is_cooldown(group.blocker(limit))) then
+        wake(owner)
+      end
       return caller_token, 'no room'
     end
     redis.call('ZREM', QUEUE, owner, id)
@@ -161,5 +180,7 @@ local function hand_over(caller, caller_ttl)
       return caller_token, 'no room'
     end
   end
+  -- The next waiter's poll continues the handover.
+  wake(first_waiter())
   return caller_token, 'more'
 end

@@ -67,6 +67,8 @@ if min_limit then
 end
 if min_limit or not holder or is_holder and cooldown == 0 then
   hand_over()
+elseif is_holder or is_cooldown(holder) then
+  hand_over(nil, nil, true)
 end
 if group then
   group.save(is_live)

@@ -1,8 +1,8 @@
 //! Tests of every branch of `acquire.lua` except the handovers.
 
 use super::*;
-use crate::protocol::messages::Renewal;
 use crate::ErrorKind;
+use crate::protocol::messages::Renewal;
 use crate::protocol::timing::Validity;
 
 #[tokio::test]

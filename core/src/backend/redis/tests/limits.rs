@@ -288,6 +288,8 @@ impl LockRecordContext for FrozenEnv {
 
     fn on_granted(&mut self, _to: &Owner, _token: Token) {}
 
+    fn on_lock_changed(&mut self, _to: &Owner) {}
+
     fn on_revoked(&mut self, _from: &Owner) {}
 }
 

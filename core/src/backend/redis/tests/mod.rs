@@ -36,6 +36,7 @@ mod quorum;
 mod release;
 mod renew;
 mod subscription;
+mod wakeups;
 
 const PREFIX: &str = "fencelock:";
 const TTL: Duration = Duration::from_secs(30);

@@ -238,6 +238,7 @@ impl Listener for WaiterNotifier {
                     self.events.on_lock_changed(owner);
                 }
             },
+            Some(Message::Poll(owner)) => self.events.on_lock_changed(owner),
             Some(Message::Lost(owner)) => self.events.on_revoked(owner),
             // The handshake publishes this empty message to test its permissions.
             None if message.is_empty() => {}
@@ -258,6 +259,8 @@ impl Listener for WaiterNotifier {
 enum Message {
     /// `<owner value> <token>`: a handover.
     Granted(OwnerId, u64),
+    /// `poll <owner value>`: the first waiter is behind a cooldown or an unfinished handover.
+    Poll(OwnerId),
     /// `lost <owner value>`: a forced release.
     Lost(OwnerId),
 }
@@ -266,6 +269,9 @@ impl Message {
     fn parse(message: &[u8]) -> Option<Self> {
         if let Some(value) = message.strip_prefix(b"lost ") {
             return Some(Message::Lost(parse_owner_id(value)?));
+        }
+        if let Some(value) = message.strip_prefix(b"poll ") {
+            return Some(Message::Poll(parse_owner_id(value)?));
         }
         // The text in an owner value may contain spaces, but the token doesn't.
         let space = message.iter().rposition(|&b| b == b' ')?;
@@ -287,12 +293,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g4_only_grants_and_losses_parse_as_messages() {
+    fn g4_only_grants_polls_and_losses_parse_as_messages() {
         let id = OwnerId::random();
         let value = format!("fl1:{id}:0123456789abcdef:30000:a b 7");
         let parse = |text: &str| Message::parse(text.as_bytes());
         assert_eq!(parse(&format!("{value} 12")), Some(Message::Granted(id, 12)));
         assert_eq!(parse(&format!("lost {value}")), Some(Message::Lost(id)));
+        assert_eq!(parse(&format!("poll {value}")), Some(Message::Poll(id)));
         for malformed in
             ["", " ", "lost ", "12", &value[..50], &format!("{value} -1"), "lost x", "x 12"]
         {
