@@ -40,6 +40,14 @@ impl Lease {
         self.0.leases.iter().for_each(|held| held.skip_min_hold());
     }
 
+    /// Disables the warning "lease lost" for this lease. Its renewals continue.
+    ///
+    /// Bindings call this before they pass the lock's key on to another library.
+    #[doc(hidden)]
+    pub fn expect_loss(&self) {
+        self.0.leases.iter().for_each(|held| held.expect_loss());
+    }
+
     /// Returns the fencing token. It is greater than every earlier token of this name.
     ///
     /// For a lease over several names, it is the token of the first one; see

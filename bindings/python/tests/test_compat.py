@@ -176,6 +176,24 @@ def test_an_overridden_do_acquire_is_called(server: redis.Redis, name: str) -> N
     assert server.get(name) == b"replaced"
 
 
+@pytest.mark.slow
+def test_a_renewal_that_finds_the_token_logs_no_loss(redis_url: str, name: str) -> None:
+    code = """
+import sys, fencelock, redis
+from fencelock.compat import RedisLock
+abandon = fencelock.Lease._abandon
+def abandon_after_a_renewal(lease):
+    print(lease.lost.wait())
+    abandon(lease)
+fencelock.Lease._abandon = abandon_after_a_renewal
+with RedisLock(redis.Redis.from_url(sys.argv[1]), sys.argv[2], timeout=600):
+    pass
+"""
+    command = [sys.executable, "-c", code, redis_url, name]
+    run = subprocess.run(command, capture_output=True, text=True, timeout=HANG_TIMEOUT)
+    assert (run.stdout, run.stderr) == ("True\n", "")
+
+
 def test_a_client_that_has_left_the_database_of_its_pool_gets_an_error(
     own_redis: RedisServer,
 ) -> None:

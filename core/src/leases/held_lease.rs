@@ -1,7 +1,7 @@
 //! The state of a held lease, shared by its holder, the watchdog and the backend's notifications.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
@@ -58,6 +58,7 @@ pub(crate) struct HeldLease {
     /// It caps the deadline even if the backend's session lasts longer. Only a renewal moves it.
     fixed_expiry: AtomicU64,
     state: AtomicU8,
+    is_loss_expected: AtomicBool,
     acquired_at: Instant,
     counters: Arc<Counters>,
     changed: Notify,
@@ -92,6 +93,7 @@ impl HeldLease {
             min_hold_expiry: AtomicU64::new(now.plus(options.min_hold).as_nanos()),
             fixed_expiry: AtomicU64::new(fixed_expiry.as_nanos()),
             state: AtomicU8::new(LeaseState::Held as u8),
+            is_loss_expected: AtomicBool::new(false),
             acquired_at: now,
             counters,
             changed: Notify::new(),
@@ -122,6 +124,15 @@ impl HeldLease {
     /// Disables `min_hold`, so that a release starts no cooldown.
     pub(crate) fn skip_min_hold(&self) {
         self.min_hold_expiry.store(0, Ordering::Release);
+    }
+
+    /// Keeps the watchdog from logging the loss of this lease.
+    pub(crate) fn expect_loss(&self) {
+        self.is_loss_expected.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_loss_expected(&self) -> bool {
+        self.is_loss_expected.load(Ordering::Acquire)
     }
 
     /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and the ttl of a

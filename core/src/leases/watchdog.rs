@@ -72,7 +72,9 @@ pub(super) fn log_losses_and_stop(registry: &Registry) {
 }
 
 fn log_loss(held: &HeldLease) {
-    tracing::warn!(lock = %held.waiter.name, token = held.token.get(), "lease lost");
+    if !held.is_loss_expected() {
+        tracing::warn!(lock = %held.waiter.name, token = held.token.get(), "lease lost");
+    }
 }
 
 fn log_renewal_failure(failure: &RenewalFailure) {

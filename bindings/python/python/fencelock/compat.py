@@ -89,6 +89,7 @@ class RedisLock(redis.lock.Lock):
         if lease is None:
             return False
         try:
+            lease._native.expect_loss()  # a renewal may find the token before `_abandon` runs
             replace_lease = self.redis.register_script(_REPLACE_LEASE)
             if not replace_lease(keys=[self.name], args=[lease.owner, token, *expiry]):
                 raise LockNotOwnedError(
