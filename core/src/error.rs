@@ -102,6 +102,7 @@ pub struct Error {
     blockers: Option<Box<TimeoutDetails>>,
     is_permanent: bool,
     was_request_applied: bool,
+    is_recovering: bool,
 }
 
 /// The holders and waiters that were blocking an acquire when it timed out.
@@ -133,6 +134,7 @@ impl Error {
             blockers: None,
             is_permanent: false,
             was_request_applied: false,
+            is_recovering: false,
         }
     }
 
@@ -206,6 +208,17 @@ impl Error {
         self.is_permanent = true;
         self.was_request_applied = true;
         self
+    }
+
+    /// Records that the servers reply, and will accept requests again without help.
+    pub(crate) fn mark_recovering(mut self) -> Self {
+        self.is_recovering = true;
+        self
+    }
+
+    /// Returns true if the servers reply, and will accept requests again without help.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.is_recovering
     }
 
     /// Returns true if a retry may succeed.

@@ -223,7 +223,7 @@ impl Settings {
         // longer `min_hold`, it could then grant a lock whose cooldown is still running.
         if min_hold > self.longest_ttl {
             return Err(Error::invalid(format!(
-                "min_hold is {min_hold:?}; expected up to {:?}",
+                "min_hold is {min_hold:?}; expected up to {:?}, the option longest_ttl of the client",
                 self.longest_ttl
             )));
         }

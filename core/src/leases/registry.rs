@@ -270,7 +270,8 @@ impl RegistryState {
         let delay = if handed_over {
             first_renewal_delay(ttl, now.until(deadline))
         } else {
-            renewal_interval(held)
+            // A slow reply may have used up much of the ttl.
+            renewal_interval(held).min(now.until(deadline) / 2)
         };
         let next = if policy == RenewPolicy::Never || !held.can_extend() {
             deadline

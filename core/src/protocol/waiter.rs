@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::instant::{Instant, STALL_THRESHOLD};
 use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
-use crate::protocol::timing::{PollSchedule, claim_window, deadline};
+use crate::protocol::timing::{PollSchedule, Validity, claim_window, deadline};
 use crate::token::Token;
 
 /// The first poll interval while a client of another library holds the lock.
@@ -134,6 +134,8 @@ pub(crate) struct WaitMachine {
     /// Measuring the outage from the last reply would wrongly include any time that this machine
     /// was suspended.
     outage_start: Option<Instant>,
+    /// True if the servers have announced that they will recover from this outage.
+    is_recovering: bool,
     last_error: Option<Error>,
     owner: RequestState,
 }
@@ -197,6 +199,7 @@ impl WaitMachine {
             started: now,
             has_reply: false,
             outage_start: None,
+            is_recovering: false,
             last_error: None,
             owner: RequestState::new(Duration::ZERO),
         }
@@ -244,6 +247,7 @@ impl WaitMachine {
         let (_, sent) = self.owner.in_flight.take()?;
         self.has_reply = true;
         self.outage_start = None;
+        self.is_recovering = false;
         self.last_error = None;
         self.owner.backoff = INITIAL_BACKOFF;
         if matches!(reply, AcquireReply::Busy | AcquireReply::Gone)
@@ -254,11 +258,8 @@ impl WaitMachine {
         match reply {
             AcquireReply::Granted(token, validity) => {
                 let deadline = validity.deadline(sent, self.config.ttl);
-                let left = now.until(deadline);
-                Some(if !left.is_zero() {
-                    // With less than half the ttl left, treat the grant as a handover, so that it
-                    // is renewed early.
-                    let handed_over = left < self.config.ttl / 2;
+                Some(if now < deadline {
+                    let handed_over = deadline < Validity::FullTtl.deadline(sent, self.config.ttl);
                     Action::Hold(Grant { token, sent, deadline, handed_over })
                 } else if self.first_mode == AcquireMode::Try {
                     Action::Busy
@@ -310,6 +311,7 @@ impl WaitMachine {
             return Some(Action::Fail(error.for_lock(&self.config.name)));
         }
         self.outage_start.get_or_insert(now);
+        self.is_recovering |= error.is_recovering();
         self.last_error = Some(error);
         self.owner.next_attempt = now.plus(delay);
         self.owner.backoff =
@@ -389,6 +391,10 @@ impl WaitMachine {
 
     fn outage_deadline(&self) -> Instant {
         match self.outage_start {
+            // By default, a quorum's server recovers for the whole budget. Leave it time to reply.
+            Some(since) if self.is_recovering => {
+                since.plus(RETRY_BUDGET + self.config.connect_timeout)
+            }
             _ if !self.has_reply => self.started.plus(self.config.connect_timeout),
             Some(since) => since.plus(RETRY_BUDGET),
             None => Instant::NEVER,

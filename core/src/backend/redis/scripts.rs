@@ -36,7 +36,8 @@ pub(crate) mod quorum {
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_acquire.lua");
     pub(crate) static RELEASE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_release.lua");
-    pub(crate) static RENEW: ForkSafeLazy<Script> = script!("lua/quorum_renew.lua");
+    pub(crate) static RENEW: ForkSafeLazy<Script> =
+        script!("lua/common.lua", "lua/quorum_renew.lua");
     pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
         script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_force_release.lua");
     pub(crate) static STATUS: ForkSafeLazy<Script> =

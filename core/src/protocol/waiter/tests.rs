@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::error::ErrorKind;
-use crate::protocol::timing::Validity;
 
 const TTL: Duration = ms(30_000);
 /// The claim window of this ttl minus its margin: 5 s - (50 ms + 2 ms).
@@ -271,4 +270,22 @@ fn a_reply_that_arrived_while_the_process_was_stalled_counts() {
     // stalled.
     assert_waits(wait.handle(Event::Timer, at(7_000)), None, 7_050);
     assert_holds(wait.handle(granted(7, Validity::FullTtl), at(7_001)), 7, 0, 29_698, false);
+}
+
+#[test]
+fn g2_any_grant_for_less_than_a_full_ttl_is_renewed_early() {
+    for (until, is_short) in [(29_697, true), (29_698, false)] {
+        let action = waiting().handle(granted(7, Validity::Until(at(until))), at(1));
+        assert_holds(action, 7, 0, until, is_short);
+    }
+}
+
+#[test]
+fn g4_a_waiter_outlasts_servers_that_recover_within_the_retry_budget() {
+    let mut wait = waiting();
+    wait.handle(Event::Reply(Err(Error::unavailable("no votes").mark_recovering())), at(1));
+    assert_waits(wait.handle(Event::Timer, at(32_000)), Some(AcquireMode::Enqueue), 34_000);
+    assert_waits(wait.handle(transient_error(), at(32_001)), None, 32_041);
+    let Action::Fail(error) = wait.handle(Event::Timer, at(35_001)) else { panic!("it waits") };
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
 }

@@ -153,7 +153,7 @@ async fn the_doctor_and_errors_name_servers_that_give_no_votes() {
     quorum.servers[0].query::<()>(&["SAVE"]);
     quorum.servers[..2].iter_mut().for_each(RedisServer::restart);
     let found = outage().await;
-    assert_eq!(found.safety, Safety::Unknown);
+    assert_eq!(found.safety, Safety::Risk);
     let error = lock(&client, "a", TTL).try_acquire().await.unwrap_err().to_string();
     for server in &quorum.servers[..2] {
         let text = format!("{} gives no votes", server.port());
@@ -248,20 +248,93 @@ async fn g4_clients_that_reach_a_minority_only_do_not_block_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_server_whose_clock_steps_forward_gives_no_votes() {
+async fn g1_a_clock_that_steps_forward_ends_one_vote_and_the_doctor_reports_it() {
     let quorum = Quorum::start_with_clocks();
-    let network = Network::new();
-    let (one, other) = (quorum.client_via(&network, 3).await, quorum.client().await);
-    quorum.servers[2].freeze();
+    let (one, other) = (quorum.client().await, quorum.client().await);
     let (lease, deadline) = fixed_lease(&one, "a").await;
-    (1..3).for_each(|server| network.cut(3, server));
-    // On this server the lease has expired, and the third server never knew it.
+    wait_until("all votes", || async {
+        quorum.servers.iter().all(|server| server.query(&["EXISTS", "fencelock:a"]))
+    })
+    .await;
     quorum.servers[1].step_clock(10);
-    quorum.servers[2].thaw();
     let next = expect_soon("a grant", lock(&other, "a", TTL).acquire()).await.unwrap();
     assert!(Instant::now() >= deadline, "two holders at once");
     assert!(next.token() > lease.token());
-    next.release().await.unwrap();
+    let found = other.guarantees().await.unwrap();
+    let clock = found.iter().find(|guarantee| guarantee.subject == "clock").unwrap();
+    let text = format!("The clock of Redis at {} is", quorum.servers[1].host());
+    assert!(clock.safety == Safety::Risk && clock.text.starts_with(&text), "{clock:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g5_a_waiter_with_a_stale_clock_does_not_jump_the_queue() {
+    let quorum = Quorum::start_with_clocks();
+    let stale = quorum.client().await;
+    // The client's estimate ages, and the servers' clocks run away from it.
+    tokio::time::sleep(ms(2_000)).await;
+    quorum.servers.iter().for_each(|server| server.step_clock(3_600));
+    let fresh = quorum.client().await;
+    let holder = lock(&fresh, "a", TTL).acquire().await.unwrap();
+    let first = spawn_waiter(&fresh, &lock(&fresh, "a", TTL)).await;
+    let second = lock(&stale, "a", TTL);
+    let second = tokio::spawn(async move { second.acquire().await });
+    wait_until("two waiters, and none since an hour", || async {
+        let queue = fresh.inspect("a").await.unwrap().queue;
+        queue.len() == 2 && queue.iter().all(|waiter| waiter.waiting < ms(600_000))
+    })
+    .await;
+    holder.release().await.unwrap();
+    expect_soon("the first waiter", first).await.unwrap().release().await.unwrap();
+    expect_soon("the second waiter", second).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_the_first_try_after_a_rolling_restart_succeeds() {
+    for is_new_client in [false, true] {
+        let mut quorum = Quorum::start(3);
+        let mut client = quorum.client().await;
+        quorum.servers[1..].iter().for_each(|server| server.query::<()>(&["SAVE"]));
+        quorum.servers.iter_mut().for_each(RedisServer::restart);
+        tokio::time::sleep(TTL + ms(2_100)).await;
+        if is_new_client {
+            client = quorum.client().await;
+        }
+        assert!(lock(&client, "a", TTL).try_acquire().await.unwrap().is_some());
+        quorum.servers[0].freeze();
+        let start = Instant::now();
+        quorum.client().await;
+        assert!(start.elapsed() < ms(10_000), "the connect waited for the silent server");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g7_an_acquire_that_fails_for_good_leaves_nothing_behind() {
+    let quorum = Quorum::start(3);
+    let client = quorum.client().await;
+    let set_permission = |rule| {
+        let command = ["ACL", "SETUSER", "default", rule];
+        quorum.servers[1..].iter().for_each(|server| server.query::<()>(&command));
+    };
+    set_permission("-evalsha");
+    let lock = lock(&client, "a", TTL);
+    for error in [lock.try_acquire().await.unwrap_err(), lock.acquire().await.unwrap_err()] {
+        assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+    }
+    set_permission("+evalsha");
+    // A ballot that lived on would ask again within a poll interval.
+    tokio::time::sleep(TTL / 2).await;
+    for server in &quorum.servers {
+        assert!(!server.query::<bool>(&["EXISTS", "fencelock:a"]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_one_server_under_two_names_is_rejected() {
+    let quorum = Quorum::start(2);
+    let [a, b] = [0, 1].map(|server| quorum.servers[server].port());
+    let url = format!("redis-quorum://127.0.0.1:{a},localhost:{a},127.0.0.1:{b}/");
+    let error = Client::connect(&url).await.unwrap_err();
+    assert!(error.to_string().contains("are the same server"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,11 +4,11 @@
 --
 -- queue   ordered by ticket: the time, in microseconds, at which a waiter began to wait. Owner
 --         ids begin with it, so all servers have the same order and compute the same token
--- status  string, "in <start> <run id>" or "out <end> <run id>", in server microseconds. A server
---         without a status is new or has lost its data. With the status of another run, its data
---         may be an older copy. Leases that it forgot may still be valid, so it gives no votes
---         while it is out of service
-local STATUS, STATUS_TTL = KEYS[#KEYS], 2592000000
+-- status  string without an expiry, "in <start> <run id>" or "out <end> <run id>", in server
+--         microseconds. A server without a status is new or has lost its data. With the status of
+--         another run, its data may be an older copy. Leases that it forgot may still be valid, so
+--         it gives no votes while it is out of service
+local STATUS, SECOND = KEYS[#KEYS], 1000000
 local NO_INFO_ERROR =
   'NOPERM a quorum needs the INFO command to notice restarts; allow it with +info'
 
@@ -16,10 +16,31 @@ local function parse_ticket(owner)
   return tonumber(string.sub(owner, 5, 17), 16)
 end
 
+-- Tells a waiter to poll this server.
+local function wake(owner)
+  local client = owner and parse_owner(owner)
+  if client then
+    redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. owner)
+  end
+end
+
 local function info_field(section, field)
   local text = redis.pcall('INFO', section)
   local start = type(text) == 'string' and string.find(text, field, 1, true)
-  return start and string.match(text, '^%x+', start + #field)
+  return start and string.match(text, '^%w+', start + #field)
+end
+
+-- Returns true if this process has always been a primary, and has neither flushed nor evicted keys.
+-- It then still has every vote that it gave since it started.
+local function has_kept_its_data()
+  local commands = redis.pcall('INFO', 'commandstats')
+  for _, name in ipairs({'flush', 'swapdb', 'replicaof', 'slaveof', 'config|resetstat'}) do
+    if type(commands) ~= 'string' or string.find(commands, 'cmdstat_' .. name, 1, true) then
+      return false
+    end
+  end
+  return info_field('stats', 'evicted_keys:') == '0'
+    and info_field('replication', 'master_replid2:') == string.rep('0', 40)
 end
 
 -- run_id changes with each restart, and each time a replica becomes a primary. It stays nil if the
@@ -43,27 +64,42 @@ end
 
 local function write_status(new_state, time)
   state, since = new_state, time
-  redis.call('SET', STATUS, string.format('%s %.0f %s', new_state, time, run_id), 'PX', STATUS_TTL)
+  redis.call('SET', STATUS, string.format('%s %.0f %s', new_state, time, run_id))
+end
+
+-- Starts or ends the wait of a server that is not in service. The wait lasts `wait_ms` from the
+-- first call. With `use_uptime`, it counts from the start of a process that has kept its data.
+local function update_status(wait_ms, use_uptime)
+  if state == 'in' then
+    return
+  end
+  local start = now()
+  if use_uptime and has_kept_its_data() then
+    -- The uptime is a difference of whole seconds, so it can be up to a second too long.
+    local uptime = tonumber(info_field('server', 'uptime_in_seconds:') or 0)
+    start = start - math.max(uptime - 1, 0) * SECOND
+  end
+  local wait_end = math.min(since or math.huge, start + wait_ms * 1000)
+  if wait_end <= now() then
+    write_status('in', now())
+  elseif wait_end ~= since then
+    write_status('out', wait_end)
+  end
 end
 
 local function is_in_service()
   if not run_id then
     read_status()
   end
-  return state == 'in' or state == 'out' and since <= now()
+  return state == 'in'
 end
 
 -- Gives the vote to `owner`, replacing any current vote. Call read_record first.
 local function grant(owner, ttl, min_token)
-  -- Without a token record, the last token is unknown. Use two lower bounds instead: the waiter's
-  -- ticket, and the server's clock minus the allowed skew of one second.
-  local next_token =
-    math.max(token and token + 1 or now() - 1000000, parse_ticket(owner), min_token or 0)
-  if state == 'out' then
-    -- The server was out of service, so its token record may be stale. Continue from the time at
-    -- which it returned to service.
-    next_token = math.max(next_token, since - 1000000)
-  end
+  -- The servers' clocks may differ by a second. Without a token record, the clock bounds the last
+  -- token. A record may be an older copy from before the server returned to service.
+  local lowest = math.max(token and token + 1 or now() - SECOND, since - SECOND, min_token or 0)
+  local next_token = math.max(lowest, math.min(parse_ticket(owner), now() + SECOND))
   if flag == 'H' or not lost_token then
     lost_token = next_token - 1
   end
@@ -91,8 +127,9 @@ local function hand_over(caller, caller_ttl, min_token)
     local client, ttl = parse_owner(owner)
     if client and alive_until and tonumber(alive_until) > ID_SCORE_BASE + now() then
       grant(owner, math.min(ttl, CLAIM_WINDOW))
-      redis.call('PUBLISH', ARGV[2] .. client, string.format('%s %.0f %.0f', owner, token, now()))
+      redis.call('PUBLISH', ARGV[2] .. client, string.format('%s %.0f', owner, token))
       return owner
     end
   end
+  wake(first_waiter())
 end

@@ -1,16 +1,17 @@
 -- Gives back the vote of one server, or removes the waiter's queue entry.
 -- ARGV: 1 owner value, 2 channel prefix, 3 token of the lease (0 = none), 4 '1' to leave a
---   tombstone, 5 cooldown in ms, if any, 6 smallest token of a vote that stays, if any
+--   tombstone, 5 cooldown in ms, if any
 -- Returns 1 if the lease still had this vote when it was first released, and otherwise 0.
 local caller, caller_token, cooldown = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
 
 local holder = redis.call('GET', LOCK)
 read_record()
-local is_later_vote = ARGV[6] and token and token >= tonumber(ARGV[6])
-local is_holder = holder == caller and not is_later_vote
+local is_holder = holder == caller
 if is_holder and cooldown > 0 then
   redis.call('PEXPIRE', LOCK, cooldown)
   redis.call('SET', LOCK, cooldown_value(caller), 'PX', cooldown)
+  -- No script runs when the cooldown ends, so the first waiter must find out when to poll.
+  wake(first_waiter())
 elseif is_holder then
   redis.call('DEL', LOCK)
 else

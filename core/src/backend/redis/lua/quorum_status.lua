@@ -1,22 +1,20 @@
 -- Reads or sets the status of one server, which quorum_queue.lua describes. If the status predates
 -- the server's last restart or promotion, every action takes the server out of service.
 -- KEYS: the status
--- ARGV: 1 action, 2 ms for which the server stays out of service. The actions are:
---   'read'   changes nothing else
---   'in'     puts a server without a status in service
---   'guard'  takes a server without a status out of service
---   'out'    takes any server out of service
--- Returns {ms in service, or -1 without a status, or -2 if out of service; server microseconds}
-local has_status = read_status()
+-- ARGV: 1 ms for which the server stays out of service, 2 action, 3 run id. The actions are:
+--   'read'    leaves a server without a status as it is
+--   'guard'   takes a server without a status out of service, as an acquire does
+--   'uptime'  does the same, but counts the wait from the server's start
+--   'init'    puts a new server in service. The client has seen this run without a status
+-- Returns {'in', 'out' or 'none'; server microseconds; run id}
+local action, has_status = ARGV[2], read_status()
 if not run_id then
   return redis.error_reply(NO_INFO_ERROR)
-elseif ARGV[1] == 'out' or not state and (has_status or ARGV[1] == 'guard') then
-  write_status('out', now() + ARGV[2] * 1000)
-elseif state then
-  write_status(state, since)
-elseif ARGV[1] == 'in' then
-  write_status('in', now())
-else
-  return {-1, now()}
 end
-return {is_in_service() and math.max(0, math.floor((now() - since) / 1000)) or -2, now()}
+-- Another client's acquire may have taken the new server out of service in the meantime.
+if action == 'init' and ARGV[3] == run_id and (not has_status or has_kept_its_data()) then
+  write_status('in', now())
+elseif has_status or action ~= 'read' then
+  update_status(ARGV[1], action == 'uptime')
+end
+return {state or 'none', now(), run_id}

@@ -7,18 +7,25 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
-use tokio::time::sleep;
 
 use super::QuorumInner;
-use super::ballot::{Ballot, BallotState, NodeReply};
-use crate::error::{Error, ErrorKind, Result};
-use crate::protocol::messages::{AcquireReply, LockRequest};
+use super::ballot::{Ballot, BallotState, NodeReply, Timing};
+use crate::error::{Error, Result};
+use crate::protocol::messages::{AcquireReply, LockRequest, Queued};
 use crate::protocol::timing::Validity;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, with_timeout};
 use crate::token::Token;
+use tokio::spawn;
+use tokio::time::sleep;
+
+/// The reply for a queued waiter. The task polls the nodes and reports a win as an event, so the
+/// waiter needs no details.
+const QUEUED: Queued =
+    Queued { remaining: None, min_token: u64::MAX, first: false, foreign: false };
 
 pub(super) struct BallotTask {
-    pub(super) waiter: Arc<LockRequest>,
+    waiter: Arc<LockRequest>,
+    pub(super) started_at: Instant,
     state: Mutex<BallotTaskState>,
     /// Wakes the task when a request may have become due.
     request_due: Notify,
@@ -29,17 +36,20 @@ pub(super) struct BallotTask {
 struct BallotTaskState {
     ballot: Ballot,
     /// For each node, the error from its last request, if that request failed.
-    errors: Vec<Option<(ErrorKind, String)>>,
+    errors: Vec<Option<Error>>,
     is_running: bool,
     is_stopped: bool,
 }
 
 impl BallotTask {
-    pub(super) fn new(waiter: Arc<LockRequest>, ballot: Ballot, nodes: usize) -> Self {
-        let errors = vec![None; nodes];
+    pub(super) fn new(waiter: Arc<LockRequest>, nodes: usize, is_try: bool) -> Self {
+        let started_at = Instant::now();
+        let ballot = Ballot::new(nodes, Timing::new(waiter.ttl, waiter.owner), is_try, started_at);
+        let errors = (0..nodes).map(|_| None).collect();
         let state = BallotTaskState { ballot, errors, is_running: false, is_stopped: false };
         BallotTask {
             waiter,
+            started_at,
             state: Mutex::new(state),
             request_due: Notify::new(),
             state_changed: Notify::new(),
@@ -49,9 +59,9 @@ impl BallotTask {
     /// Starts the task, unless it is running or has nothing to do.
     pub(super) fn ensure_running(self: &Arc<Self>, quorum: &Arc<QuorumInner>) {
         let mut state = self.lock();
-        if !state.is_running && !state.is_stopped && !state.ballot.has_all_votes(Instant::now()) {
+        if !state.is_running && !state.is_stopped && !state.ballot.is_idle(Instant::now()) {
             state.is_running = true;
-            tokio::spawn(self.clone().run(quorum.clone()));
+            spawn(self.clone().run(quorum.clone()));
         }
     }
 
@@ -61,46 +71,47 @@ impl BallotTask {
             let (requests, wakeup) = {
                 let mut state = self.lock();
                 let now = Instant::now();
-                if state.is_stopped {
-                    return;
-                }
-                let requests =
-                    state.ballot.due_requests(now, |node| quorum.may_send(node, &self.waiter, now));
-                if requests.is_empty() && replies.is_empty() && state.ballot.has_all_votes(now) {
+                let is_idle = state.ballot.is_idle(now);
+                if state.is_stopped || is_idle && replies.is_empty() {
                     state.is_running = false;
                     return;
                 }
-                (requests, state.ballot.next_wakeup(now))
+                let may_send = |node| !is_idle && quorum.may_send(node, &self.waiter, now);
+                (state.ballot.due_requests(now, may_send), state.ballot.next_wakeup(now))
             };
             for (node, request) in requests {
                 let (quorum, waiter) = (quorum.clone(), self.waiter.clone());
                 replies.push(async move { (node, quorum.send(node, &waiter, request).await) });
             }
             tokio::select! {
-                Some((node, reply)) = replies.next() => {
-                    let (reply, error) = match reply {
-                        Ok(reply @ NodeReply::OutOfService) => {
-                            (reply, Some(quorum.nodes[node].out_of_service_error()))
-                        }
-                        Ok(reply) => (reply, None),
-                        Err(error) => (NodeReply::Failed, Some(error)),
-                    };
-                    if matches!(reply, NodeReply::Queued(_)) {
-                        quorum.subscribe();
-                    }
-                    self.lock().errors[node] = error.map(|error| (error.kind(), error.to_string()));
-                    self.update(&quorum, |ballot, now| ballot.on_reply(node, reply, now));
-                }
+                biased;
+                Some((node, reply)) = replies.next() => self.on_reply(&quorum, node, reply),
                 () = self.request_due.notified() => {}
                 () = sleep(Instant::now().until(wakeup)) => self.state_changed.notify_waiters(),
             }
         }
     }
 
+    fn on_reply(&self, quorum: &QuorumInner, node: usize, reply: Result<NodeReply>) {
+        let (reply, error) = match reply {
+            Ok(reply @ NodeReply::OutOfService) => {
+                (reply, Some(quorum.nodes[node].out_of_service_error()))
+            }
+            Ok(reply) => (reply, None),
+            Err(error) => (NodeReply::Failed, Some(error)),
+        };
+        if matches!(reply, NodeReply::Queued(_)) {
+            // A server publishes when it gives a vote or wants one back.
+            quorum.nodes.iter().for_each(|node| node.redis.subscription.start());
+        }
+        self.lock().errors[node] = error;
+        self.update(quorum, |ballot, now| ballot.on_reply(node, reply, now));
+    }
+
     /// Applies `change` to the ballot, and reports an event if the lock was won or lost.
     pub(super) fn update<T>(
-        self: &Arc<Self>,
-        quorum: &Arc<QuorumInner>,
+        &self,
+        quorum: &QuorumInner,
         change: impl FnOnce(&mut Ballot, Instant) -> T,
     ) -> T {
         let mut state = self.lock();
@@ -124,37 +135,40 @@ impl BallotTask {
     pub(super) async fn wait_for_result(
         &self,
         quorum: &QuorumInner,
+        is_try: bool,
         limit: Duration,
     ) -> Result<AcquireReply> {
-        let mut timeout = std::pin::pin!(sleep(limit));
+        let deadline = Instant::now().plus(limit);
         loop {
             let mut state_changed = std::pin::pin!(self.state_changed.notified());
             state_changed.as_mut().enable();
-            if let Some(result) = self.result_if_decided(quorum) {
-                return result;
-            }
-            tokio::select! {
-                () = state_changed => {}
-                () = timeout.as_mut() => return Err(quorum.no_majority_error(&self.lock().errors)),
-            }
+            let now = Instant::now();
+            let state = self.lock().ballot.state(now);
+            match state {
+                BallotState::Won(token, until) => {
+                    let invalid = || quorum.name.unexpected_reply_error("an acquire");
+                    let token = Token::new(token).ok_or_else(invalid)?;
+                    return Ok(AcquireReply::Granted(token, Validity::Until(until)));
+                }
+                BallotState::Contended if !is_try => return Ok(AcquireReply::Queued(QUEUED)),
+                BallotState::Contended if now >= deadline => return Ok(AcquireReply::Busy),
+                BallotState::Busy => return Ok(AcquireReply::Busy),
+                BallotState::NoMajority => return Err(self.no_majority_error(quorum, now)),
+                _ if now >= deadline => return Err(self.no_majority_error(quorum, now)),
+                _ => with_timeout(now.until(deadline), state_changed).await,
+            };
         }
     }
 
-    fn result_if_decided(&self, quorum: &QuorumInner) -> Option<Result<AcquireReply>> {
+    /// Builds an error that names each node that has failed, is out of service or is silent.
+    fn no_majority_error(&self, quorum: &QuorumInner, now: Instant) -> Error {
         let state = self.lock();
-        match state.ballot.state(Instant::now()) {
-            BallotState::Won(token, until) => Token::new(token)
-                .map(|token| Ok(AcquireReply::Granted(token, Validity::Until(until)))),
-            BallotState::Queued => Some(Ok(AcquireReply::Queued(quorum.queued_reply()))),
-            BallotState::Busy => Some(Ok(AcquireReply::Busy)),
-            BallotState::NoMajority => Some(Err(quorum.no_majority_error(&state.errors))),
-            // Fail early if so many nodes have failed that the rest can't form a majority.
-            BallotState::Undecided => {
-                let failures = state.errors.iter().flatten().count();
-                (failures > quorum.max_failed_nodes())
-                    .then(|| Err(quorum.no_majority_error(&state.errors)))
-            }
-        }
+        let silent: Vec<_> = (0..quorum.nodes.len())
+            .filter(|&node| state.errors[node].is_none() && state.ballot.is_silent(node, now))
+            .map(|node| quorum.nodes[node].no_reply_error())
+            .collect();
+        let error = quorum.no_majority_error(state.errors.iter().flatten().chain(&silent));
+        if state.ballot.is_recovering() { error.mark_recovering() } else { error }
     }
 
     /// Stops the task, and returns the result of [`Ballot::nodes_to_release`].
@@ -169,10 +183,4 @@ impl BallotTask {
         // No code under this lock can panic, so the data is intact.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Rebuilds an error from its stored kind and message. Several callers may need the error, and
-/// `Error` can't be cloned.
-pub(super) fn rebuild_error((kind, text): &(ErrorKind, String)) -> Error {
-    Error::new(*kind, text.clone())
 }

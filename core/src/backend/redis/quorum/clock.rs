@@ -1,101 +1,84 @@
-//! The quorum clock, which is the median of the servers' clocks. fencelock uses it to order
-//! waiters, and to detect a server whose clock has jumped ahead.
+//! The quorum clock, which is the median of the servers' clocks. It only makes tickets, so a wrong
+//! estimate can change the order of waiters but never the number of holders.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::runtime::clock::Instant;
 
-/// The maximum amount by which a server's clock may be ahead of the quorum clock. A server that
-/// exceeds this is taken out of service, because its votes would expire early.
+/// The tolerated difference between two servers' clocks, or between a ticket and the quorum clock.
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// A time in microseconds.
 pub(super) type Micros = u64;
 
 pub(super) struct QuorumClock {
-    nodes: Mutex<Vec<OffsetEstimate>>,
+    /// The most exact sample of each node.
+    samples: Mutex<Vec<Option<Sample>>>,
 }
 
-/// The offset between a node's clock and the local clock, taken from the reply with the shortest
-/// round trip.
-#[derive(Clone, Copy, Default)]
-struct OffsetEstimate {
-    offset: Option<i64>,
+/// A reading of one server's clock.
+#[derive(Clone, Copy)]
+pub(super) struct Sample {
+    /// The server's clock minus the local clock, in microseconds.
+    offset: i128,
     round_trip: Duration,
+    received: Instant,
+}
+
+impl Sample {
+    pub(super) fn new(time: Micros, sent: Instant, received: Instant) -> Self {
+        let round_trip = sent.until(received);
+        let offset = i128::from(time) - micros(sent.plus(round_trip / 2));
+        Sample { offset, round_trip, received }
+    }
+
+    /// Returns the largest possible error of the offset at `now`, if the clocks drift by up to 1%.
+    fn max_error(&self, now: Instant) -> Duration {
+        self.round_trip / 2 + self.received.until(now) / 100
+    }
+
+    /// Returns the time by which this clock is certainly ahead of the other one.
+    pub(super) fn lead_over(&self, other: &Sample) -> Duration {
+        let now = self.received.max(other.received);
+        let lead = Duration::from_micros((self.offset - other.offset).try_into().unwrap_or(0));
+        lead.saturating_sub(self.max_error(now) + other.max_error(now))
+    }
 }
 
 impl QuorumClock {
     pub(super) fn new(nodes: usize) -> Self {
-        QuorumClock { nodes: Mutex::new(vec![OffsetEstimate::default(); nodes]) }
+        QuorumClock { samples: Mutex::new(vec![None; nodes]) }
     }
 
-    /// Records the server time from a reply. Returns false if it is more than `MAX_CLOCK_SKEW`
-    /// ahead of the quorum clock. A lagging clock is accepted, because it can't be told apart from
-    /// a delayed reply.
-    pub(super) fn record_server_time(
-        &self,
-        node: usize,
-        time: Micros,
-        sent: Instant,
-        received: Instant,
-    ) -> bool {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let round_trip = sent.until(received);
-        let middle = sent.plus(round_trip / 2);
-        let estimate = &mut nodes[node];
-        // Only a reply with a shorter round trip replaces the estimate. Increase the stored round
-        // trip a little each time, so that the estimate is eventually refreshed and follows clock
-        // drift.
-        estimate.round_trip += estimate.round_trip / 1000;
-        if estimate.offset.is_none() || round_trip <= estimate.round_trip {
-            *estimate = OffsetEstimate { offset: Some(clock_offset(time, middle)), round_trip };
+    /// Records a node's sample, unless the previous one is still more exact.
+    pub(super) fn record(&self, node: usize, sample: Sample) {
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = sample.received;
+        if samples[node].is_none_or(|old| sample.max_error(now) <= old.max_error(now)) {
+            samples[node] = Some(sample);
         }
-        let median = median_offset(&nodes).unwrap_or_default();
-        clock_offset(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
-    }
-
-    /// Returns false if the timestamp in a pub/sub message is more than `MAX_CLOCK_SKEW` ahead of
-    /// the quorum clock. Such a message has no round trip to measure, so it doesn't update the
-    /// offset estimate.
-    pub(super) fn is_timestamp_plausible(&self, time: Micros, received: Instant) -> bool {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let median = median_offset(&nodes).unwrap_or_default();
-        clock_offset(time, received) - median <= MAX_CLOCK_SKEW.as_micros() as i64
     }
 
     /// Returns the quorum clock's time at this instant, or `None` before any node has replied.
     pub(super) fn time_at(&self, instant: Instant) -> Option<Micros> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        median_offset(&nodes)?.checked_add_unsigned(instant_to_micros(instant))?.try_into().ok()
+        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offsets: Vec<_> = samples.iter().flatten().map(|sample| sample.offset).collect();
+        offsets.sort_unstable();
+        let median = offsets.get(offsets.len().checked_sub(1)? / 2)?;
+        // A ticket has 52 bits.
+        Some((median + micros(instant)).clamp(0, (1 << 52) - 1) as Micros)
     }
 
-    /// Returns the nodes whose clocks are within `MAX_CLOCK_SKEW` of the quorum clock.
-    pub(super) fn nodes_in_sync(&self) -> Vec<usize> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(median) = median_offset(&nodes) else { return Vec::new() };
-        let agrees = |estimate: &OffsetEstimate| {
-            let skew = estimate.offset?.abs_diff(median);
-            Some(u128::from(skew) <= MAX_CLOCK_SKEW.as_micros())
-        };
-        (0..nodes.len()).filter(|&n| agrees(&nodes[n]) == Some(true)).collect()
+    /// Returns true if `ticket` is close to the quorum clock's time at this instant.
+    pub(super) fn is_ticket_of(&self, ticket: Micros, instant: Instant) -> bool {
+        let skew = self.time_at(instant).map(|time| Duration::from_micros(time.abs_diff(ticket)));
+        skew.is_some_and(|skew| skew <= MAX_CLOCK_SKEW)
     }
 }
 
-/// Returns the median of the nodes' clock offsets. An unresponsive node counts with its last known
-/// offset.
-fn median_offset(nodes: &[OffsetEstimate]) -> Option<i64> {
-    let mut known: Vec<_> = nodes.iter().filter_map(|estimate| estimate.offset).collect();
-    known.sort_unstable();
-    known.get(known.len().checked_sub(1)? / 2).copied()
-}
-
-fn clock_offset(time: Micros, instant: Instant) -> i64 {
-    time as i64 - instant_to_micros(instant) as i64
-}
-
-fn instant_to_micros(instant: Instant) -> u64 {
-    instant.as_nanos() / 1000
+fn micros(instant: Instant) -> i128 {
+    i128::from(instant.as_nanos() / 1000)
 }
 
 #[cfg(test)]
@@ -110,30 +93,31 @@ mod tests {
     fn g5_the_quorum_clock_is_the_median_of_each_nodes_quickest_reply() {
         let clock = QuorumClock::new(3);
         assert_eq!(clock.time_at(at(0)), None);
-        assert!(clock.record_server_time(0, 5_000_000, at(0), at(10)));
+        clock.record(0, Sample::new(5_000_000, at(0), at(10)));
         assert_eq!(clock.time_at(at(5)), Some(5_000_000));
         // A slower reply is less exact, so it doesn't replace the estimate.
-        assert!(clock.record_server_time(0, 5_900_000, at(0), at(100)));
+        clock.record(0, Sample::new(5_090_000, at(0), at(100)));
         assert_eq!(clock.time_at(at(5)), Some(5_000_000));
-        assert!(clock.record_server_time(1, 5_300_000, at(0), at(10)));
-        assert!(clock.record_server_time(2, 5_100_000, at(0), at(10)));
+        clock.record(1, Sample::new(5_300_000, at(0), at(10)));
+        clock.record(2, Sample::new(5_100_000, at(0), at(10)));
         assert_eq!(clock.time_at(at(5)), Some(5_100_000));
     }
 
     #[test]
-    fn g1_only_a_clock_that_jumped_ahead_is_rejected() {
-        let clock = QuorumClock::new(3);
-        for node in 0..3 {
-            assert!(clock.record_server_time(node, 100_000_000, at(0), at(2)));
-        }
-        assert!(clock.record_server_time(0, 101_000_000, at(1_000), at(1_002)));
-        assert!(!clock.record_server_time(0, 132_000_000, at(2_000), at(2_002)));
-        assert!(!clock.is_timestamp_plausible(132_000_000, at(2_002)));
-        assert!(clock.record_server_time(1, 72_000_000, at(2_000), at(2_002)));
-        assert!(
-            clock.is_timestamp_plausible(100_500_000, at(60_000)),
-            "a push that was long on its way"
-        );
-        assert_eq!(clock.nodes_in_sync(), [2]);
+    fn g5_a_slow_reply_replaces_an_old_estimate_and_exposes_its_tickets() {
+        const DAY: u64 = 86_400_000;
+        let clock = QuorumClock::new(1);
+        clock.record(0, Sample::new(0, at(0), at(0)));
+        let ticket = clock.time_at(at(DAY)).unwrap();
+        assert!(clock.is_ticket_of(ticket, at(DAY)));
+        clock.record(0, Sample::new(ticket + 60_000_000, at(DAY), at(DAY + 200)));
+        assert!(!clock.is_ticket_of(ticket, at(DAY)));
+    }
+
+    #[test]
+    fn a_slow_reply_is_not_mistaken_for_clock_skew() {
+        let quick = Sample::new(9_000_000, at(0), at(0));
+        assert_eq!(quick.lead_over(&Sample::new(9_000_000, at(0), at(4_000))), Duration::ZERO);
+        assert_eq!(quick.lead_over(&Sample::new(7_000_000, at(0), at(0))), MAX_CLOCK_SKEW * 2);
     }
 }

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use redis::Value;
 
 use super::QuorumInner;
-use super::node::{Node, ServiceState};
+use super::node::Node;
 use crate::backend::redis::RedisInner;
 use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::replies::newer_layout_error;
 use crate::backend::redis::scripts;
-use crate::diagnostics::guarantees::{Guarantee, Safety};
+use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::error::Result;
 use crate::name::Name;
@@ -66,43 +66,11 @@ impl QuorumInner {
     /// matter. A restart or failover is safe, because the server then stops voting until
     /// `longest_ttl` has passed.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let (outage, per_node) = tokio::join!(
-            self.check_outage_tolerance(),
-            self.query_all(|node| node.redis.guarantees())
-        );
-        let (mut all, per_node) = (vec![outage], per_node?);
+        let (mut all, per_node) =
+            join(self.check_servers(), self.query_all(|node| node.redis.guarantees())).await;
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
-        all.extend(per_node.into_iter().flatten().filter(matters));
+        all.extend(per_node?.into_iter().flatten().filter(matters));
         Ok(Guarantee::worst_per_subject(all))
-    }
-
-    /// Returns the "outage" guarantee, which lists the servers that can't vote. As a side effect, a
-    /// restarted server is taken out of service, as it would be by the next acquire.
-    async fn check_outage_tolerance(&self) -> Guarantee {
-        let problems = self.nodes.iter().map(|node| async move {
-            let error = match with_timeout(
-                self.request_timeout / 2,
-                node.run_status_script("guard", self.longest_ttl),
-            )
-            .await
-            {
-                Some(Ok((ServiceState::InServiceFor(_), _))) => return None,
-                Some(Ok(_)) => node.out_of_service_error(),
-                Some(Err(error)) => error,
-                None => node.redis.server.unavailable("does not reply"),
-            };
-            Some(format!(" {error}."))
-        });
-        let problems: String = join_all(problems).await.into_iter().flatten().collect();
-        let (majority, servers) = (self.majority(), self.nodes.len());
-        let (safety, state) = match problems.as_str() {
-            "" => (Safety::Safe, " A restarted server stays out until its locks have ended."),
-            problems => (Safety::Unknown, problems),
-        };
-        let text = format!(
-            "The quorum is experimental. Locks need {majority} of {servers} servers.{state}"
-        );
-        Guarantee::new("outage", safety, text)
     }
 
     pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
@@ -124,7 +92,7 @@ impl QuorumInner {
         {
             match reply {
                 Ok(reply) => replies.push(reply),
-                Err(error) => errors.push(Some((error.kind(), error.to_string()))),
+                Err(error) => errors.push(error),
             }
             if replies.len() == self.majority() {
                 let now = Instant::now();

@@ -7,18 +7,17 @@
 //!
 //! `ballot/` has the rules for clients, and `lua/quorum_*.lua` the rules for servers.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 
-use self::ballot::{Ballot, NodeReply, NodeRequest};
+use self::ballot::{Ballot, NodeReply, NodeRequest, Timing};
 use self::ballot_task::BallotTask;
-use self::clock::QuorumClock;
-use self::node::{Node, NodeListener, ServiceState};
+use self::clock::{QuorumClock, Sample};
+use self::node::{Node, NodeListener};
 use super::error::ServerName;
 use super::keys::Prefix;
 use super::topology::deployment::Deployment;
@@ -36,21 +35,23 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, Queued, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::protocol::timing::{PollSchedule, Validity};
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::token::Token;
+use tokio::spawn;
 
 mod ballot;
 mod ballot_task;
 mod clock;
 mod inspect;
 mod node;
+mod status;
 
-/// The time that a client may take to put all servers of a new quorum in service.
-const INITIALIZATION_WINDOW: Duration = Duration::from_secs(5);
+/// The minimum time that a failed try waits for all servers to take their votes back.
+const MIN_CLEANUP_WAIT: Duration = Duration::from_millis(50);
 
 /// A quorum of Redis servers.
 pub(crate) struct Quorum {
@@ -63,10 +64,12 @@ struct QuorumInner {
     /// The name of the quorum in error messages.
     name: ServerName,
     clock: QuorumClock,
+    /// The last run id that each server reported.
+    run_ids: Mutex<Vec<Option<Vec<u8>>>>,
     events: Arc<dyn EventSink>,
     longest_ttl: Duration,
     request_timeout: Duration,
-    tasks: Mutex<HashMap<OwnerId, Arc<BallotTask>>>,
+    tasks: Mutex<BTreeMap<OwnerId, Arc<BallotTask>>>,
 }
 
 impl Quorum {
@@ -123,6 +126,7 @@ impl Quorum {
             QuorumInner {
                 name,
                 clock: QuorumClock::new(nodes.len()),
+                run_ids: Mutex::new(vec![None; nodes.len()]),
                 nodes,
                 events,
                 longest_ttl: settings.longest_ttl,
@@ -200,6 +204,9 @@ impl Backend for Quorum {
     }
 
     fn close(&self) -> ReplyFuture<()> {
+        for task in std::mem::take(&mut *self.inner.tasks()).into_values() {
+            task.stop();
+        }
         for node in &self.inner.nodes {
             node.redis.subscription.close();
             node.redis.close();
@@ -218,98 +225,72 @@ impl QuorumInner {
         self.nodes.len() - self.majority()
     }
 
-    async fn handshake(&self, limit: Duration) -> Result<()> {
-        let deadline = Instant::now().plus(limit);
-        let checks = self.nodes.iter().enumerate().map(|(index, node)| async move {
-            node.redis.handshake().await?;
-            let sent = Instant::now();
-            let (state, time) = node.run_status_script("read", self.longest_ttl).await?;
-            self.clock.record_server_time(index, time, sent, Instant::now());
-            Ok::<_, Error>(state)
-        });
-        let mut checks: FuturesUnordered<_> =
-            checks.enumerate().map(|(node, check)| async move { (node, check.await) }).collect();
-        let mut states = vec![None; self.nodes.len()];
-        let mut errors = vec![None; self.nodes.len()];
-        loop {
-            match with_timeout(Instant::now().until(deadline), checks.next()).await {
-                Some(Some((node, Ok(state)))) => states[node] = Some(state),
-                Some(Some((node, Err(error)))) => {
-                    errors[node] = Some((error.kind(), error.to_string()));
-                }
-                Some(None) | None => break,
-            }
-            // Initializing a new quorum needs a reply from every server. If the quorum is already
-            // initialized, a majority is enough.
-            let replied = states.iter().flatten();
-            if replied.clone().count() >= self.majority()
-                && replied.clone().any(is_past_initialization)
-            {
-                break;
-            }
-        }
-        let replied: Vec<_> = states.iter().flatten().collect();
-        if replied.len() < self.majority() {
-            return Err(self.no_majority_error(&errors));
-        }
-        if self.clock.nodes_in_sync().len() < self.majority() {
-            return Err(Error::unavailable(format!(
-                "the clocks of {} are more than 1 s apart; votes expire by these clocks",
-                self.name
-            )));
-        }
-        if replied.len() == self.nodes.len()
-            && replied.iter().all(|state| **state == ServiceState::Uninitialized)
-        {
-            let requests = self.nodes.iter().map(|node| node.run_status_script("in", self.longest_ttl));
-join_all(requests).await;
-        } else if replied.iter().any(|state| **state == ServiceState::Uninitialized)
-            && replied.iter().any(|state| {
-                matches!(state, ServiceState::InServiceFor(age) if *age < INITIALIZATION_WINDOW)
-            })
-        {
-            // Another client is putting the servers in service right now.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        Ok(())
-    }
-
     async fn acquire(
         self: &Arc<Self>,
         waiter: Arc<LockRequest>,
         mode: AcquireMode,
     ) -> Result<AcquireReply> {
-        let owner = waiter.owner;
-        let limit = self.waiter_request_timeout(&waiter);
-        let existing = self.tasks().get(&owner).cloned();
-        let task = match existing {
-            Some(task) => task,
-            None => {
-                // An owner id that was created before the quorum clock was known has no valid
-                // ticket (the timestamp that orders the queue). `Gone` makes the waiter start over
-                // with a new owner id.
-                let now = Instant::now();
-                let skew = self.clock.time_at(now).map(|time| owner.ticket().abs_diff(time));
-                if skew.is_none_or(|skew| u128::from(skew) > clock::MAX_CLOCK_SKEW.as_micros()) {
-                    return Ok(AcquireReply::Gone);
-                }
-                let jitter = owner.jitter(PollSchedule::FAST.poll_interval(waiter.ttl) / 10);
-                let (nodes, is_try) = (self.nodes.len(), mode == AcquireMode::Try);
-                let ballot = Ballot::new(nodes, waiter.ttl, jitter, is_try, now);
-                let task = Arc::new(BallotTask::new(waiter.clone(), ballot, nodes));
-                self.tasks().insert(owner, task.clone());
-                task
-            }
-        };
+        let (now, is_try) = (Instant::now(), mode == AcquireMode::Try);
+        let existing = self.tasks().get(&waiter.owner).cloned();
+        // An owner id from before the connect has no ticket. `Gone` makes the waiter start over.
+        if existing.is_none() && !self.clock.is_ticket_of(waiter.owner.ticket(), now) {
+            return Ok(AcquireReply::Gone);
+        }
+        let task = existing.unwrap_or_else(|| {
+            let task = Arc::new(BallotTask::new(waiter.clone(), self.nodes.len(), is_try));
+            self.tasks().insert(waiter.owner, task.clone());
+            task
+        });
         task.ensure_running(self);
         // Time out before the caller does, so that the error can name the servers that failed.
-        let reply = task.wait_for_result(self, limit * 4 / 5).await;
-        if matches!(reply, Ok(AcquireReply::Busy)) {
-            // Removes the queue entries of the failed `try_acquire`. An entry on a silent server
-            // expires by itself.
-            let _ = self.release(&waiter, None, false, None).await;
+        let limit = if is_try { waiter.ttl } else { PollSchedule::FAST.poll_interval(waiter.ttl) };
+        let limit = limit.min(self.request_timeout);
+        let mut reply = task.wait_for_result(self, is_try, limit * 4 / 5).await;
+        // After a long idle time, only these replies have corrected the quorum clock.
+        if mode == AcquireMode::Enqueue
+            && matches!(reply, Ok(AcquireReply::Queued(_)))
+            && !self.clock.is_ticket_of(waiter.owner.ticket(), task.started_at)
+        {
+            reply = Ok(AcquireReply::Gone);
+        }
+        // After these replies, the caller drops the owner id and may not send a release.
+        let has_ended = match &reply {
+            Ok(reply) => matches!(reply, AcquireReply::Busy | AcquireReply::Gone),
+            Err(error) => !error.is_transient(),
+        };
+        if has_ended {
+            let mut releases = self.end_ballot(&waiter, None, false, None);
+            if is_try {
+                // The caller may exit next. Other modes must not wait here, because their caller
+                // would retry with the same owner id after a timeout.
+                let wait = now.until(Instant::now()).max(MIN_CLEANUP_WAIT).min(limit / 10);
+                with_timeout(wait, releases.by_ref().count()).await;
+            }
+            finish_in_background(releases);
         }
         reply
+    }
+
+    /// Stops the waiter's ballot, and returns a release request for each node that needs one.
+    fn end_ballot(
+        self: &Arc<Self>,
+        waiter: &Arc<LockRequest>,
+        token: Option<Token>,
+        tombstone: bool,
+        cooldown: Option<Duration>,
+    ) -> FuturesUnordered<impl Future<Output = Result<bool>> + use<>> {
+        let task = self.tasks().remove(&waiter.owner);
+        let nodes_to_release = match task {
+            Some(task) => task.stop(),
+            // This is a retry: the first release call removed the ballot, and then failed to reach
+            // a majority. Send the release to all nodes.
+            None => (0..self.nodes.len()).map(|node| (node, tombstone)).collect(),
+        };
+        let release = |(node, tombstone): (usize, bool)| {
+            let (quorum, waiter) = (self.clone(), waiter.clone());
+            async move { quorum.nodes[node].release(&waiter, token, tombstone, cooldown).await }
+        };
+        nodes_to_release.into_iter().map(release).collect()
     }
 
     async fn release(
@@ -319,21 +300,8 @@ join_all(requests).await;
         tombstone: bool,
         cooldown: Option<Duration>,
     ) -> Result<ReleaseReply> {
-        let task = self.tasks().remove(&waiter.owner);
-        let nodes_to_release = match task {
-            Some(task) => task.stop(),
-            // This is a retry: the first release call removed the ballot, and then failed to reach
-            // a majority. Send the release to all nodes.
-            None => (0..self.nodes.len()).map(|node| (node, tombstone)).collect(),
-        };
+        let mut releases = self.end_ballot(waiter, token, tombstone, cooldown);
         let mut pending = self.nodes.len();
-        let releases = nodes_to_release.into_iter().map(|(node, has_unanswered_request)| {
-            let (quorum, waiter) = (self.clone(), waiter.clone());
-            async move {
-                quorum.nodes[node].release(&waiter, token, has_unanswered_request, cooldown).await
-            }
-        });
-        let mut releases: FuturesUnordered<_> = releases.collect();
         let (mut replies, mut released, mut last_error) = (0, 0, None);
         while let Some(reply) = releases.next().await {
             match reply {
@@ -392,7 +360,7 @@ join_all(requests).await;
             }
             _ if votes.lost > self.max_failed_nodes() => Ok(RenewReply::Lost),
             _ => Err(Error::unavailable(format!(
-                "fewer than {} servers of {} replied",
+                "fewer than {} servers of {} confirmed the renewal",
                 self.majority(),
                 self.name
             ))),
@@ -409,10 +377,8 @@ join_all(requests).await;
     ) -> Vec<Option<(bool, Option<Instant>)>> {
         let sent = Instant::now();
         let results = self.nodes[node].renew(leases).await;
-        let received = Instant::now();
-        let to_reply = |(lease, result): (&Renewal, Result<(bool, clock::Micros)>)| {
-            let (has_vote, time) = result.ok()?;
-            let has_vote = has_vote && self.clock.record_server_time(node, time, sent, received);
+        let to_reply = |(lease, result): (&Renewal, Result<bool>)| {
+            let has_vote = result.ok()?;
             let renewed =
                 |ballot: &mut Ballot, now| ballot.on_renewal(node, has_vote, sent, lease.ttl, now);
             let until = self.update_ballot(Some(lease.waiter.owner), renewed).flatten();
@@ -421,72 +387,57 @@ join_all(requests).await;
         leases.iter().zip(results).map(to_reply).collect()
     }
 
-    /// Sends a ballot's request to one node, and logs if the node becomes unreachable or recovers.
+    /// Sends a ballot's request to one node, and tracks if the node is silent or unreachable.
     async fn send(
         self: &Arc<Self>,
         index: usize,
         waiter: &LockRequest,
         request: NodeRequest,
     ) -> Result<NodeReply> {
-        let reply = self.send_with_timeout(index, waiter, request).await;
-        self.nodes[index].log_reachability(&reply);
-        reply
-    }
-
-    /// Sends a request to one node. Takes the node out of service if the reply shows that its clock
-    /// is more than `MAX_CLOCK_SKEW` ahead.
-    async fn send_with_timeout(
-        self: &Arc<Self>,
-        index: usize,
-        waiter: &LockRequest,
-        request: NodeRequest,
-    ) -> Result<NodeReply> {
-        let (node, limit) = (&self.nodes[index], waiter.ttl.min(self.request_timeout));
-        let sent = Instant::now();
-        let mut in_flight = std::pin::pin!(node.send(waiter, request, self.longest_ttl));
-        let silence_limit = PollSchedule::FAST.poll_interval(waiter.ttl) / 4;
+        let (node, sent) = (&self.nodes[index], Instant::now());
+        let mut in_flight = std::pin::pin!(async {
+            match request {
+                NodeRequest::Raise(token) => node.raise(waiter, token).await,
+                NodeRequest::Vote(request) => {
+                    let vote = node.request_vote(waiter, request, self.longest_ttl).await?;
+                    let clock = Sample::new(vote.time, sent, Instant::now());
+                    self.record_server(index, &vote.run_id, clock).map(|()| vote.reply)
+                }
+            }
+        });
+        let limit = waiter.ttl.min(self.request_timeout);
+        let silence_limit = Timing::new(waiter.ttl, waiter.owner).silence_limit();
         let mut reply = with_timeout(silence_limit, in_flight.as_mut()).await;
         if reply.is_none() {
             node.set_silent(true);
             reply = with_timeout(limit.saturating_sub(silence_limit), in_flight).await;
         }
-        let Some(reply) = reply else {
-            return Err(node.redis.server.unavailable("does not reply"));
-        };
-        if node.set_silent(false) {
+        if reply.is_some() && node.set_silent(false) {
             self.update_all_ballots(|ballot, now| ballot.poll_node_now(index, now));
         }
-        let (reply, time) = reply?;
-        if time.is_none_or(|time| self.clock.record_server_time(index, time, sent, Instant::now()))
-        {
-            return Ok(reply);
+        let reply = reply.unwrap_or_else(|| Err(node.no_reply_error()));
+        node.log_reachability(&reply);
+        reply
+    }
+
+    /// Records a server's run id and clock. Fails if another address leads to the same server,
+    /// which would then have two votes.
+    fn record_server(&self, index: usize, run_id: &[u8], clock: Sample) -> Result<()> {
+        let mut run_ids = self.run_ids.lock().unwrap_or_else(PoisonError::into_inner);
+        run_ids[index] = None;
+        if let Some(twin) = run_ids.iter().position(|other| other.as_deref() == Some(run_id)) {
+            return Err(Error::invalid(format!(
+                "{} and {} are the same server; a quorum needs separate servers",
+                self.nodes[twin].redis.server, self.nodes[index].redis.server
+            )));
         }
-        tracing::warn!(
-            server = %node.redis.server,
-            "its clock is ahead of the others; it gives no votes for a while"
-        );
-        node.run_status_script("out", self.longest_ttl).await?;
-        Ok(NodeReply::OutOfService)
+        run_ids[index] = Some(run_id.to_vec());
+        self.clock.record(index, clock);
+        Ok(())
     }
 
     fn may_send(&self, node: usize, waiter: &LockRequest, now: Instant) -> bool {
         self.nodes[node].may_send(now, PollSchedule::FAST.poll_interval(waiter.ttl))
-    }
-
-    fn waiter_request_timeout(&self, waiter: &LockRequest) -> Duration {
-        PollSchedule::FAST.request_timeout(waiter.ttl, self.request_timeout)
-    }
-
-    /// Subscribes to this client's channel on every server. A server publishes there when it grants
-    /// a vote or wants one back.
-    fn subscribe(&self) {
-        self.nodes.iter().for_each(|node| node.redis.subscription.start());
-    }
-
-    /// Returns the reply for a queued waiter. The ballot's task polls the nodes and reports each
-    /// change as an event, so the waiter itself rarely polls.
-    fn queued_reply(&self) -> Queued {
-        Queued { remaining: None, min_token: u64::MAX, first: false, foreign: false }
     }
 
     /// Applies `change` to the ballot of the waiter with this owner id, if that ballot exists.
@@ -509,14 +460,16 @@ join_all(requests).await;
     }
 
     /// Builds the error for a request that didn't reach a majority, from the errors of the nodes.
-    fn no_majority_error(&self, errors: &[Option<(ErrorKind, String)>]) -> Error {
-        let failures = errors.iter().flatten();
-        if let Some(failure) = failures.clone().find(|(kind, _)| *kind != ErrorKind::Unavailable) {
-            return ballot_task::rebuild_error(failure);
+    fn no_majority_error<'a>(&self, errors: impl IntoIterator<Item = &'a Error>) -> Error {
+        let mut texts = Vec::new();
+        for error in errors {
+            if error.kind() != ErrorKind::Unavailable {
+                return Error::new(error.kind(), error.to_string());
+            }
+            texts.push(error.to_string());
         }
-        let mut texts: Vec<&str> = failures.map(|(_, text)| text.as_str()).collect();
         if texts.is_empty() {
-            texts.push("no reply");
+            texts.push("no reply".to_owned());
         }
         Error::unavailable(format!(
             "fewer than {} servers of {} give votes: {}",
@@ -526,7 +479,7 @@ join_all(requests).await;
         ))
     }
 
-    fn tasks(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<BallotTask>>> {
+    fn tasks(&self) -> MutexGuard<'_, BTreeMap<OwnerId, Arc<BallotTask>>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -554,14 +507,9 @@ impl RenewalTally {
     }
 }
 
-/// Returns true if the server has been in service for at least `INITIALIZATION_WINDOW`.
-fn is_past_initialization(state: &ServiceState) -> bool {
-    matches!(state, ServiceState::InServiceFor(age) if *age >= INITIALIZATION_WINDOW)
-}
-
 /// Lets the remaining requests finish in a background task, and discards their replies.
 fn finish_in_background<T: Send + 'static>(
     mut requests: impl Stream<Item = T> + Send + Unpin + 'static,
 ) {
-    tokio::spawn(async move { while requests.next().await.is_some() {} });
+    spawn(async move { while requests.next().await.is_some() {} });
 }

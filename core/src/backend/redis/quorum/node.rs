@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::{Cmd, Value};
 
 use super::QuorumInner;
-use super::ballot::{NodeReply, NodeRequest, Queued};
+use super::ballot::{NodeReply, Rank, VoteRequest};
 use super::clock::Micros;
 use crate::backend::redis::owner_value::owner_value;
 use crate::backend::redis::replies::{bytes, newer_layout_error, parse_pttl, parse_unsigned};
@@ -15,7 +15,7 @@ use crate::backend::redis::scripts::{self, Script};
 use crate::backend::redis::transport::subscription::{Listener, parse_owner_id};
 use crate::backend::redis::{RedisInner, whole_millis};
 use crate::error::{Error, Result};
-use crate::protocol::messages::{LockRequest, Renewal};
+use crate::protocol::messages::{AcquireMode, LockRequest, Queued, Renewal};
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -31,13 +31,11 @@ pub(super) struct Node {
     last_retry_at: AtomicU64,
 }
 
-/// A quorum server's service state. Only a server that is in service may vote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ServiceState {
-    InServiceFor(Duration),
-    /// The server has lost its data, or it is new.
-    Uninitialized,
-    OutOfService,
+/// The reply of `quorum_acquire.lua`.
+pub(super) struct VoteReply {
+    pub(super) reply: NodeReply,
+    pub(super) time: Micros,
+    pub(super) run_id: Vec<u8>,
 }
 
 impl Node {
@@ -87,42 +85,44 @@ impl Node {
 
     /// Returns the error for a server that is out of service.
     pub(super) fn out_of_service_error(&self) -> Error {
-        self.redis.server.unavailable(
-            "gives no votes for longest_ttl after a restart, lost data or a clock jump",
-        )
+        self.redis.server.unavailable("gives no votes for longest_ttl after a restart or lost data")
     }
 
-    /// Sends one request of a ballot. Returns the reply and the server's time.
-    pub(super) async fn send(
+    pub(super) fn no_reply_error(&self) -> Error {
+        self.redis.server.unavailable("does not reply")
+    }
+
+    /// Asks the server for its vote.
+    pub(super) async fn request_vote(
         &self,
         waiter: &LockRequest,
-        request: NodeRequest,
+        request: VoteRequest,
         longest_ttl: Duration,
-    ) -> Result<(NodeReply, Option<Micros>)> {
-        match request {
-            NodeRequest::Vote { is_queued, min_token } => {
-                let mut call = self.build_call(&scripts::quorum::ACQUIRE, waiter);
-                call.arg(&self.redis.channel_prefix).arg(whole_millis(waiter.ttl));
-                call.arg(if is_queued { "poll" } else { "enqueue" });
-                call.arg(min_token).arg(whole_millis(longest_ttl));
-                let reply = self.redis.run(&scripts::quorum::ACQUIRE, &call, 0).await?;
-                let (reply, time) = parse_vote_reply(&reply)
-                    .ok_or_else(|| self.redis.server.unexpected_reply_error("an acquire"))?;
-                Ok((reply.ok_or_else(newer_layout_error)?, Some(time)))
-            }
-            NodeRequest::Raise(token) => {
-                let call = self.build_renew_call(waiter, waiter.ttl, token);
-                let reply = self.redis.run(&scripts::quorum::RENEW, &call, 0).await?;
-                let (has_vote, time) = self.parse_renew_reply(&reply)?;
-                Ok((if has_vote { NodeReply::Raised } else { NodeReply::Lost }, Some(time)))
-            }
-            NodeRequest::Withdraw { min_token } => {
-                let mut call = self.build_call(&scripts::quorum::RELEASE, waiter);
-                call.arg(&self.redis.channel_prefix).arg(0).arg(0).arg(0).arg(min_token);
-                self.redis.run(&scripts::quorum::RELEASE, &call, 0).await?;
-                Ok((NodeReply::Lost, None))
-            }
-        }
+    ) -> Result<VoteReply> {
+        let mode = match request.mode {
+            AcquireMode::Enqueue => "enqueue",
+            AcquireMode::Poll => "poll",
+            AcquireMode::Try => "try",
+        };
+        let rank = match request.rank {
+            Rank::First => "first",
+            Rank::Ticket => "ticket",
+            Rank::Last => "last",
+        };
+        let mut call = self.build_call(&scripts::quorum::ACQUIRE, waiter);
+        call.arg(&self.redis.channel_prefix).arg(whole_millis(waiter.ttl));
+        call.arg(mode).arg(request.min_token).arg(rank);
+        call.arg(whole_millis(longest_ttl)).arg(u8::from(request.use_uptime));
+        let reply = self.redis.run(&scripts::quorum::ACQUIRE, &call, 0).await?;
+        parse_vote_reply(&reply)
+            .unwrap_or_else(|| Err(self.redis.server.unexpected_reply_error("an acquire")))
+    }
+
+    /// Raises the token of the server's vote, and renews that vote.
+    pub(super) async fn raise(&self, waiter: &LockRequest, token: u64) -> Result<NodeReply> {
+        let call = self.build_renew_call(waiter, waiter.ttl, token);
+        let reply = self.redis.run(&scripts::quorum::RENEW, &call, 0).await?;
+        Ok(if self.parse_renew_reply(&reply)? { NodeReply::Raised } else { NodeReply::Lost })
     }
 
     /// Gives back the server's vote, or removes the queue entry. Returns true if the lease still
@@ -147,8 +147,8 @@ impl Node {
         }
     }
 
-    /// Renews the server's votes for these leases.
-    pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<(bool, Micros)>> {
+    /// Renews the server's votes for these leases. Each result is true if the vote still exists.
+    pub(super) async fn renew(&self, leases: &[Renewal]) -> Vec<Result<bool>> {
         let mut batch = self.redis.new_batch(leases.len());
         for Renewal { waiter, token, ttl } in leases {
             let call = self.build_renew_call(waiter, *ttl, token.get());
@@ -160,33 +160,6 @@ impl Node {
             Err(error) => Err(self.redis.server.translate_error(&error)),
         };
         replies.into_iter().map(renewed).collect()
-    }
-
-    /// Runs `quorum_status.lua`; see that script for the values of `action`. Returns the resulting
-    /// service state and the server's time.
-    pub(super) async fn run_status_script(
-        &self,
-        action: &str,
-        out_for: Duration,
-    ) -> Result<(ServiceState, Micros)> {
-        let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(self.redis.prefix.quorum_status_key()).arg(action).arg(whole_millis(out_for));
-        let reply = self.redis.run(&scripts::quorum::STATUS, &call, 0).await?;
-        let service = |reply: &Value| match reply {
-            Value::Int(-2) => Some(ServiceState::OutOfService),
-            Value::Int(-1) => Some(ServiceState::Uninitialized),
-            other => {
-                Some(ServiceState::InServiceFor(Duration::from_millis(parse_unsigned(other)?)))
-            }
-        };
-        let parsed = match &reply {
-            Value::Array(fields) => match fields.as_slice() {
-                [status, time] => service(status).zip(parse_unsigned(time)),
-                _ => None,
-            },
-            _ => None,
-        };
-        parsed.ok_or_else(|| self.redis.server.unexpected_reply_error("the handshake"))
     }
 
     fn build_call(&self, script: &Script, waiter: &LockRequest) -> Cmd {
@@ -201,47 +174,40 @@ impl Node {
     }
 
     fn build_renew_call(&self, waiter: &LockRequest, ttl: Duration, token: u64) -> Cmd {
-        let keys = self.redis.prefix.keys(&waiter.name);
-        let mut call = scripts::quorum::RENEW.call(2);
-        call.arg(&keys.lock).arg(keys.record()).arg(owner_value(waiter, self.redis.client));
-        call.arg(whole_millis(ttl)).arg(format!("{token:016}"));
+        let mut call = self.build_call(&scripts::quorum::RENEW, waiter);
+        call.arg(whole_millis(ttl)).arg(token);
         call
     }
 
-    fn parse_renew_reply(&self, reply: &Value) -> Result<(bool, Micros)> {
-        let parsed = match reply {
-            Value::Array(fields) => match fields.as_slice() {
-                [Value::Int(renewed @ (0 | 1)), time] => {
-                    parse_unsigned(time).map(|time| (*renewed == 1, time))
-                }
-                _ => None,
-            },
-            _ => None,
-        };
-        parsed.ok_or_else(|| self.redis.server.unexpected_reply_error("a renewal"))
+    fn parse_renew_reply(&self, reply: &Value) -> Result<bool> {
+        match reply {
+            Value::Int(renewed @ (0 | 1)) => Ok(*renewed == 1),
+            _ => Err(self.redis.server.unexpected_reply_error("a renewal")),
+        }
     }
 }
 
-/// Parses the reply of `quorum_acquire.lua`. The inner `None` means that a newer fencelock version
-/// holds the lock.
-fn parse_vote_reply(reply: &Value) -> Option<(Option<NodeReply>, Micros)> {
+/// Parses the reply of `quorum_acquire.lua`. Returns `None` if it is malformed.
+fn parse_vote_reply(reply: &Value) -> Option<Result<VoteReply>> {
     let Value::Array(fields) = reply else { return None };
-    let [kind, time, fields @ ..] = fields.as_slice() else { return None };
+    let [kind, time, run_id, fields @ ..] = fields.as_slice() else { return None };
     let reply = match (bytes(kind)?, fields) {
         (b"granted", [token]) => NodeReply::Vote(parse_unsigned(token)?),
-        (b"queued", [remaining, min_token, first, foreign, earlier]) => NodeReply::Queued(Queued {
+        (b"queued", [remaining, min_token, first, foreign]) => NodeReply::Queued(Queued {
             remaining: parse_pttl(remaining)?,
             min_token: parse_unsigned(min_token)?,
-            is_first: parse_unsigned(first)? == 1,
-            is_foreign: parse_unsigned(foreign)? == 1,
-            has_earlier_waiter: parse_unsigned(earlier)? == 1,
+            first: parse_unsigned(first)? == 1,
+            foreign: parse_unsigned(foreign)? == 1,
         }),
-        (b"out", [_]) => NodeReply::OutOfService,
+        (b"taken", [holder]) => NodeReply::Taken {
+            later_holder: std::str::from_utf8(bytes(holder)?).ok()?.parse().ok(),
+        },
+        (b"out", []) => NodeReply::OutOfService,
         (b"gone", []) => NodeReply::Gone,
-        (b"newer", []) => return Some((None, parse_unsigned(time)?)),
+        (b"newer", []) => return Some(Err(newer_layout_error())),
         _ => return None,
     };
-    Some((Some(reply), parse_unsigned(time)?))
+    Some(Ok(VoteReply { reply, time: parse_unsigned(time)?, run_id: bytes(run_id)?.to_vec() }))
 }
 
 /// Listens to the messages of one server.
@@ -267,9 +233,7 @@ impl Listener for NodeListener {
             quorum.update_ballot(parse_owner_id(value), |ballot, now| {
                 ballot.on_revoked(self.node, now)
             });
-        } else if let Some((value, token, time)) = parse_vote_message(message)
-            && quorum.clock.is_timestamp_plausible(time, Instant::now())
-        {
+        } else if let Some((value, token)) = parse_vote_message(message) {
             quorum.update_ballot(parse_owner_id(value), |ballot, now| {
                 ballot.on_vote_pushed(self.node, token, now)
             });
@@ -277,13 +241,8 @@ impl Listener for NodeListener {
     }
 }
 
-/// Parses `<owner value> <token> <server microseconds>`.
-fn parse_vote_message(message: &[u8]) -> Option<(&[u8], u64, Micros)> {
-    let last = |message: &[u8]| -> Option<(usize, u64)> {
-        let space = message.iter().rposition(|&b| b == b' ')?;
-        Some((space, std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?))
-    };
-    let (end, time) = last(message)?;
-    let (end, token) = last(&message[..end])?;
-    Some((&message[..end], token, time))
+/// Parses `<owner value> <token>`.
+fn parse_vote_message(message: &[u8]) -> Option<(&[u8], u64)> {
+    let space = message.iter().rposition(|&b| b == b' ')?;
+    Some((&message[..space], std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?))
 }

@@ -4,6 +4,8 @@ use super::*;
 use crate::backend::redis::{Prefix, Quorum};
 use crate::protocol::owner::ClientId;
 
+const HOUR: u64 = 3_600_000;
+
 /// One server of a quorum, with the requests that a client sends for a ballot.
 struct QuorumNode {
     server: RedisServer,
@@ -14,22 +16,47 @@ struct QuorumNode {
 
 impl QuorumNode {
     fn start() -> Self {
-        let server = RedisServer::start();
+        Self::on(RedisServer::start())
+    }
+
+    fn on(server: RedisServer) -> Self {
         let (raw, prefix) = (raw(server.port()), Prefix::new(PREFIX).unwrap());
         let mut voter = QuorumNode { server, raw, prefix, client: ClientId::random() };
-        voter.status("in", 0);
+        voter.initialize();
         voter
     }
 
-    /// Returns the ms for which the server has been in service, or a negative number.
-    fn status(&mut self, action: &str, out_ms: u64) -> i64 {
+    /// Returns the state, the server's time and the run id.
+    fn status(&mut self, action: &[&str], out_ms: u64) -> (String, u64, String) {
         let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(self.prefix.quorum_status_key()).arg(action).arg(out_ms);
-        scripts::quorum::STATUS
-            .to_eval_with_source(&call)
-            .query::<(i64, u64)>(&mut self.raw)
-            .unwrap()
-            .0
+        call.arg(self.prefix.quorum_status_key()).arg(out_ms).arg(action);
+        scripts::quorum::STATUS.to_eval_with_source(&call).query(&mut self.raw).unwrap()
+    }
+
+    /// Tells the server that it is new, and returns its state.
+    fn initialize(&mut self) -> String {
+        let (_, _, run_id) = self.status(&["read"], HOUR);
+        self.status(&["init", &run_id], HOUR).0
+    }
+
+    fn now(&mut self) -> u64 {
+        let (seconds, micros): (u64, u64) = self.run(&["TIME"]);
+        seconds * 1_000_000 + micros
+    }
+
+    fn holder(&mut self) -> Option<String> {
+        self.run(&["GET", &format!("{PREFIX}n")])
+    }
+
+    /// Returns the first message that `action` publishes to the client.
+    fn first_message(&mut self, action: impl FnOnce(&mut Self)) -> String {
+        let mut listener = raw(self.server.port());
+        let mut listener = listener.as_pubsub();
+        let channel = self.prefix.channel(self.client);
+        listener.subscribe(&channel).unwrap();
+        action(self);
+        self.run::<()>(&["PUBLISH", &channel, "none"]);
+        listener.get_message().unwrap().get_payload().unwrap()
     }
 
     fn run<T: redis::FromRedisValue>(&mut self, command: &[&str]) -> T {
@@ -58,17 +85,31 @@ impl QuorumNode {
         call
     }
 
-    fn request_vote(&mut self, owner: &str, mode: &str, min_token: u64) -> Vec<String> {
+    /// Returns the result and its fields, without the server's time and run id.
+    fn request(&mut self, owner: &str, mode: &str, min_token: u64, rank: &str) -> Vec<String> {
         let mut call = self.call(&scripts::quorum::ACQUIRE, owner);
-        call.arg(30_000).arg(mode).arg(min_token).arg(30_000);
-        scripts::quorum::ACQUIRE.to_eval_with_source(&call).query(&mut self.raw).unwrap()
+        call.arg(30_000).arg(mode).arg(min_token).arg(rank).arg(HOUR).arg(0);
+        let call = scripts::quorum::ACQUIRE.to_eval_with_source(&call);
+        let mut reply: Vec<String> = call.query(&mut self.raw).unwrap();
+        reply.drain(1..3);
+        reply
     }
 
-    /// Gives back the vote, unless its token is `min_token` or higher.
-    fn forget(&mut self, owner: &str, min_token: u64) {
+    fn request_vote(&mut self, owner: &str, mode: &str, min_token: u64) -> Vec<String> {
+        self.request(owner, mode, min_token, "ticket")
+    }
+
+    fn release(&mut self, owner: &str, token: u64, cooldown: u64) {
         let mut call = self.call(&scripts::quorum::RELEASE, owner);
-        call.arg(0).arg(0).arg(0).arg(min_token);
+        call.arg(token).arg(0).arg(cooldown);
         scripts::quorum::RELEASE.to_eval_with_source(&call).exec(&mut self.raw).unwrap();
+    }
+
+    fn renew(&mut self, owner: &str, token: u64, ttl: u64) {
+        let KeyNames { lock, queue, record, .. } = keys("n");
+        let mut call = scripts::quorum::RENEW.call(3);
+        call.arg(lock).arg(queue).arg(record).arg(owner).arg(ttl).arg(token);
+        scripts::quorum::RENEW.to_eval_with_source(&call).exec(&mut self.raw).unwrap();
     }
 
     /// Returns the token of the server's vote.
@@ -76,7 +117,7 @@ impl QuorumNode {
     fn vote(&mut self, owner: &str, min_token: u64) -> u64 {
         let reply = self.request_vote(owner, "enqueue", min_token);
         assert_eq!(reply[0], "granted", "{reply:?}");
-        reply[2].parse().unwrap()
+        reply[1].parse().unwrap()
     }
 
     #[track_caller]
@@ -115,15 +156,46 @@ fn g1_a_vote_that_no_earlier_waiter_takes_returns_with_a_new_token() {
 }
 
 #[test]
-fn g1_a_late_request_to_forget_a_waiter_takes_no_later_vote() {
+fn g2_an_earlier_waiter_gives_its_vote_to_a_lease() {
     let mut server = QuorumNode::start();
-    let (earlier, later) = (server.owner_value(1), server.owner_value(2));
-    let old = server.vote(&earlier, 0);
-    let new = server.vote(&earlier, old + 1);
-    server.forget(&earlier, old + 1);
+    let (loser, lease) = (server.owner_value(1), server.owner_value(2));
+    let token = server.vote(&loser, 0);
+    server.queue(&lease, "enqueue", 0);
+    let message = server.first_message(|server| _ = server.request(&lease, "poll", 0, "first"));
+    assert_eq!(message, format!("poll {loser}"));
+    server.queue(&loser, "enqueue", token + 1);
+    assert_eq!(server.holder(), Some(lease));
+}
+
+#[test]
+fn g4_a_waiter_without_a_majority_gives_its_vote_to_a_later_one() {
+    let mut server = QuorumNode::start();
+    let (cut_off, later) = (server.owner_value(1), server.owner_value(2));
+    let token = server.vote(&cut_off, 0);
     server.queue(&later, "enqueue", 0);
-    server.forget(&earlier, new + 1);
-    assert!(server.vote(&later, 0) > new);
+    server.request(&cut_off, "enqueue", token + 1, "last");
+    assert_eq!(server.holder(), Some(later));
+}
+
+#[test]
+fn g5_a_try_never_queues_and_finds_out_about_a_later_holder() {
+    let mut server = QuorumNode::start();
+    let [earlier, holder, later] = [1, 2, 3].map(|ticket| server.owner_value(ticket));
+    assert_eq!(server.request_vote(&holder, "try", 0)[0], "granted");
+    assert_eq!(server.request_vote(&earlier, "try", 0), ["taken", &holder[4..36]]);
+    assert_eq!(server.request_vote(&later, "try", 0), ["taken", ""]);
+    server.release(&holder, 0, 0);
+    assert_eq!(server.holder(), None);
+}
+
+#[test]
+fn g4_a_release_with_a_cooldown_wakes_the_first_waiter() {
+    let mut server = QuorumNode::start();
+    let (holder, waiter) = (server.owner_value(1), server.owner_value(2));
+    let token = server.vote(&holder, 0);
+    server.queue(&waiter, "enqueue", 0);
+    let message = server.first_message(|server| server.release(&holder, token, HOUR));
+    assert_eq!(message, format!("poll {waiter}"));
 }
 
 /// All servers have the same order, even if the requests arrive in another order.
@@ -134,17 +206,42 @@ fn g5_the_queue_is_ordered_by_ticket() {
     server.vote(&holder, 0);
     server.queue(&third, "enqueue", 0);
     let reply = server.request_vote(&second, "enqueue", 0);
-    assert_eq!((&*reply[0], &*reply[4]), ("queued", "1"), "{reply:?}");
+    assert_eq!((&*reply[0], &*reply[3]), ("queued", "1"), "{reply:?}");
 }
 
 /// The waiter may be older than tokens that the server has forgotten.
 #[test]
 fn g3_without_a_record_a_token_comes_from_the_clock() {
+    let mut server = QuorumNode::on(RedisServer::start_with_clock());
+    // Leave the clock as the only bound, without the time at which the service began.
+    server.server.step_clock(60);
+    let before = server.now();
+    assert!(server.vote(&server.owner_value(1), 0) + 1_000_000 >= before);
+}
+
+#[test]
+fn g3_a_ticket_from_the_future_gives_no_token_far_ahead_of_the_clock() {
     let mut server = QuorumNode::start();
-    let owner = server.owner_value(1);
-    let reply = server.request_vote(&owner, "enqueue", 0);
-    let [time, token] = [1, 2].map(|field| reply[field].parse::<u64>().unwrap());
-    assert!(token + 1_000_000 >= time, "{reply:?}");
+    let ticket = server.now() + HOUR * 1_000;
+    assert!(server.vote(&server.owner_value(ticket), 0) <= server.now() + 1_000_000);
+}
+
+#[test]
+fn g3_a_record_lasts_until_the_clock_has_passed_its_token() {
+    let mut server = QuorumNode::start();
+    let (owner, token) = (server.owner_value(1), server.now() + 2 * HOUR * 1_000);
+    let is_kept = |server: &mut QuorumNode| {
+        redis::cmd("PTTL").arg(keys("n").record).query::<u64>(&mut server.raw).unwrap() > HOUR
+    };
+    server.vote(&owner, 0);
+    for _ in 0..2 {
+        server.renew(&owner, token, 30_000);
+        assert!(is_kept(&mut server));
+    }
+    server.vote(&owner, 0);
+    assert!(is_kept(&mut server));
+    server.release(&owner, token, 0);
+    assert!(is_kept(&mut server));
 }
 
 #[test]
@@ -154,9 +251,9 @@ fn g1_a_restarted_server_neither_votes_nor_hands_over() {
     let token = server.vote(&holder, 0);
     server.queue(&waiter, "enqueue", 0);
     server.restart_from_a_snapshot();
-    server.forget(&holder, token + 1);
-    assert!(!server.run::<bool>(&["EXISTS", &format!("{PREFIX}n")]), "the waiter got the vote");
-    assert_eq!(server.status("in", 3_600_000), -2, "it was taken for a new server");
+    server.release(&holder, token, 0);
+    assert_eq!(server.holder(), None, "the waiter got the vote");
+    assert_eq!(server.status(&["read"], HOUR).0, "out", "it was taken for a new server");
     assert_eq!(server.request_vote(&late, "enqueue", 0)[0], "out");
 }
 
@@ -176,32 +273,79 @@ fn g3_after_a_restart_a_token_comes_from_the_clock_despite_an_old_record() {
     redis::cmd("SET").arg(record).arg("7 R 6").exec(&mut server.raw).unwrap();
     let (seconds, _): (u64, u64) = server.run(&["TIME"]);
     server.restart_from_a_snapshot();
-    server.status("read", 0);
+    server.status(&["read"], 0);
     assert!(server.vote(&server.owner_value(1), 0) >= (seconds - 1) * 1_000_000);
 }
 
 #[test]
-fn g4_a_server_returns_to_service_and_stays_there_while_it_is_used() {
+fn g4_a_server_returns_to_service_for_good() {
+    let mut server = QuorumNode::on(RedisServer::start_with_clock());
+    server.run::<()>(&["FLUSHALL"]);
+    assert_eq!(server.status(&["guard"], HOUR).0, "out");
+    for step in [3_601, 0] {
+        server.server.step_clock(step);
+        assert_eq!(server.status(&["read"], HOUR).0, "in");
+    }
+    assert_eq!(server.run::<i64>(&["TTL", &server.prefix.quorum_status_key()]), -1);
+}
+
+#[test]
+fn g1_uptime_ends_the_wait_only_of_a_process_that_has_kept_its_data() {
+    for (commands, age, expected) in [
+        (&[][..], 3_602, "in"),
+        (&[], 1_800, "out"),
+        (&["FLUSHALL"], 3_602, "out"),
+        (&["FLUSHDB", "CONFIG RESETSTAT"], 3_602, "out"),
+        (&["SWAPDB 0 1"], 3_602, "out"),
+        (&["REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE"], 3_602, "out"),
+        (
+            &[
+                "CONFIG SET maxmemory-policy allkeys-lru",
+                "CONFIG SET maxmemory 1",
+                "PING",
+                "CONFIG SET maxmemory 0",
+            ],
+            3_602,
+            "out",
+        ),
+    ] {
+        let mut server = QuorumNode::on(RedisServer::start_with_clock());
+        server.restart_from_a_snapshot();
+        for command in commands {
+            server.run::<()>(&command.split(' ').collect::<Vec<_>>());
+        }
+        server.server.step_clock(age);
+        // Redis reads its uptime from a cached clock.
+        while !server
+            .run::<String>(&["INFO", "server"])
+            .lines()
+            .any(|line| line.strip_prefix("uptime_in_seconds:").is_some_and(|text| text.len() > 3))
+        {
+        }
+        assert_eq!(server.status(&["guard"], HOUR).0, "out");
+        assert_eq!(server.status(&["uptime"], HOUR).0, expected, "{commands:?}");
+    }
+}
+
+#[test]
+fn g1_only_the_run_that_looked_new_is_initialized() {
     let mut server = QuorumNode::start();
-    server.status("out", 0);
-    assert!(server.status("read", 0) >= 0);
-    let status = server.prefix.quorum_status_key();
-    server.run::<()>(&["EXPIRE", &status, "3600"]);
-    server.vote(&server.owner_value(1), 0);
-    assert!(server.run::<u64>(&["TTL", &status]) > 3_600);
+    let (_, _, old_run) = server.status(&["read"], HOUR);
+    server.server.restart();
+    server.raw = raw(server.server.port());
+    assert_eq!(server.status(&["init", &old_run], HOUR).0, "out");
+    assert_eq!(server.initialize(), "in", "an acquire may come before the initialization");
+    server.run::<()>(&["FLUSHALL"]);
+    server.status(&["guard"], HOUR);
+    assert_eq!(server.initialize(), "out");
 }
 
 #[test]
 fn g4_a_later_waiter_is_notified_of_an_earlier_one() {
     let mut server = QuorumNode::start();
     let (earlier, later) = (server.owner_value(1), server.owner_value(2));
-    let channel = server.prefix.channel(server.client);
-    let mut listener = raw(server.server.port());
-    let mut listener = listener.as_pubsub();
-    listener.subscribe(channel).unwrap();
     server.vote(&later, 0);
-    server.queue(&earlier, "enqueue", 0);
-    let message: String = listener.get_message().unwrap().get_payload().unwrap();
+    let message = server.first_message(|server| server.queue(&earlier, "enqueue", 0));
     assert_eq!(message, format!("poll {later}"));
 }
 
@@ -226,20 +370,14 @@ async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
 
 #[test]
 fn g1_no_late_request_shortens_a_vote() {
-    const HOUR: u64 = 3_600_000;
     let mut server = QuorumNode::start();
     let (owner, KeyNames { lock, record, .. }) = (server.owner_value(1), keys("n"));
     let token = server.vote(&owner, 0);
-    let renew = |server: &mut QuorumNode, ttl: u64| {
-        let mut call = scripts::quorum::RENEW.call(2);
-        call.arg(&lock).arg(&record).arg(&owner).arg(ttl).arg(format!("{token:016}"));
-        scripts::quorum::RENEW.to_eval_with_source(&call).exec(&mut server.raw).unwrap();
-    };
     let is_kept = [None, Some(token), Some(token + 1)].map(|min_token| {
-        renew(&mut server, HOUR);
+        server.renew(&owner, token, HOUR);
         match min_token {
             Some(min_token) => _ = server.vote(&owner, min_token),
-            None => renew(&mut server, 30_000),
+            None => server.renew(&owner, token, 30_000),
         }
         let mut left = |key| redis::cmd("PTTL").arg(key).query::<u64>(&mut server.raw).unwrap();
         left(&lock).min(left(&record)) > HOUR / 2

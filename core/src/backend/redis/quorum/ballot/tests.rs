@@ -1,6 +1,7 @@
 //! Tests of the ballot's state machine, without servers. Times are in milliseconds.
 
 use super::*;
+use crate::protocol::messages::AcquireMode::{Enqueue, Poll, Try};
 
 const TTL: Duration = Duration::from_secs(3);
 
@@ -8,27 +9,45 @@ const fn at(ms: u64) -> Instant {
     Instant::from_nanos(ms * 1_000_000)
 }
 
+const fn timing(ttl: Duration) -> Timing {
+    Timing { ttl, jitter: Duration::ZERO }
+}
+
 fn new_ballot(nodes: usize) -> Ballot {
-    Ballot::new(nodes, TTL, Duration::ZERO, false, at(0))
+    Ballot::new(nodes, timing(TTL), false, at(0))
+}
+
+/// Returns the ballot of a try that has sent its first requests.
+fn new_try() -> Ballot {
+    let mut ballot = Ballot::new(3, timing(TTL), true, at(0));
+    due(&mut ballot, 0);
+    ballot
 }
 
 fn queued(min_token: u64) -> NodeReply {
-    let remaining = Some(TTL);
-    NodeReply::Queued(Queued {
-        remaining,
-        min_token,
-        is_first: false,
-        is_foreign: false,
-        has_earlier_waiter: true,
-    })
+    NodeReply::Queued(Queued { remaining: Some(TTL), min_token, first: false, foreign: false })
+}
+
+const TAKEN_BY_EARLIER: NodeReply = NodeReply::Taken { later_holder: None };
+
+const fn taken_by_later(owner: u128) -> NodeReply {
+    NodeReply::Taken { later_holder: Some(OwnerId::from_bits(owner)) }
 }
 
 fn due(ballot: &mut Ballot, now: u64) -> Vec<(usize, NodeRequest)> {
     ballot.due_requests(at(now), |_| true)
 }
 
+const fn request(mode: AcquireMode, rank: Rank, min_token: u64) -> NodeRequest {
+    NodeRequest::Vote(VoteRequest { mode, min_token, rank, use_uptime: false })
+}
+
 const fn vote(min_token: u64) -> NodeRequest {
-    NodeRequest::Vote { is_queued: false, min_token }
+    request(Enqueue, Rank::Ticket, min_token)
+}
+
+const fn lease_vote(min_token: u64) -> NodeRequest {
+    request(Enqueue, Rank::First, min_token)
 }
 
 /// Returns the token if the ballot is won.
@@ -143,7 +162,7 @@ fn g1_a_lease_never_puts_its_votes_at_risk() {
     }
     ballot.poll_node_now(0, at(2));
     assert_eq!(due(&mut ballot, 2), []);
-    assert!(ballot.has_all_votes(at(2)));
+    assert!(ballot.is_idle(at(2)));
 }
 
 #[test]
@@ -172,71 +191,99 @@ fn g2_a_lease_requests_missing_votes_but_not_revoked_ones() {
     ballot.on_reply(1, NodeReply::Vote(7), at(1));
     ballot.on_reply(2, NodeReply::Failed, at(1));
     assert_eq!(due(&mut ballot, 1), [], "it backs off after an error");
-    assert_eq!(due(&mut ballot, 30), [(2, vote(7))], "with its token as min_token");
+    assert_eq!(due(&mut ballot, 30), [(2, lease_vote(7))], "with its token as min_token");
     ballot.on_reply(2, NodeReply::Vote(9), at(31));
     ballot.on_revoked(0, at(40));
-    assert_eq!(due(&mut ballot, 40), []);
+    ballot.on_renewal(0, false, at(40), TTL, at(40));
+    assert_eq!(due(&mut ballot, 1_500), []);
     assert!(!ballot.is_lost(at(40)));
     ballot.on_revoked(1, at(41));
     assert!(ballot.is_lost(at(41)));
 }
 
 #[test]
-fn g4_a_waiter_that_reaches_no_majority_gives_its_votes_back() {
+fn g4_a_waiter_ranks_last_while_it_reaches_no_majority() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
     assert_eq!(ballot.state(at(1)), BallotState::Undecided);
-    ballot.on_reply(1, NodeReply::Failed, at(500));
-    ballot.on_reply(2, NodeReply::Failed, at(500));
     let late = 2_500;
     assert_eq!(ballot.state(at(late)), BallotState::NoMajority);
-    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Withdraw { min_token: 8 })));
-    ballot.on_reply(0, NodeReply::Lost, at(late + 1));
-    assert!(!due(&mut ballot, late + 2).iter().any(|(node, _)| *node == 0), "for a while");
+    assert_eq!(due(&mut ballot, late), [(0, request(Enqueue, Rank::Last, 8))]);
+    ballot.on_reply(1, NodeReply::Vote(7), at(late));
+    assert_eq!(won(&ballot, late), None, "node 0 may vote for another waiter by now");
+    ballot.on_reply(0, queued(9), at(late + 1));
+    assert!(due(&mut ballot, late + 30).contains(&(0, request(Poll, Rank::Ticket, 8))));
 }
 
 #[test]
-fn g1_a_vote_stops_counting_as_soon_as_it_is_given_back() {
+fn g4_a_request_to_poll_is_not_lost_behind_a_request_in_flight() {
+    let mut ballot = new_ballot(3);
+    due(&mut ballot, 0);
+    ballot.poll_node_now(0, at(1));
+    ballot.on_reply(0, queued(8), at(2));
+    assert_eq!(due(&mut ballot, 2), [(0, request(Poll, Rank::Ticket, 0))]);
+}
+
+#[test]
+fn g2_the_winner_of_a_close_race_soon_has_all_votes_for_a_full_ttl() {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
-    let late = 2_500;
-    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Withdraw { min_token: 8 })));
-    ballot.on_reply(1, NodeReply::Vote(7), at(late));
-    assert_eq!(won(&ballot, late), None, "node 0 may vote for another waiter by now");
-    ballot.on_reply(0, NodeReply::Lost, at(late + 1));
-    ballot.on_reply(2, NodeReply::Vote(7), at(late + 1));
-    assert_eq!(won(&ballot, late + 1), Some(7));
-}
-
-/// The request to forget a waiter may arrive after the node has voted for it again.
-#[test]
-fn g1_no_vote_counts_that_a_late_request_to_forget_can_take() {
-    let mut ballot = new_ballot(3);
-    due(&mut ballot, 0);
-    ballot.on_reply(0, queued(8), at(1));
-    let late = 2_500;
-    assert!(due(&mut ballot, late).contains(&(0, NodeRequest::Withdraw { min_token: 8 })));
-    ballot.on_reply(0, NodeReply::Failed, at(late));
-    ballot.on_reply(1, queued(8), at(late));
-    ballot.on_reply(2, queued(8), at(late));
-    assert_eq!(due(&mut ballot, late + 100), [(0, vote(8))]);
+    ballot.on_reply(1, NodeReply::Vote(7), at(1));
+    ballot.on_reply(2, queued(7), at(2));
+    assert_eq!(due(&mut ballot, 30), [(2, request(Poll, Rank::First, 7))]);
+    ballot.on_reply(2, queued(7), at(31));
+    assert_eq!(due(&mut ballot, 60), []);
+    ballot.on_vote_pushed(2, 7, at(60));
+    assert_eq!(due(&mut ballot, 90), [(2, request(Poll, Rank::First, 7))]);
+    ballot.on_reply(2, NodeReply::Vote(7), at(91));
+    assert!(ballot.is_idle(at(91)));
 }
 
 #[test]
-fn g4_no_lease_begins_with_a_node_that_is_asked_to_forget_it() {
-    let mut ballot = Ballot::new(3, TTL * 10, Duration::ZERO, false, at(0));
-    due(&mut ballot, 0);
-    ballot.on_reply(0, queued(8), at(1));
-    due(&mut ballot, 2_100);
-    ballot.on_reply(0, queued(8), at(2_101));
-    let late = 4_200;
-    assert_eq!(due(&mut ballot, late), [(0, NodeRequest::Withdraw { min_token: 8 })]);
-    ballot.on_vote_pushed(0, 8, at(late));
-    ballot.on_reply(1, NodeReply::Vote(8), at(late));
-    ballot.on_reply(0, NodeReply::Lost, at(late + 1));
-    assert!(!ballot.is_lost(at(late + 1)));
+fn g1_uptime_counts_only_if_all_nodes_reply_and_most_are_out_of_service() {
+    const OUT: NodeReply = NodeReply::OutOfService;
+    for (replies, expected) in [
+        (&[OUT, OUT, OUT][..], 3),
+        (&[OUT, OUT, NodeReply::Vote(7)], 2),
+        (&[OUT, OUT, NodeReply::Failed], 0),
+        (&[OUT, OUT], 0),
+        (&[OUT, NodeReply::Vote(7), queued(8)], 0),
+    ] {
+        let mut ballot = new_ballot(3);
+        due(&mut ballot, 0);
+        for (node, reply) in replies.iter().enumerate() {
+            ballot.on_reply(node, *reply, at(1));
+        }
+        let uses_uptime = |(_, request): &&(usize, NodeRequest)| {
+            matches!(request, NodeRequest::Vote(VoteRequest { use_uptime: true, .. }))
+        };
+        assert_eq!(due(&mut ballot, 1).iter().filter(uses_uptime).count(), expected, "{replies:?}");
+        assert!(expected > 0 || !due(&mut ballot, 1_500).iter().any(|due| uses_uptime(&due)));
+    }
+}
+
+#[test]
+fn g4_a_try_fails_only_after_the_nodes_have_checked_their_uptime() {
+    let mut ballot = new_try();
+    for (now, expected) in [(1, BallotState::Undecided), (2, BallotState::NoMajority)] {
+        (0..3).for_each(|node| ballot.on_reply(node, NodeReply::OutOfService, at(now)));
+        assert_eq!(ballot.state(at(now)), expected);
+        due(&mut ballot, now);
+    }
+    assert!(ballot.is_recovering());
+}
+
+#[test]
+fn g4_a_try_survives_one_broken_connection_to_each_node() {
+    let mut ballot = new_try();
+    for (now, expected) in [(1, BallotState::Undecided), (31, BallotState::NoMajority)] {
+        (0..3).for_each(|node| ballot.on_reply(node, NodeReply::Failed, at(now)));
+        assert_eq!(ballot.state(at(now)), expected);
+        due(&mut ballot, now + 29);
+    }
+    assert!(!ballot.is_recovering());
 }
 
 #[test]
@@ -269,24 +316,47 @@ fn g1_a_renewal_counts_no_vote_that_a_snapshot_brought_back() {
 }
 
 #[test]
-fn g5_a_try_ends_when_an_earlier_waiter_is_in_its_way() {
-    let mut ballot = Ballot::new(3, TTL, Duration::ZERO, true, at(0));
-    due(&mut ballot, 0);
+fn g5_a_try_ends_when_earlier_waiters_or_one_later_waiter_have_a_majority() {
+    for taken in [TAKEN_BY_EARLIER, taken_by_later(1)] {
+        let mut ballot = new_try();
+        ballot.on_reply(0, NodeReply::Vote(7), at(1));
+        ballot.on_reply(1, taken, at(1));
+        assert_eq!(ballot.state(at(1)), BallotState::Contended, "node 1 may lag behind a release");
+        ballot.on_reply(2, taken, at(1));
+        assert_eq!(ballot.state(at(1)), BallotState::Busy);
+        assert_eq!(ballot.nodes_to_release(), [(0, false)]);
+    }
+}
+
+#[test]
+fn g4_a_try_keeps_its_votes_and_asks_again_for_those_of_later_tries() {
+    let mut ballot = new_try();
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
-    ballot.on_reply(1, queued(8), at(1));
-    assert_eq!(
-        ballot.state(at(1)),
-        BallotState::Undecided,
-        "node 1 may not know that the lock is free"
-    );
-    ballot.on_reply(2, queued(8), at(1));
-    assert_eq!(ballot.state(at(1)), BallotState::Busy);
+    ballot.on_reply(1, TAKEN_BY_EARLIER, at(200));
+    ballot.on_reply(2, taken_by_later(1), at(200));
+    (0..2).for_each(|node| ballot.poll_node_now(node, at(200)));
+    assert_eq!(due(&mut ballot, 210), [(2, request(Try, Rank::Ticket, 0))]);
+    assert_eq!(ballot.state(at(410)), BallotState::Contended);
+    ballot.on_reply(2, NodeReply::Vote(7), at(410));
+    assert_eq!(won(&ballot, 410), Some(7));
+}
+
+#[test]
+fn g4_if_a_silent_node_splits_the_vote_only_the_later_try_ends() {
+    for (taken, expected) in
+        [(TAKEN_BY_EARLIER, BallotState::Busy), (taken_by_later(1), BallotState::Contended)]
+    {
+        let mut ballot = new_try();
+        ballot.on_reply(0, NodeReply::Vote(7), at(1));
+        ballot.on_reply(1, taken, at(1));
+        assert_eq!(ballot.state(at(499)), BallotState::Contended);
+        assert_eq!(ballot.state(at(500)), expected);
+    }
 }
 
 #[test]
 fn g5_a_try_with_enough_votes_waits_until_they_have_one_token() {
-    let mut ballot = Ballot::new(3, TTL, Duration::ZERO, true, at(0));
-    due(&mut ballot, 0);
+    let mut ballot = new_try();
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
     ballot.on_reply(1, NodeReply::Vote(9), at(1));
     assert_eq!(due(&mut ballot, 1), [(0, NodeRequest::Raise(9))]);
@@ -305,6 +375,10 @@ fn g7_a_release_goes_to_every_node_that_may_know_the_waiter() {
         [(0, false), (1, true)],
         "node 1 may still get the request"
     );
+    ballot.on_reply(1, NodeReply::Failed, at(1));
+    ballot.due_requests(at(30), |node| node != 2);
+    ballot.on_reply(1, queued(8), at(31));
+    assert_eq!(ballot.nodes_to_release(), [(0, false), (1, true)], "also after a later reply");
 }
 
 /// Returns a lease that nodes 0 and 2 renewed for 30 s. Node 2 has pushed its vote, and still owes
@@ -313,10 +387,10 @@ fn renewed_before_a_reply() -> Ballot {
     let mut ballot = new_ballot(3);
     due(&mut ballot, 0);
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
-    ballot.on_reply(1, NodeReply::Vote(7), at(1));
+    ballot.on_reply(1, NodeReply::Failed, at(1));
     ballot.on_reply(2, queued(7), at(1));
     ballot.poll_node_now(2, at(1));
-    assert_eq!(due(&mut ballot, 1), [(2, NodeRequest::Vote { is_queued: true, min_token: 7 })]);
+    assert_eq!(due(&mut ballot, 1), [(2, request(Poll, Rank::Ticket, 0))]);
     ballot.on_vote_pushed(2, 7, at(1));
     ballot.on_renewal(0, true, at(2), TTL * 10, at(3));
     assert_eq!(ballot.on_renewal(2, true, at(2), TTL * 10, at(3)), Some(deadline(at(2), TTL * 10)));
@@ -335,10 +409,12 @@ fn g2_no_late_reply_or_push_shortens_a_renewed_vote() {
 
 #[test]
 fn g1_a_lease_never_gives_back_a_vote_that_its_deadline_may_rely_on() {
-    let mut ballot = renewed_before_a_reply();
-    ballot.on_reply(2, queued(8), at(4));
-    ballot.on_vote_pushed(2, 8, at(5));
-    assert_eq!(due(&mut ballot, 4_000), [(1, vote(7)), (2, vote(7))]);
+    let mut ballot = new_ballot(3);
+    due(&mut ballot, 0);
+    (0..3).for_each(|node| ballot.on_reply(node, NodeReply::Vote(7), at(1)));
+    (0..2).for_each(|node| _ = ballot.on_renewal(node, true, at(2), TTL * 10, at(3)));
+    // Node 2 may have renewed its vote too, and the reply may still arrive.
+    assert_eq!(due(&mut ballot, 4_000), [(2, lease_vote(7))]);
 }
 
 #[test]

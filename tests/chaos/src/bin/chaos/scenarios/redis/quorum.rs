@@ -1,6 +1,6 @@
-//! Processes contend for a lock on independent Redis servers. Some servers are frozen, emptied, cut
-//! off or given a wrong clock, but never more than a minority at once. An emptied server counts as
-//! failed until it votes again.
+//! Processes contend for a lock on independent Redis servers. Some servers are frozen, emptied or
+//! cut off, but never more than a minority at once. An emptied server counts as failed until it
+//! votes again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,17 +39,16 @@ enum Fault {
     Freeze,
     Kill,
     Partition,
-    ClockJump,
 }
 
-const FAULTS: [Fault; 4] = [Fault::Freeze, Fault::Kill, Fault::Partition, Fault::ClockJump];
+const FAULTS: [Fault; 3] = [Fault::Freeze, Fault::Kill, Fault::Partition];
 
 pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let network = Arc::new(Network::new());
     let mut hosts = Vec::new();
     let mut servers = Vec::new();
     for number in 0..options.servers {
-        let server = block_in_place(RedisServer::start_with_clock);
+        let server = block_in_place(RedisServer::start);
         hosts.push(network.route(CLIENTS_NODE, number, server.port()));
         servers.push((number, server));
     }
@@ -114,15 +113,13 @@ async fn inject_faults(
             Fault::Freeze => block_in_place(|| server.freeze()),
             Fault::Kill => server.kill(),
             Fault::Partition => network.cut(CLIENTS_NODE, *number),
-            Fault::ClockJump => server.step_clock(30),
         }
         log.push((fault, injected, workers.wait_for_grants(injected, 3).await?));
         tokio::time::sleep(time).await;
         match fault {
             Fault::Freeze => server.thaw(),
             Fault::Partition => network.restore(CLIENTS_NODE, *number),
-            Fault::Kill | Fault::ClockJump => {
-                server.step_clock(0);
+            Fault::Kill => {
                 block_in_place(|| server.restart());
                 tokio::time::sleep(RESTART_DELAY + ms(500)).await;
             }
