@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use crate::fence::{DatabaseError, Dialect, Statement};
+use crate::runtime::clock;
 use crate::runtime::engine::Engine;
 use crate::transaction::{self, Fenced};
 use crate::{
@@ -251,7 +252,7 @@ impl Lease {
     /// Returns false at once if the lease was released.
     pub fn wait_lost(&self, timeout: Duration) -> bool {
         if let Ok(engine) = self.0.engine() {
-            let ended = async { tokio::time::timeout(timeout, self.0.ended()).await };
+            let ended = async { clock::timeout(timeout, self.0.ended()).await };
             let _ = engine.block_on(ended);
         }
         self.0.is_lost()

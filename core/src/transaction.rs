@@ -9,7 +9,7 @@ use crate::fence::{Action, DatabaseError, Dialect, Failure, Fence, Options, Star
 use crate::lease::Lease;
 use crate::lock::Lock;
 use crate::options::CallTimeout;
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::clock::{self, Instant, with_timeout};
 use crate::runtime::engine::Engine;
 
 /// Connects [`Lock::transaction`] to your async database driver.
@@ -288,7 +288,7 @@ async fn roll_back<A: Adapter>(transaction: A::Transaction) {
 
 /// Sleeps on the engine's timer, because the caller's runtime may have none.
 async fn sleep(engine: &Engine, delay: Duration) {
-    engine.call(async { tokio::time::sleep(delay).await }).await;
+    engine.call(async { clock::sleep(delay).await }).await;
 }
 
 /// Completes after `timeout`. If the process was stalled, it leaves time to read a reply first.

@@ -29,7 +29,7 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// `Internal` when the system can't start a thread.
 pub fn install(client: &Client) -> Result<()> {
     let client = client.clone();
-    drop(Engine::current()?.spawn(async move {
+    Engine::current()?.spawn(async move {
         let mut exporter = Exporter::default();
         loop {
             // Read this first, so that the last round records the final stats.
@@ -40,7 +40,7 @@ pub fn install(client: &Client) -> Result<()> {
             }
             tokio::time::sleep(EXPORT_INTERVAL).await;
         }
-    }));
+    });
     Ok(())
 }
 

@@ -105,7 +105,7 @@ impl Runtime {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        drop(self.engine.poll_then_spawn(work));
+        self.engine.poll_then_spawn(work);
     }
 
     /// Returns a poller for the host's event loop, or `None` if the system can't provide one.

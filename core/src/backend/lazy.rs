@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, oneshot};
 
 use super::select::connect;
 use super::{Backend, EventSink, ReplyFuture};
@@ -21,6 +21,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::with_timeout;
+use crate::runtime::task::spawn;
 use crate::token::Token;
 
 /// A backend that connects at its first request.
@@ -49,7 +50,8 @@ impl LazyBackend {
         Box::pin(async move {
             // Connect in a separate task, so that a request that times out doesn't cancel the
             // connection attempt.
-            let connecting = tokio::spawn(async move { connector.connect().await });
+            let (result, connecting) = oneshot::channel();
+            spawn(async move { drop(result.send(connector.connect().await)) });
             let backend = connecting.await.map_err(|error| {
                 Error::new(ErrorKind::Internal, "connecting failed").with_source(error)
             })??;

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join;
-use tokio::time::sleep;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::client_handle::ClientHandle;
@@ -25,7 +24,7 @@ use crate::options::LockOptions;
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
 use crate::runtime::caller::Caller;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, sleep};
 
 /// The validated names and options of a lock.
 pub(crate) struct LockSpec {

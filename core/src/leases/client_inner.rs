@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -25,7 +24,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::ReleaseReply;
-use crate::runtime::clock::{Alarm, with_timeout};
+use crate::runtime::clock::{Alarm, timeout, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 
@@ -193,7 +192,7 @@ impl ClientInner {
                 _ => {}
             }
         };
-        drop(self.engine.spawn_release(self.tasks.track_future(work)));
+        self.engine.spawn_release(self.tasks.track_future(work));
     }
 
     /// Returns a guard that makes `close` wait until the guard is dropped.

@@ -5,14 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
-use tokio::time::timeout;
 
 use super::counters::{Counters, LossReason};
 use crate::options::LockOptions;
 use crate::protocol::messages::{LockRequest, ReleaseReply, Renewal};
 use crate::protocol::timing::{Validity, deadline, drift_margin};
 use crate::protocol::waiter::Grant;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, timeout};
 use crate::runtime::engine::Engine;
 use crate::token::Token;
 
@@ -245,7 +244,7 @@ impl HeldLease {
                 LeaseState::Held => {}
             }
             let left = Instant::now().until(self.deadline());
-            drop(timeout(left, changed).await);
+            let _ = timeout(left, changed).await;
         }
     }
 

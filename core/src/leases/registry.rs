@@ -1,6 +1,6 @@
 //! Tracks a client's waiters and leases, and schedules their renewals.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -183,7 +183,7 @@ pub(crate) enum RenewPolicy {
 /// take the time as an argument.
 #[derive(Default)]
 pub(super) struct RegistryState {
-    by_owner: HashMap<OwnerId, Entry>,
+    by_owner: BTreeMap<OwnerId, Entry>,
     /// The leases, ordered by their next renewal or expiry.
     schedule: BTreeSet<(Instant, OwnerId)>,
     /// The instant at which the watchdog wakes up.

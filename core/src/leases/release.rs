@@ -7,14 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::time::sleep;
-
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseState};
 use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::clock::{Instant, sleep, with_timeout};
 
 /// The delay before the first retry of a release. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);

@@ -66,13 +66,13 @@ impl WaitDiagnostics {
         self.holder_trace = Some(slot.clone());
         let name = &waiter.name;
         let reply = client.inspections.join_or_send(name.clone(), || client.backend.inspect(name));
-        drop(client.engine.spawn(async move {
+        client.engine.spawn(async move {
             let info = with_timeout(TRACE_FETCH_TIMEOUT, reply).await.flatten();
             let holder = info.as_ref().and_then(|info| info.holders.first());
             if let Some(trace) = holder.and_then(|holder| holder.trace.clone()) {
                 let _ = slot.set(trace);
             }
-        }));
+        });
     }
 
     /// Starts a deadlock search in the background, and logs a warning if this waiter is part of a
@@ -99,14 +99,14 @@ impl WaitDiagnostics {
         let slot = self.deadlock.get_or_insert_default().clone();
         let waiter = waiter.clone();
         let timeout = self.delay;
-        drop(client.engine.spawn(async move {
+        client.engine.spawn(async move {
             let deadlocks = with_timeout(timeout, reply).await.flatten().unwrap_or_default();
             let task_id = task_id.to_string();
             if let Some(deadlock) = deadlocks.iter().find(|deadlock| deadlock.involves(&task_id)) {
                 tracing::warn!(lock = %waiter.name, "deadlock: {deadlock}");
                 let _ = slot.set(deadlock.clone());
             }
-        }));
+        });
     }
 }
 

@@ -13,7 +13,7 @@ use super::registry::{BatchReply, Registry, RenewalFailure, RenewalId};
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::protocol::messages::Renewal;
-use crate::runtime::clock::{Alarm, Instant, with_timeout};
+use crate::runtime::clock::{Alarm, Instant, sleep, with_timeout};
 
 /// The maximum number of renewals per request. Larger batches save round trips, but take the server
 /// longer to process.
@@ -40,15 +40,16 @@ pub(super) async fn run(
             entries.set_alarm(Instant::now())
         };
         tokio::select! {
-            fired = alarm.sleep_until(next) => if let Err(error) = fired {
-                tracing::error!(%error, "the timer of the watchdog failed");
-                tokio::time::sleep(TIMER_RETRY_DELAY).await;
-            },
-            () = registry.wake_watchdog.notified() => {}
+            biased;
             Some(reply) = in_flight.next() => if let Some(reply) = reply {
                 let failures = registry.entries().apply_replies(reply, Instant::now());
                 failures.iter().for_each(log_renewal_failure);
             },
+            fired = alarm.sleep_until(next) => if let Err(error) = fired {
+                tracing::error!(%error, "the timer of the watchdog failed");
+                sleep(TIMER_RETRY_DELAY).await;
+            },
+            () = registry.wake_watchdog.notified() => {}
         }
         let due = registry.entries().take_due_leases(Instant::now());
         for batch in batches_by_shard(&*backend, due.renew) {

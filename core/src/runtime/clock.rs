@@ -1,21 +1,50 @@
-//! The monotonic clock that deadlines are measured on. It keeps running while the machine is
-//! suspended.
+//! Timers, and the monotonic clock that deadlines are measured on. The clock keeps running while
+//! the machine is suspended.
 
 use std::future::Future;
+use std::io;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use tokio::time::timeout;
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, TryFutureExt};
 
 pub(crate) use crate::protocol::instant::Instant;
 use crate::protocol::instant::STALL_THRESHOLD;
-use crate::runtime::unix;
-pub(crate) use crate::runtime::unix::Alarm;
+use crate::runtime::{host, unix};
 
 impl Instant {
     pub(crate) fn now() -> Self {
-        Instant::from_nanos(unix::nanos_since_boot())
+        match host::current() {
+            Some(host) => Instant::default().plus(host.now()),
+            None => Instant::from_nanos(unix::nanos_since_boot()),
+        }
     }
+}
+
+/// Waits for `duration`, counted from this call.
+pub(crate) fn sleep(duration: Duration) -> impl Future<Output = ()> + Send {
+    match host::current() {
+        Some(host) => Either::Left(host.sleep(duration)),
+        None => Either::Right(tokio::time::sleep(duration)),
+    }
+}
+
+/// The error of [`timeout`].
+pub(crate) struct Elapsed;
+
+/// Waits up to `duration` for `work`. To wait for a server, use [`with_timeout`].
+pub(crate) fn timeout<F: Future>(
+    duration: Duration,
+    work: F,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    let Some(host) = host::current() else {
+        return Either::Right(tokio::time::timeout(duration, work).map_err(|_| Elapsed));
+    };
+    Either::Left(select(Box::pin(work), host.sleep(duration)).map(|first| match first {
+        Either::Left((output, _)) => Ok(output),
+        Either::Right(_) => Err(Elapsed),
+    }))
 }
 
 /// Waits up to `duration` for `work`. Returns `None` on timeout.
@@ -37,8 +66,31 @@ pub(crate) async fn with_timeout<F: Future>(duration: Duration, work: F) -> Opti
 /// Returns the Unix time in microseconds, which local backends derive tokens from. Never use it for
 /// a deadline, because the wall clock can jump.
 pub(crate) fn unix_micros() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |d| u64::try_from(d.as_micros()).unwrap_or(u64::MAX))
+    let since = match host::current() {
+        Some(host) => host.unix_time(),
+        None => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(),
+    };
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Wakes one task at an [`Instant`]. Unlike [`sleep`], it counts the time while the machine is
+/// suspended.
+pub(crate) struct Alarm(Option<unix::Alarm>);
+
+impl Alarm {
+    /// Creates an alarm. Call it inside the engine's runtime.
+    pub(crate) fn new() -> io::Result<Self> {
+        host::current().is_none().then(unix::Alarm::new).transpose().map(Alarm)
+    }
+
+    /// Waits until `when`, or forever if it is [`Instant::NEVER`]. Cancel-safe.
+    pub(crate) async fn sleep_until(&mut self, when: Instant) -> io::Result<()> {
+        match &mut self.0 {
+            Some(alarm) => alarm.sleep_until(when).await?,
+            None => sleep(Instant::now().until(when)).await,
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

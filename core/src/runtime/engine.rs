@@ -11,22 +11,24 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, EnterGuard, Handle, Id, Runtime};
-use tokio::task::{JoinHandle, unconstrained};
+use tokio::task::unconstrained;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::runtime::fork::PidCacheGuard;
 pub use crate::runtime::fork::{PerProcess, cache_process_id, id as process_id};
-use crate::runtime::pending_releases;
 use crate::runtime::unix::blocked;
 pub use crate::runtime::unix::event_loop::EventLoop;
+use crate::runtime::{host, pending_releases};
 
 static ENGINE: PerProcess<Engine> = PerProcess::new();
+/// The engine of the threads that have a [`Host`](host::Host), which runs their tasks.
+static HOSTED_ENGINE: Engine = Engine { runtime: None, is_for_binding: true };
 
 /// The background tokio runtime that runs a process's connections, timers and renewals. A forked
 /// child starts its own.
 #[derive(Debug)]
 pub struct Engine {
-    /// The tokio runtime. It is `None` only during `drop`.
+    /// The tokio runtime. It is `None` under a host, and during `drop`.
     runtime: Option<Runtime>,
     /// True if a binding started the engine. Bindings close all clients at exit, so an exiting
     /// thread doesn't need to wait for its background releases.
@@ -40,7 +42,10 @@ impl Engine {
     ///
     /// Returns `Internal` if the system can't start a thread.
     pub fn current() -> Result<&'static Engine> {
-        ENGINE.get_or_try_init(|| Engine::start(None))
+        match host::current() {
+            Some(_) => Ok(&HOSTED_ENGINE),
+            None => ENGINE.get_or_try_init(|| Engine::start(None)),
+        }
     }
 
     /// Returns the engine like [`current`](Engine::current), for a binding that closes all clients
@@ -94,39 +99,34 @@ impl Engine {
     }
 
     /// Runs `work` on the engine's thread.
-    pub fn spawn<F>(&self, work: F) -> JoinHandle<F::Output>
-    where
-        F: Future<Output: Send> + Send + 'static,
-    {
-        self.runtime().spawn(work)
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        match host::current() {
+            Some(host) => host.spawn(Box::pin(work)),
+            None => drop(self.runtime().spawn(work)),
+        }
     }
 
     /// Polls `work` once on the calling thread, so that its first request is sent without a thread
     /// switch.
     ///
-    /// Then spawns the rest on the engine's thread. Returns `None` if the first poll completed the
-    /// work.
-    pub fn poll_then_spawn<F>(&self, work: F) -> Option<JoinHandle<()>>
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    /// Then spawns the rest on the engine's thread.
+    pub fn poll_then_spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut work = Box::pin(work);
         let first = {
             let _entered = RuntimeGuard::for_blocking_call(self.runtime());
             // A no-op waker is enough, because spawning polls the future again with a real one.
             pin!(unconstrained(work.as_mut())).poll(&mut Context::from_waker(Waker::noop()))
         };
-        first.is_pending().then(|| self.spawn(work))
+        if first.is_pending() {
+            self.spawn(work);
+        }
     }
 
     /// Spawns a task that releases a lease or removes a waiter from the queue.
     ///
     /// In a Rust program, the calling thread waits for this task when it exits. Otherwise returning
     /// from `main` would end the process before the release is done.
-    pub(crate) fn spawn_release<F>(&self, work: F) -> JoinHandle<()>
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    pub(crate) fn spawn_release(&self, work: impl Future<Output = ()> + Send + 'static) {
         if self.is_for_binding {
             self.spawn(work)
         } else {
@@ -140,18 +140,18 @@ impl Engine {
     /// caller's runtime.
     pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
         let work = pin!(Some(work));
-        RuntimeScopedFuture { runtime: self.runtime(), work }.await
+        RuntimeScopedFuture { runtime: self.runtime.as_ref(), work }.await
     }
 
     /// Runs a synchronous closure inside the engine's runtime. For futures, use
     /// [`call`](Engine::call).
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _entered = RuntimeGuard::new(self.runtime());
+        let _entered = self.runtime.as_ref().map(RuntimeGuard::new);
         work()
     }
 
     pub(super) fn runtime(&self) -> &Runtime {
-        self.runtime.as_ref().expect("the engine is in use")
+        self.runtime.as_ref().expect("a host has no blocking calls")
     }
 }
 
@@ -241,7 +241,7 @@ impl Drop for RuntimeGuard<'_> {
 
 /// A future that is polled and dropped inside the engine's runtime.
 struct RuntimeScopedFuture<'a, F> {
-    runtime: &'a Runtime,
+    runtime: Option<&'a Runtime>,
     work: Pin<&'a mut Option<F>>,
 }
 
@@ -249,7 +249,7 @@ impl<F: Future> Future for RuntimeScopedFuture<'_, F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let _entered = RuntimeGuard::new(self.runtime);
+        let _entered = self.runtime.map(RuntimeGuard::new);
         let _cached_pid = PidCacheGuard::enter();
         let work = self.work.as_mut().as_pin_mut().expect("work is only dropped at the end");
         work.poll(cx)
@@ -258,7 +258,7 @@ impl<F: Future> Future for RuntimeScopedFuture<'_, F> {
 
 impl<F> Drop for RuntimeScopedFuture<'_, F> {
     fn drop(&mut self) {
-        let _entered = RuntimeGuard::new(self.runtime);
+        let _entered = self.runtime.map(RuntimeGuard::new);
         self.work.set(None);
     }
 }

@@ -1,6 +1,7 @@
 //! Creates random ids from the entropy of the operating system.
 
 use crate::protocol::owner::{ClientId, OwnerId};
+use crate::runtime::host;
 
 impl OwnerId {
     pub(crate) fn random() -> Self {
@@ -22,7 +23,10 @@ impl ClientId {
 
 fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    // Without entropy, two owners could get the same id, and no lock would be safe.
-    getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
+    match host::current() {
+        Some(host) => host.fill_random(&mut bytes),
+        // Without entropy, two owners could get the same id, and no lock would be safe.
+        None => getrandom::fill(&mut bytes).expect("the operating system gives random bytes"),
+    }
     bytes
 }

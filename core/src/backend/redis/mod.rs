@@ -40,6 +40,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::timing::{PollSchedule, Validity};
+use crate::runtime::clock::timeout;
 use crate::token::Token;
 
 mod error;
@@ -111,7 +112,7 @@ impl Redis {
     ) -> Result<Self> {
         let redis = Self::new(target, settings, events)?;
         let limit = settings.connect_timeout;
-        match tokio::time::timeout(limit, redis.inner.handshake()).await {
+        match timeout(limit, redis.inner.handshake()).await {
             Ok(done) => done.map(|()| redis),
             Err(_) => Err(Error::no_reply(limit)),
         }

@@ -146,7 +146,7 @@ impl EventLoop {
         let mut calls = self.calls();
         calls.current.push(call.clone());
         if !std::mem::replace(&mut calls.is_supervised, true) {
-            drop(self.engine.spawn(take_over_slow_calls(Arc::downgrade(self))));
+            self.engine.spawn(take_over_slow_calls(Arc::downgrade(self)));
         }
         drop(calls);
         // If another thread has woken the call since its first poll, let the engine continue it.
@@ -325,7 +325,7 @@ impl EventLoopCall {
     fn move_to_engine(&self) -> bool {
         let Ok(mut work) = self.work.try_lock() else { return false };
         if let Some(work) = work.take() {
-            drop(self.engine.spawn(work));
+            self.engine.spawn(work);
         }
         true
     }

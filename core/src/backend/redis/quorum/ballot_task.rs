@@ -13,10 +13,9 @@ use super::ballot::{Ballot, BallotState, NodeReply, Timing};
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, Queued};
 use crate::protocol::timing::Validity;
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::runtime::task::spawn;
 use crate::token::Token;
-use tokio::spawn;
-use tokio::time::sleep;
 
 /// The reply for a queued waiter. The task polls the nodes and reports a win as an event, so the
 /// waiter needs no details.

@@ -40,8 +40,8 @@ use crate::protocol::messages::{
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::protocol::timing::{PollSchedule, Validity};
 use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::task::spawn;
 use crate::token::Token;
-use tokio::spawn;
 
 mod ballot;
 mod ballot_task;

@@ -13,8 +13,7 @@ use crate::backend::redis::{scripts, whole_millis};
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
 use crate::error::{ErrorKind, Result};
-use crate::runtime::clock::{Instant, with_timeout};
-use tokio::time::sleep;
+use crate::runtime::clock::{Instant, sleep, with_timeout};
 
 /// The time that a client gives another client to finish the initialization of a new quorum.
 const INITIALIZATION_WAIT: Duration = Duration::from_millis(100);

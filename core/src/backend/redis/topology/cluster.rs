@@ -17,7 +17,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use redis::{Cmd, ConnectionAddr, Pipeline, Value};
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::endpoint::Endpoint;
 use super::slots::{NodeAddress, SlotLayout};
@@ -26,7 +25,8 @@ use crate::backend::redis::transport::connector::Connector;
 use crate::backend::redis::transport::manager::ConnectionManager;
 use crate::backend::redis::transport::script_runner::{ScriptReply, ScriptRunner};
 use crate::protocol::owner::OwnerId;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, sleep, timeout};
+use crate::runtime::task::spawn;
 
 /// The reply timeout for requests that can be retried on another cluster node.
 pub(crate) const NODE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -327,7 +327,7 @@ impl Cluster {
                 table.refresh = Some(outcome.clone());
                 // Spawn a task, so that one caller's timeout can't cancel a refresh that other
                 // callers are waiting for.
-                tokio::spawn(self.clone().run_refresh(table.next_refresh_at, result));
+                spawn(self.clone().run_refresh(table.next_refresh_at, result));
                 outcome
             }
         }
@@ -338,7 +338,7 @@ impl Cluster {
         next_refresh_at: Instant,
         result: watch::Sender<Option<Result<(), RequestError>>>,
     ) {
-        tokio::time::sleep(Instant::now().until(next_refresh_at)).await;
+        sleep(Instant::now().until(next_refresh_at)).await;
         let fetched = self.fetch_layout().await;
         let mut table = self.table();
         table.refresh = None;

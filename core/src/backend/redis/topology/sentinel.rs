@@ -12,8 +12,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use redis::{ConnectionAddr, from_redis_value};
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::sync::{oneshot, watch};
 
 use super::endpoint::Endpoint;
 use crate::backend::redis::error::RequestError;
@@ -163,14 +162,16 @@ impl Sentinel {
         self: Arc<Self>,
         engine: &Engine,
         limit: Duration,
-    ) -> JoinHandle<Option<Result<ConnectionAddr, RequestError>>> {
+    ) -> oneshot::Receiver<Option<Result<ConnectionAddr, RequestError>>> {
+        let (result, outcome) = oneshot::channel();
         engine.spawn(async move {
             let reply = with_timeout(limit, self.query()).await;
             let has_failed = !matches!(reply, Some(Ok(_)));
             let until = if has_failed { Instant::now().plus(REPLY_TIMEOUT).as_nanos() } else { 0 };
             self.skipped_until.store(until, Ordering::Relaxed);
-            reply
-        })
+            let _ = result.send(reply);
+        });
+        outcome
     }
 
     async fn query(&self) -> Result<ConnectionAddr, RequestError> {

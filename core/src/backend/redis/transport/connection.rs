@@ -1,25 +1,22 @@
-//! A connection without a thread of its own: the thread that makes a request also writes it.
+//! A connection for requests, which notices when its server has gone silent.
 
-use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Waker};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisResult, Value};
-use tokio::runtime::Handle;
-use tokio::task::unconstrained;
 
 use super::connector::Connector;
-use super::unix::readers::Readers;
-use super::unix::shared_socket::SharedSocket;
+use super::socket::SocketState;
+use super::unix::direct::DirectDriver;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::replies;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::Sentinels;
 use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::task::OwnedTask;
 
 /// The maximum number of requests in the write queue. Further requests wait for room, in order.
 const MAX_QUEUED_REQUESTS: usize = 4096;
@@ -41,16 +38,8 @@ const SENTINEL_OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// requests finish.
 pub(crate) struct Connection {
     requests: MultiplexedConnection,
-    /// The driver's I/O future, which writes queued requests and delivers replies. It is `None`
-    /// once the connection is closed.
-    io_future: Mutex<Option<IoFuture>>,
-    shared_socket: Arc<SharedSocket>,
-    pub(crate) readers: Readers,
-    /// The runtime that opened the connection.
-    runtime: Handle,
-    /// True while a task is waiting for the socket to become writable.
-    is_awaiting_writable: AtomicBool,
-    is_broken: AtomicBool,
+    driver: Driver,
+    state: Arc<SocketState>,
     /// The time of the last request, in nanoseconds of [`Instant`].
     last_used: AtomicU64,
     /// The send time of the first request that timed out, and the socket's `read_count` at that
@@ -62,7 +51,22 @@ pub(crate) struct Connection {
     initial_replica_count: AtomicUsize,
 }
 
-type IoFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Polls the I/O future of the `redis` crate, which writes queued requests and delivers replies.
+enum Driver {
+    /// The callers poll it, which saves a thread switch.
+    Direct(Arc<DirectDriver>),
+    /// A task polls it, because the socket of a host has no descriptor that callers could watch.
+    Task { _task: OwnedTask },
+}
+
+/// Marks a socket as broken when it is dropped.
+struct BreakOnDrop(Arc<SocketState>);
+
+impl Drop for BreakOnDrop {
+    fn drop(&mut self) {
+        self.0.is_broken.store(true, Ordering::Release);
+    }
+}
 
 impl Connection {
     pub(crate) async fn open(
@@ -71,8 +75,8 @@ impl Connection {
     ) -> Result<Arc<Self>, RequestError> {
         let address = endpoint.address().await?;
         let stream = connector.open(&address).await?;
-        let (shared_socket, certificate_error, plain) =
-            (stream.shared_socket(), stream.certificate_error(), stream.is_plain_tcp());
+        let (shared_socket, state) = (stream.shared_socket(), stream.state());
+        let plain = stream.is_plain_tcp();
         // Disable the driver's timeouts, because the backend's callers apply their own.
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(None)
@@ -81,24 +85,29 @@ impl Connection {
         let (requests, io_future) =
             MultiplexedConnection::new_with_config(connector.settings(), stream, config)
                 .await
-                .map_err(|error| match certificate_error.get() {
+                .map_err(|error| match state.certificate_error.get() {
                     Some(certificate_error) => certificate_error.clone(),
                     None if plain && error.is_connection_dropped() => {
                         RequestError::ClosedByServer(error)
                     }
                     None => RequestError::Redis(error),
                 })?;
-        shared_socket.hand_over_to_readers();
+        let io_future = {
+            // The guard also marks the connection as broken if the future panics.
+            let guard = BreakOnDrop(state.clone());
+            async move {
+                io_future.await;
+                drop(guard);
+            }
+        };
+        let driver = match shared_socket {
+            Some(socket) => Driver::Direct(DirectDriver::new(socket, io_future)),
+            None => Driver::Task { _task: OwnedTask::spawn(io_future) },
+        };
         let connection = Arc::new(Connection {
             requests,
-            // The I/O future is polled inside the callers' tasks. `unconstrained` lets it make
-            // progress even if such a task has used up its tokio coop budget.
-            io_future: Mutex::new(Some(Box::pin(unconstrained(io_future)))),
-            shared_socket,
-            readers: Readers::default(),
-            runtime: Handle::current(),
-            is_awaiting_writable: AtomicBool::new(false),
-            is_broken: AtomicBool::new(false),
+            driver,
+            state,
             last_used: AtomicU64::new(Instant::now().as_nanos()),
             first_timed_out_request: Mutex::new(None),
             is_suspect: AtomicBool::new(false),
@@ -114,87 +123,33 @@ impl Connection {
     }
 
     /// Sends one command. A server error is returned as a value.
-    pub(crate) async fn send(self: &Arc<Self>, command: &Cmd) -> RedisResult<Value> {
+    pub(crate) async fn send(&self, command: &Cmd) -> RedisResult<Value> {
         self.await_reply(self.requests.clone().send_packed_command(command)).await
     }
 
     /// Sends several commands at once. Each reply is a value, even a server error.
-    pub(crate) async fn send_all(self: &Arc<Self>, commands: &Pipeline) -> RedisResult<Vec<Value>> {
+    pub(crate) async fn send_all(&self, commands: &Pipeline) -> RedisResult<Vec<Value>> {
         let count = commands.len();
         self.await_reply(self.requests.clone().send_packed_commands(commands, 0, count)).await
     }
 
-    /// Waits for the reply to a request. The thread that polls this future also writes the request
-    /// to the socket.
     async fn await_reply<T>(
-        self: &Arc<Self>,
+        &self,
         request: impl Future<Output = RedisResult<T>>,
     ) -> RedisResult<T> {
         let guard = InFlightGuard::new(self);
-        let mut request = pin!(request);
-        let mut registration = None;
-        let reply = poll_fn(|cx| {
-            let mut polled = request.as_mut().poll(cx);
-            if polled.is_pending() {
-                let was_sent = registration.is_some();
-                self.readers.register(self, &mut registration);
-                // Drive the connection each time this future is polled, because the write queue may
-                // have been full last time. Also read from the socket: after a stall, the runtime
-                // may run this caller before the reader task. Without the read, the caller would
-                // time out although its reply has arrived.
-                self.drive(was_sent);
-                if was_sent {
-                    polled = request.as_mut().poll(cx);
-                }
-            }
-            polled
-        });
-        let reply = reply.await;
+        let request = pin!(request);
+        let reply = match &self.driver {
+            Driver::Direct(driver) => driver.run(request).await,
+            Driver::Task { .. } => request.await,
+        };
         guard.complete(&reply);
         reply
     }
 
-    /// Writes the queued requests and reads the replies. Pass `readable` if data may have arrived
-    /// since the last read. Returns false if the connection is closed.
-    pub(crate) fn drive(self: &Arc<Self>, readable: bool) -> bool {
-        let mut io_future = self.io_future.lock().unwrap_or_else(PoisonError::into_inner);
-        // Take the I/O future out while polling it. If it panics, it isn't put back, so the
-        // connection counts as closed.
-        let Some(mut future) = io_future.take() else {
-            self.mark_broken();
-            return false;
-        };
-        if readable {
-            self.shared_socket.mark_readable();
-        }
-        // No waker is needed, because requests and readers call `drive` whenever there is work.
-        if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
-            self.mark_broken();
-            return false;
-        }
-        *io_future = Some(future);
-        if self.shared_socket.take_write_blocked_flag()
-            && !self.is_awaiting_writable.swap(true, Ordering::AcqRel)
-        {
-            let connection = self.clone();
-            drop(self.runtime.spawn(async move {
-                connection.shared_socket.writable().await;
-                // Clear the flag before writing, so that `drive` can spawn another task if the
-                // socket fills up again.
-                connection.is_awaiting_writable.store(false, Ordering::Release);
-                connection.drive(false);
-            }));
-        }
-        true
-    }
-
-    pub(crate) fn shared_socket(&self) -> &SharedSocket {
-        &self.shared_socket
-    }
-
     /// Makes sure that no new request uses this connection.
     pub(crate) fn mark_broken(&self) {
-        self.is_broken.store(true, Ordering::Release);
+        self.state.is_broken.store(true, Ordering::Release);
     }
 
     /// Returns true if the sentinels still name this server as the primary.
@@ -202,11 +157,7 @@ impl Connection {
     /// If the sentinels don't reply or disagree, this asks the server instead. It counts as the
     /// primary only if it still has all its replicas, because a failover would have promoted one of
     /// them. If the server doesn't reply within `limit` either, this tries the sentinels again.
-    pub(crate) async fn is_primary(
-        self: &Arc<Self>,
-        sentinels: &Sentinels,
-        limit: Duration,
-    ) -> bool {
+    pub(crate) async fn is_primary(&self, sentinels: &Sentinels, limit: Duration) -> bool {
         let needed = self.initial_replica_count.load(Ordering::Relaxed).max(1);
         let (mut role, deadline) =
             (pin!(self.check_role()), Instant::now().plus(SENTINEL_OUTAGE_TIMEOUT));
@@ -223,7 +174,7 @@ impl Connection {
 
     /// Returns the server's replica count, or fails if the server isn't a primary. During a
     /// failover, the sentinels may report a server that is no longer, or not yet, the primary.
-    async fn check_role(self: &Arc<Self>) -> Result<usize, RequestError> {
+    async fn check_role(&self) -> Result<usize, RequestError> {
         let fields = match self.send(&redis::cmd("ROLE")).await? {
             Value::Array(fields) => fields,
             // The user may lack permission for ROLE. A replica is then detected when it rejects the
@@ -241,14 +192,16 @@ impl Connection {
     }
 
     /// Returns true if the next request may use this connection.
-    pub(crate) fn is_usable(self: &Arc<Self>) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         let now = Instant::now();
         let last = Instant::from_nanos(self.last_used.swap(now.as_nanos(), Ordering::Relaxed));
         let is_trusted = !self.is_suspect.load(Ordering::Acquire);
-        if !is_trusted || last.until(now) > IDLE_CHECK_THRESHOLD {
-            self.drive(true);
+        if let Driver::Direct(driver) = &self.driver
+            && (!is_trusted || last.until(now) > IDLE_CHECK_THRESHOLD)
+        {
+            driver.drive(true);
         }
-        !self.is_broken.load(Ordering::Acquire) && (is_trusted || !self.has_gone_silent())
+        !self.state.is_broken.load(Ordering::Acquire) && (is_trusted || !self.has_gone_silent())
     }
 
     /// Returns true if nothing has arrived for `SILENCE_TIMEOUT` since a timed-out request was
@@ -256,7 +209,7 @@ impl Connection {
     fn has_gone_silent(&self) -> bool {
         let mut first_timed_out_request = self.first_timed_out_request();
         match *first_timed_out_request {
-            Some((sent, read_count)) if read_count == self.shared_socket.read_count() => {
+            Some((sent, read_count)) if read_count == self.state.read_count() => {
                 sent.until(Instant::now()) >= SILENCE_TIMEOUT
             }
             _ => {
@@ -283,7 +236,7 @@ struct InFlightGuard<'a> {
 
 impl<'a> InFlightGuard<'a> {
     fn new(connection: &'a Connection) -> Self {
-        let read_count = connection.shared_socket.read_count();
+        let read_count = connection.state.read_count();
         InFlightGuard { connection, sent_at: Instant::now(), read_count, is_complete: false }
     }
 
@@ -299,7 +252,7 @@ impl<'a> InFlightGuard<'a> {
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        let silent = self.read_count == self.connection.shared_socket.read_count();
+        let silent = self.read_count == self.connection.state.read_count();
         if !self.is_complete && silent && self.sent_at.until(Instant::now()) >= MAX_WRITE_DELAY {
             let mut first_timed_out_request = self.connection.first_timed_out_request();
             if first_timed_out_request.is_none_or(|(_, read_count)| read_count != self.read_count) {

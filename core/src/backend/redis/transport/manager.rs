@@ -3,17 +3,19 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::Shared;
 use redis::{Cmd, Pipeline, RedisError, Value};
-use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
 
 use super::connection::Connection;
 use super::connector::Connector;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::PRIMARY_CACHE_TTL;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, sleep, timeout};
 use crate::runtime::engine::Engine;
+use crate::runtime::task::spawn;
 
 /// The initial delay before reconnecting. It doubles after each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
@@ -69,8 +71,8 @@ impl Backoff {
     }
 }
 
-/// The result of an attempt to connect, or `None` while it runs.
-type ConnectResult = watch::Receiver<Option<Result<OpenConnection, RequestError>>>;
+/// The result of an attempt to connect, which all waiting requests share.
+type ConnectResult = Shared<oneshot::Receiver<Result<OpenConnection, RequestError>>>;
 
 impl ConnectionManager {
     pub(crate) fn new(endpoint: Endpoint, connector: Connector) -> Self {
@@ -140,7 +142,7 @@ impl ConnectionSlot {
     async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, RequestError> {
         let started = Instant::now();
         loop {
-            let mut outcome = match &mut *self.state() {
+            let outcome = match &mut *self.state() {
                 ConnectionState::Connected(OpenConnection { connection, confirmed_until })
                     if started <= *confirmed_until && connection.is_usable() =>
                 {
@@ -149,15 +151,14 @@ impl ConnectionSlot {
                 ConnectionState::Closed => return Err(RequestError::Closed),
                 // Wait for the connection attempt in progress, unless its runtime has shut down and
                 // dropped the sender.
-                ConnectionState::Connecting(outcome) if outcome.has_changed().is_ok() => {
+                ConnectionState::Connecting(outcome)
+                    if outcome.clone().now_or_never().is_none() =>
+                {
                     outcome.clone()
                 }
                 state => self.start_connecting(state),
             };
-            let current = match outcome.wait_for(Option::is_some).await.as_deref() {
-                Ok(Some(result)) => result.clone()?,
-                _ => return Err(RequestError::RuntimeShutDown),
-            };
+            let current = outcome.await.map_err(|_| RequestError::RuntimeShutDown)??;
             // If another request began the connection attempt, its confirmation of the primary may
             // have expired before this request started. In that case, loop and confirm the primary
             // again.
@@ -170,7 +171,8 @@ impl ConnectionSlot {
     /// Connects in a separate task, so that one request's timeout can't cancel an attempt that
     /// other requests are waiting for.
     fn start_connecting(self: &Arc<Self>, state: &mut ConnectionState) -> ConnectResult {
-        let (result, outcome) = watch::channel(None);
+        let (result, outcome) = oneshot::channel();
+        let outcome = outcome.shared();
         let previous = std::mem::replace(state, ConnectionState::Connecting(outcome.clone()));
         let task = self.clone().run_connect_task(previous, result);
         match (&self.endpoint, Engine::current()) {
@@ -178,8 +180,8 @@ impl ConnectionSlot {
             // Run it on the engine (fencelock's own runtime), so that it continues even if the
             // application blocks its runtime.
             (Endpoint::Primary(_), Ok(engine)) => engine.spawn(task),
-            _ => tokio::spawn(task),
-        };
+            _ => spawn(task),
+        }
         outcome
     }
 
@@ -211,12 +213,12 @@ impl ConnectionSlot {
     async fn run_connect_task(
         self: Arc<Self>,
         previous: ConnectionState,
-        result: watch::Sender<Option<Result<OpenConnection, RequestError>>>,
+        result: oneshot::Sender<Result<OpenConnection, RequestError>>,
     ) {
         let mut backoff = Backoff::immediate();
         if let ConnectionState::Disconnected(next) = previous {
             backoff = next;
-            tokio::time::sleep(Instant::now().until(backoff.next_attempt_at)).await;
+            sleep(Instant::now().until(backoff.next_attempt_at)).await;
         }
         let opened = self.confirm_primary_or_reconnect(previous).await;
         let mut state = self.state();
@@ -230,7 +232,7 @@ impl ConnectionSlot {
             };
         }
         drop(state);
-        result.send_replace(Some(opened));
+        let _ = result.send(opened);
     }
 
     fn state(&self) -> MutexGuard<'_, ConnectionState> {

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::select_ok;
@@ -11,11 +12,11 @@ use redis::ConnectionAddr;
 use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
-use tokio_rustls::client::TlsStream;
 
 use super::tls::{self, Tls};
 use super::unix::shared_socket::{SharedSocket, SocketIo};
 use crate::backend::redis::error::RequestError;
+use crate::runtime::host::{self, Stream};
 use crate::runtime::unix;
 
 /// The idle time before the kernel sends TCP keepalive probes. They detect a dead connection within
@@ -28,14 +29,29 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A socket to a Redis server, with or without TLS.
 pub(crate) struct Socket {
-    stream: Stream,
-    shared_socket: Arc<SharedSocket>,
-    certificate_error: Arc<OnceLock<RequestError>>,
+    stream: Box<dyn Stream>,
+    /// The descriptor below `stream`, unless a host has opened the socket.
+    shared_socket: Option<Arc<SharedSocket>>,
+    is_plain_tcp: bool,
+    state: Arc<SocketState>,
 }
 
-enum Stream {
-    Plain(SocketIo),
-    Tls(Box<TlsStream<SocketIo>>),
+/// The state of a socket that its connection can still read after the driver has taken the socket.
+#[derive(Default)]
+pub(crate) struct SocketState {
+    /// With TLS 1.3, the server's rejection of a client certificate arrives only after the
+    /// handshake. The driver keeps only the text of an I/O error, so a read stores the error here.
+    pub(crate) certificate_error: OnceLock<RequestError>,
+    /// True if no new request may use the socket.
+    pub(crate) is_broken: AtomicBool,
+    read_count: AtomicU64,
+}
+
+impl SocketState {
+    /// Returns a counter that grows each time a read returns data or an error.
+    pub(crate) fn read_count(&self) -> u64 {
+        self.read_count.load(Ordering::Relaxed)
+    }
 }
 
 impl Socket {
@@ -45,36 +61,38 @@ impl Socket {
         tls: Option<&Tls>,
         limit: Duration,
     ) -> Result<Self, RequestError> {
-        let shared_socket = match address {
-            ConnectionAddr::Tcp(host, port) => {
-                SharedSocket::tcp(open_tcp(host, *port).await?.into_std()?)
+        let share = |socket: Arc<SharedSocket>| -> io::Result<(Box<dyn Stream>, _)> {
+            Ok((Box::new(SocketIo::new(socket.clone())?), Some(socket)))
+        };
+        let (stream, shared_socket) = match (address, host::current()) {
+            (ConnectionAddr::Tcp(name, port), Some(host)) => {
+                (host.connect(name, *port).await?, None)
             }
-            ConnectionAddr::Unix(path) => {
-                SharedSocket::unix(UnixStream::connect(path).await?.into_std()?)
+            (ConnectionAddr::Tcp(name, port), None) => {
+                share(SharedSocket::tcp(open_tcp(name, *port).await?.into_std()?))?
+            }
+            (ConnectionAddr::Unix(path), None) => {
+                share(SharedSocket::unix(UnixStream::connect(path).await?.into_std()?))?
             }
             _ => return Err(io::Error::from(io::ErrorKind::Unsupported).into()),
         };
-        let io = SocketIo::new(shared_socket.clone())?;
-        let stream = match (address, tls) {
-            (ConnectionAddr::Tcp(host, _), Some(tls)) => {
-                Stream::Tls(tls.connect(host, io, limit).await?)
-            }
-            _ => Stream::Plain(io),
+        let stream: Box<dyn Stream> = match (address, tls) {
+            (ConnectionAddr::Tcp(name, _), Some(tls)) => tls.connect(name, stream, limit).await?,
+            _ => stream,
         };
-        Ok(Socket { stream, shared_socket, certificate_error: Arc::default() })
+        let is_plain_tcp = matches!(address, ConnectionAddr::Tcp(..)) && tls.is_none();
+        Ok(Socket { stream, shared_socket, is_plain_tcp, state: Arc::default() })
     }
 
     pub(crate) fn is_plain_tcp(&self) -> bool {
-        matches!(self.stream, Stream::Plain(_)) && self.shared_socket.is_tcp()
+        self.is_plain_tcp
     }
 
-    /// Returns the cell in which a later read stores a certificate error. With TLS 1.3, the
-    /// server's rejection of a client certificate arrives only after the handshake.
-    pub(crate) fn certificate_error(&self) -> Arc<OnceLock<RequestError>> {
-        self.certificate_error.clone()
+    pub(crate) fn state(&self) -> Arc<SocketState> {
+        self.state.clone()
     }
 
-    pub(crate) fn shared_socket(&self) -> Arc<SharedSocket> {
+    pub(crate) fn shared_socket(&self) -> Option<Arc<SharedSocket>> {
         self.shared_socket.clone()
     }
 }
@@ -101,51 +119,33 @@ async fn open_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 
 impl AsyncRead for Socket {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        match &mut this.stream {
-            Stream::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Stream::Tls(stream) => {
-                let polled = Pin::new(stream).poll_read(cx, buffer);
-                if let Poll::Ready(Err(error)) = &polled
-                    && let Some(certificate_error) = tls::certificate_error(error)
-                {
-                    // The driver keeps only the text of an I/O error, so save the typed certificate
-                    // error here for the caller.
-                    let _ = this.certificate_error.set(certificate_error);
-                }
-                polled
-            }
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        self.state.read_count.fetch_add(1, Ordering::Relaxed);
+        if let Some(error) = read.as_ref().err().and_then(tls::certificate_error) {
+            let _ = self.state.certificate_error.set(error);
         }
+        Poll::Ready(read)
     }
 }
 
 impl AsyncWrite for Socket {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().stream {
-            Stream::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Stream::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-        }
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().stream {
-            Stream::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Stream::Tls(stream) => Pin::new(stream).poll_flush(cx),
-        }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().stream {
-            Stream::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Stream::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

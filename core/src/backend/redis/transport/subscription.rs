@@ -8,8 +8,6 @@ use futures_util::StreamExt;
 use redis::ConnectionAddr;
 use redis::aio::{PubSub, PubSubSink};
 use tokio::sync::Notify;
-use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
 
 use super::connector::Connector;
 use crate::backend::EventSink;
@@ -17,6 +15,8 @@ use crate::backend::redis::error::{RequestError, ServerName};
 use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::protocol::owner::OwnerId;
+use crate::runtime::clock::{sleep, timeout};
+use crate::runtime::task::OwnedTask;
 
 /// Receives the messages of a subscription.
 pub(crate) trait Listener: Send + Sync {
@@ -47,7 +47,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// tests the connection by subscribing again. A lost message delays a waiter by one poll interval.
 pub(crate) struct Subscription {
     inner: Arc<SubscriptionInner>,
-    task: Mutex<Option<AbortHandle>>,
+    task: Mutex<Option<OwnedTask>>,
 }
 
 struct SubscriptionInner {
@@ -100,7 +100,7 @@ impl Subscription {
         let mut task = self.task();
         if !self.inner.is_closed.load(Ordering::Acquire) {
             let running = RunningFlagGuard(self.inner.clone());
-            *task = Some(tokio::spawn(async move { running.0.run().await }).abort_handle());
+            *task = Some(OwnedTask::spawn(async move { running.0.run().await }));
         }
     }
 
@@ -116,12 +116,10 @@ impl Subscription {
     pub(crate) fn close(&self) {
         let mut task = self.task();
         self.inner.is_closed.store(true, Ordering::Release);
-        if let Some(task) = task.take() {
-            task.abort();
-        }
+        *task = None;
     }
 
-    fn task(&self) -> MutexGuard<'_, Option<AbortHandle>> {
+    fn task(&self) -> MutexGuard<'_, Option<OwnedTask>> {
         self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -192,6 +190,7 @@ impl SubscriptionInner {
         let (mut commands, mut messages) = connection.split();
         loop {
             tokio::select! {
+                biased;
                 message = messages.next() => match message {
                     Some(message) => self.listener.on_message(message.get_payload_bytes()),
                     None => return,

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -13,12 +12,13 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, RootCertStore};
 
-use super::unix::shared_socket::SocketIo;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
+use crate::runtime::clock::timeout;
 use crate::runtime::fork::ForkSafeLazy;
+use crate::runtime::host::Stream;
 
 /// The TLS settings of a client. fencelock always checks the server's certificate and its name, and
 /// you can't turn this off. Without the check, an attacker on the network could break every lock.
@@ -78,9 +78,9 @@ impl Tls {
     pub(crate) async fn connect(
         &self,
         host: &str,
-        stream: SocketIo,
+        stream: Box<dyn Stream>,
         limit: Duration,
-    ) -> Result<Box<TlsStream<SocketIo>>, RequestError> {
+    ) -> Result<Box<TlsStream<Box<dyn Stream>>>, RequestError> {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
             RequestError::Certificate("the host is not a valid name for a certificate".into())
         })?;

@@ -15,8 +15,8 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
+use super::direct::DirectDriver;
 use super::shared_socket::FALLBACK_POLL_INTERVAL;
-use crate::backend::redis::transport::connection::Connection;
 use crate::runtime::engine::{Executor, ExecutorId, caller_executor};
 use crate::runtime::unix::blocked::{DirectReadGuard, ReadSource};
 use crate::runtime::unix::event_loop::SocketRegistration;
@@ -82,7 +82,7 @@ impl Readers {
     /// Ensures that a thread or a task will read the caller's reply from the socket.
     pub(crate) fn register<'a>(
         &'a self,
-        connection: &Arc<Connection>,
+        connection: &Arc<DirectDriver>,
         registration: &mut Option<ReaderRegistration<'a>>,
     ) {
         if let Some(ReaderRegistration { reader_kind: ReaderKind::Thread(direct_read), .. }) =
@@ -165,9 +165,9 @@ impl Drop for ReaderRegistration<'_> {
     }
 }
 
-impl ReadSource for Connection {
+impl ReadSource for DirectDriver {
     fn socket(&self) -> BorrowedFd<'_> {
-        self.shared_socket().fd()
+        self.socket.fd()
     }
 
     fn read(self: Arc<Self>) {
@@ -175,7 +175,7 @@ impl ReadSource for Connection {
     }
 }
 
-fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandle {
+fn start_reader(executor: Executor, connection: &Arc<DirectDriver>) -> ReaderHandle {
     let id = executor.id();
     let runtime = match executor {
         Executor::Runtime(runtime) => runtime,
@@ -183,7 +183,7 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
             let weak = Arc::downgrade(connection);
             let read =
                 move || weak.upgrade().is_some_and(|connection| read_replies(&connection, id));
-            match event_loop.watch(connection.shared_socket().fd(), Arc::new(read)) {
+            match event_loop.watch(connection.socket.fd(), Arc::new(read)) {
                 Ok(socket_registration) => return ReaderHandle::EventLoop(socket_registration),
                 Err(_) => Handle::current(),
             }
@@ -191,7 +191,7 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
     };
     let register = |runtime: &Handle| {
         let _guard = runtime.enter();
-        connection.shared_socket().register()
+        connection.socket.register()
     };
     // tokio panics if the caller's runtime was built without I/O support. In that case, run the
     // reader on the engine, which is fencelock's own runtime.
@@ -205,7 +205,7 @@ fn start_reader(executor: Executor, connection: &Arc<Connection>) -> ReaderHandl
 }
 
 /// Reads the replies that have arrived. Returns false if this executor no longer needs a reader.
-fn read_replies(connection: &Arc<Connection>, executor: ExecutorId) -> bool {
+fn read_replies(connection: &Arc<DirectDriver>, executor: ExecutorId) -> bool {
     connection.drive(true) && connection.readers.keep_reader_unless_idle(executor)
 }
 
@@ -213,7 +213,7 @@ fn read_replies(connection: &Arc<Connection>, executor: ExecutorId) -> bool {
 /// descriptors. The task then reads on a timer, so that renewals still get their replies.
 async fn run_reader_task(
     socket: Option<AsyncFd<OwnedFd>>,
-    connection: Weak<Connection>,
+    connection: Weak<DirectDriver>,
     executor: ExecutorId,
 ) {
     loop {

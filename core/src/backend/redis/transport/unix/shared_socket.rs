@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -30,7 +30,6 @@ pub(crate) struct SharedSocket {
     is_readable: AtomicBool,
     /// True if a write would have blocked, so unsent bytes remain.
     is_write_blocked: AtomicBool,
-    read_count: AtomicU64,
 }
 
 enum Stream {
@@ -47,17 +46,12 @@ impl SharedSocket {
         Self::new(Stream::Unix(stream))
     }
 
-    pub(crate) fn is_tcp(&self) -> bool {
-        matches!(self.stream, Stream::Tcp(_))
-    }
-
     fn new(stream: Stream) -> Arc<Self> {
         Arc::new(SharedSocket {
             stream,
             is_watched_by_readers: AtomicBool::new(false),
             is_readable: AtomicBool::new(true),
             is_write_blocked: AtomicBool::new(false),
-            read_count: AtomicU64::new(0),
         })
     }
 
@@ -73,11 +67,6 @@ impl SharedSocket {
 
     pub(crate) fn take_write_blocked_flag(&self) -> bool {
         self.is_write_blocked.swap(false, Ordering::Relaxed)
-    }
-
-    /// Returns a counter that grows each time a read returns data or an error.
-    pub(crate) fn read_count(&self) -> u64 {
-        self.read_count.load(Ordering::Relaxed)
     }
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
@@ -162,7 +151,6 @@ impl AsyncRead for SocketIo {
                         shared_socket.is_readable.store(false, Ordering::Relaxed);
                     }
                     buffer.advance(count);
-                    shared_socket.read_count.fetch_add(1, Ordering::Relaxed);
                     return Poll::Ready(Ok(()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -171,10 +159,7 @@ impl AsyncRead for SocketIo {
                     ready!(registered.poll_read_ready(cx))?.clear_ready();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => {
-                    shared_socket.read_count.fetch_add(1, Ordering::Relaxed);
-                    return Poll::Ready(Err(error));
-                }
+                Err(error) => return Poll::Ready(Err(error)),
             }
         }
     }
