@@ -1,0 +1,232 @@
+//! The faults of a storm. Each one ends by itself.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::executor::{Process, chance, now, pick, random, sleep, up_to};
+use crate::network::{self, Connection, TCP_TIMEOUT};
+use crate::plan::Topology;
+use crate::redis::Data;
+use crate::safety::Amnesty;
+use crate::servers;
+use crate::world::{World, trace};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// Nothing passes between one client and one server.
+    CutLink,
+    /// Each client is cut off from a different part of the servers.
+    Partition,
+    /// One connection delivers its requests late, possibly after the client has replaced it.
+    DelayRequests,
+    /// One connection delivers its replies or pushes late.
+    DelayReplies,
+    /// One connection loses its data in flight, and both ends notice that at once.
+    Reset,
+    /// The client sees a reset, but its requests in flight still arrive.
+    LoseReplies,
+    /// One connection loses all data in silence, until TCP gives it up.
+    BlackHole,
+    PauseClient,
+    CrashClient,
+    FreezeServer,
+    /// A server restarts with all its data.
+    Restart,
+    RestartEmpty,
+    RestartFromSnapshot,
+    FlushAll,
+    FlushScripts,
+    OutOfMemory,
+    DenyCommand,
+    StepClockBack,
+    StepClockForward,
+    /// Sentinel promotes the replica, which may lag. The old primary is dead or still writable.
+    Failover,
+    /// A client calls `force_release`; see `workload.rs`.
+    ForceRelease,
+}
+
+impl Fault {
+    pub(crate) const ALL: [Fault; 21] = [
+        Fault::CutLink,
+        Fault::Partition,
+        Fault::DelayRequests,
+        Fault::DelayReplies,
+        Fault::Reset,
+        Fault::LoseReplies,
+        Fault::BlackHole,
+        Fault::PauseClient,
+        Fault::CrashClient,
+        Fault::FreezeServer,
+        Fault::Restart,
+        Fault::RestartEmpty,
+        Fault::RestartFromSnapshot,
+        Fault::FlushAll,
+        Fault::FlushScripts,
+        Fault::OutOfMemory,
+        Fault::DenyCommand,
+        Fault::StepClockBack,
+        Fault::StepClockForward,
+        Fault::Failover,
+        Fault::ForceRelease,
+    ];
+}
+
+/// Lets a fault happen to a random client and server, and returns when it is over.
+pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
+    let plan = &world.plan;
+    let client = pick(&world.clients.borrow());
+    let server = random(|random| random.usize(..plan.servers));
+    // Under Sentinel, the primary takes the place of its replica, whose faults are a lag.
+    let is_data_node = plan.topology != Topology::Sentinel || server < 2;
+    let storage = if plan.topology == Topology::Quorum { server } else { world.servers().primary };
+    let server = if is_data_node { storage } else { server };
+    let duration = up_to(pick(&[plan.round_trip * 8, plan.ttl, plan.ttl * 4]));
+    let end = now() + duration;
+    trace!(world, "FAULT {fault:?} for {duration:?}: {client:?}, s{server}");
+    let on_connection = |harm: &dyn Fn(&Connection)| {
+        let connections = network::with_link(client, server, |link| link.connections().to_vec());
+        if !connections.is_empty() {
+            harm(&pick(&connections));
+        }
+    };
+    match fault {
+        Fault::CutLink => network::with_link(client, server, |link| link.cut_until(end)),
+        Fault::Partition => {
+            for client in world.clients.borrow().iter() {
+                for server in (0..plan.servers).filter(|_| chance(0.35)) {
+                    trace!(world, "FAULT cuts {client:?} from s{server}");
+                    network::with_link(*client, server, |link| link.cut_until(end));
+                }
+            }
+        }
+        Fault::DelayRequests => on_connection(&|c| c.requests.stall_until(end)),
+        Fault::DelayReplies => on_connection(&|c| c.replies.stall_until(end)),
+        Fault::Reset => on_connection(&|c| c.lose_all_and_close_at(now())),
+        Fault::LoseReplies => on_connection(&|c| c.replies.lose_all_and_close_at(now())),
+        Fault::BlackHole => on_connection(&|c| c.lose_all_and_close_at(now() + TCP_TIMEOUT)),
+        Fault::PauseClient => client.pause_until(end),
+        Fault::CrashClient => client.crash(),
+        Fault::FreezeServer => world.servers().nodes[server].process.pause_until(end),
+        Fault::Restart | Fault::RestartEmpty | Fault::RestartFromSnapshot => {
+            return restart(&world, server, fault, duration).await;
+        }
+        Fault::FlushAll => {
+            world.servers().nodes[storage].redis.has_flushed = true;
+            replace_data(&world, storage, Data::new());
+        }
+        Fault::FlushScripts => world.servers().nodes[storage].redis.scripts.clear(),
+        Fault::OutOfMemory => {
+            world.servers().nodes[storage].redis.is_out_of_memory = true;
+            sleep(duration).await;
+            world.servers().nodes[storage].redis.is_out_of_memory = false;
+        }
+        Fault::DenyCommand => {
+            // A mistake in the permissions often reaches all servers.
+            let targets = if chance(0.5) { storage..storage + 1 } else { 0..plan.servers };
+            let deny = |command| {
+                trace!(world, "FAULT denies {command:?} on servers {targets:?}");
+                let nodes = &mut world.servers().nodes[targets.clone()];
+                nodes.iter_mut().for_each(|node| node.redis.denied_command = command);
+            };
+            deny(Some(pick(&["EVAL", "EVAL", "SUBSCRIBE", "PUBLISH", "TIME", "ZADD", "INFO"])));
+            sleep(duration).await;
+            deny(None);
+        }
+        Fault::StepClockBack | Fault::StepClockForward => {
+            let micros = duration.as_micros() as i64;
+            let is_forward = fault == Fault::StepClockForward;
+            let one = (plan.topology == Topology::Quorum).then_some(server);
+            step_clocks(&world, one, if is_forward { micros } else { -micros });
+        }
+        Fault::Failover if plan.topology == Topology::Sentinel => fail_over(&world, duration).await,
+        Fault::Failover | Fault::ForceRelease => {}
+    }
+    crate::executor::sleep_until(end).await;
+}
+
+/// Steps the clock of one server, or of all.
+pub(crate) fn step_clocks(world: &World, server: Option<usize>, micros: i64) {
+    if micros > 0 {
+        drop(Amnesty::begin(world));
+    }
+    world.safety.borrow_mut().has_wrong_clock = true;
+    for (index, node) in world.servers().nodes.iter_mut().enumerate() {
+        if server.is_none_or(|server| server == index) {
+            node.step_clock(micros);
+        }
+    }
+}
+
+/// Stops a server for `downtime`, unless it is down already.
+pub(crate) async fn restart(world: &Rc<World>, server: usize, fault: Fault, downtime: Duration) {
+    if !world.servers().nodes[server].is_running() {
+        return;
+    }
+    servers::stop(world, server);
+    sleep(downtime).await;
+    if fault != Fault::Restart {
+        let snapshots = world.servers().nodes[server].snapshots.clone();
+        let max_age = pick(&[3, 30]);
+        let age = random(|random| random.usize(..max_age));
+        let snapshot = snapshots.into_iter().nth_back(age);
+        let data = snapshot.filter(|_| fault == Fault::RestartFromSnapshot).unwrap_or_default();
+        replace_data(world, server, data);
+    }
+    trace!(world, "s{server} starts");
+    servers::start(world, server);
+}
+
+/// Makes a server lose data. Only the quorum promises to survive that, while one server has data.
+fn replace_data(world: &World, server: usize, data: Data) {
+    let mut servers = world.servers();
+    let node = &mut servers.nodes[server];
+    let mut safety = world.safety.borrow_mut();
+    safety.has_lost_data = true;
+    if !data.keys().any(|key| key.ends_with("~fl1:m")) {
+        safety.blank_servers.insert(server);
+    }
+    node.remove_expired_keys();
+    node.lost_states.push(std::mem::replace(&mut node.redis.data, data));
+    let is_survivable =
+        world.plan.topology == Topology::Quorum && safety.blank_servers.len() < world.plan.servers;
+    drop(safety);
+    servers.replicate(server, world.plan.round_trip);
+    if !is_survivable {
+        drop(Amnesty::begin(world));
+    }
+}
+
+/// Lets the replica lag, and then promotes it.
+async fn fail_over(world: &Rc<World>, lag: Duration) {
+    let Some(()) = world.servers().replication.as_mut().map(|r| r.stalled_until = now() + lag)
+    else {
+        return;
+    };
+    sleep(up_to(lag)).await;
+    if world.servers().replication.is_none() {
+        return;
+    }
+    let old = world.servers().primary;
+    let amnesty = (!world.plan.waits_for_replica).then(|| Amnesty::begin(world));
+    world.safety.borrow_mut().has_lost_data |= amnesty.is_some();
+    trace!(world, "s{} is promoted", 1 - old);
+    world.servers().promote_replica();
+    if chance(0.5) {
+        let (world, downtime) = (world.clone(), up_to(Duration::from_secs(10)));
+        let crash = async move { restart(&world, old, Fault::Restart, downtime).await };
+        drop(Process::default().spawn(crash));
+    }
+    for sentinel in 2..world.plan.servers {
+        sleep(up_to(Duration::from_secs(1))).await;
+        trace!(world, "s{sentinel} names s{}", 1 - old);
+        world.servers().nodes[sentinel].named_primary = 1 - old;
+    }
+    // A client trusts a reply of the sentinels for 100 ms.
+    sleep(Duration::from_millis(101)).await;
+    drop(amnesty);
+    // Sentinel demotes the old primary after about ten seconds, and closes its connections.
+    sleep(Duration::from_secs(10)).await;
+    world.servers().attach_replica();
+    restart(world, old, Fault::Restart, Duration::ZERO).await;
+}

@@ -1,0 +1,190 @@
+//! The course of one history. Calm phases alternate with storms, and with quiet minutes or weeks.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::executor::{Process, cancel_after, chance, now, pick, sleep, up_to};
+use crate::faults::{self, Fault};
+use crate::liveness::{self, Mishap};
+use crate::network::TCP_TIMEOUT;
+use crate::plan::{Drift, Topology};
+use crate::servers;
+use crate::workload::{self, Program, Work, random_duration};
+use crate::world::{World, trace};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+pub(crate) async fn run(world: Rc<World>) {
+    (0..world.plan.servers).for_each(|server| servers::start(&world, server));
+    world.safety.borrow_mut().has_wrong_clock =
+        world.plan.drift == Drift::All && world.plan.servers > 1;
+    let mut history = History { world, programs: Vec::new(), closed: Vec::new() };
+    // All servers of a quorum must be up for its first connect.
+    history.check_servers().await;
+    for _ in 0..pick(&[1, 1, 2]) {
+        history.storm().await;
+        history.stay_idle().await;
+        history.calm().await;
+    }
+    history.closed.extend(history.programs.drain(..).map(|program| program.process));
+    sleep(MINUTE).await;
+    for process in history.closed {
+        let tasks = process.task_ids().len();
+        assert!(tasks == 0, "leftovers: {process:?} has {tasks} tasks a minute after `close`");
+    }
+}
+
+struct History {
+    world: Rc<World>,
+    programs: Vec<Program>,
+    closed: Vec<Process>,
+}
+
+impl History {
+    /// Runs the programs under random faults, and then lets everything heal.
+    async fn storm(&mut self) {
+        let world = self.world.clone();
+        let plan = &world.plan;
+        trace!(world, "STORM");
+        world.is_calm.set(false);
+        world.safety.borrow_mut().blank_servers.clear();
+        let mut injected = Vec::new();
+        let inject = async {
+            for _ in 0..pick(&[2, 6, 20]) * plan.faults.len().min(1) {
+                await_random_moment(&world).await;
+                let fault = faults::inject(world.clone(), pick(&plan.faults));
+                injected.push(Process::default().spawn(fault));
+            }
+        };
+        self.work_during(inject).await;
+        join_all(injected).await;
+        sleep(TCP_TIMEOUT).await;
+        self.await_rest().await;
+        world.is_calm.set(true);
+        self.check_servers().await;
+    }
+
+    /// Runs the programs with one fault at most, and checks that they make progress.
+    async fn calm(&mut self) {
+        let world = self.world.clone();
+        trace!(world, "CALM");
+        let first_call = world.calls.borrow().len();
+        let first_spare = match world.plan.topology {
+            Topology::Single => None,
+            Topology::Sentinel => Some(2),
+            Topology::Quorum => Some(0),
+        };
+        let spare = first_spare.map(|first| pick(&Vec::from_iter(first..world.plan.servers)));
+        let mut mishap = Mishap::None;
+        let strike = async {
+            for _ in 0..pick(&[0, 2, 8]) {
+                await_random_moment(&world).await;
+            }
+            if let Some(server) = spare.filter(|_| chance(0.5)) {
+                mishap = Mishap::ServerFailed(now());
+                trace!(world, "FAULT s{server} fails");
+                servers::stop(&world, server);
+                if chance(0.5) {
+                    servers::listen_in_silence(server);
+                }
+            } else if chance(0.3) {
+                let client = pick(&world.clients.borrow());
+                mishap = Mishap::ClientCrashed(client, now());
+                trace!(world, "FAULT {client:?} crashes");
+                client.crash();
+            }
+        };
+        self.work_during(strike).await;
+        liveness::check(&world, &world.calls.borrow()[first_call..], mishap);
+        if let (Mishap::ServerFailed(_), Some(server)) = (mishap, spare) {
+            servers::start(&world, server);
+        }
+        self.await_rest().await;
+        self.check_servers().await;
+    }
+
+    /// Lets time pass without any call. Operators use it for their maintenance.
+    async fn stay_idle(&self) {
+        let world = &self.world;
+        let has = |fault| world.plan.faults.contains(&fault);
+        if has(Fault::StepClockBack) && chance(0.5) {
+            trace!(world, "all clocks of the servers are set back by an hour");
+            faults::step_clocks(world, None, -3_600_000_000);
+        }
+        if has(Fault::Restart) && world.plan.topology == Topology::Quorum && chance(0.5) {
+            trace!(world, "the servers restart one by one");
+            let fault = pick(&[Fault::Restart, Fault::RestartEmpty]);
+            for server in 0..world.plan.servers {
+                faults::restart(world, server, fault, Duration::from_secs(1)).await;
+                sleep(world.plan.longest_ttl().mul_f64(1.01) + Duration::from_secs(3)).await;
+            }
+        }
+        sleep(pick(&[Duration::ZERO, MINUTE, 13 * MINUTE, 40 * DAY])).await;
+    }
+
+    /// Lets all programs do random work. `faults` is dropped when they are done.
+    async fn work_during(&mut self, faults: impl Future<Output = ()>) {
+        let world = &self.world;
+        // Some programs stay for the whole history, and the others make room for new ones.
+        let leaves = |program: &mut Program| program.process.has_crashed() || chance(0.3);
+        self.closed.extend(self.programs.extract_if(.., leaves).map(|program| program.process));
+        self.programs.resize_with(world.plan.clients, || Program::start(world));
+        world.clients.replace(self.programs.iter().map(|program| program.process).collect());
+        let work = Work::random(world);
+        let programs = join_all(self.programs.iter().map(|program| program.run(work)));
+        tokio::select! {
+            biased;
+            _ = programs => {}
+            _ = async { tokio::join!(biased; faults, sleep(world.plan.ttl * 400 + 10 * MINUTE)) } => {
+                panic!("liveness: a call hangs")
+            }
+        }
+    }
+
+    /// Waits until all that the programs may have left has expired. Then nothing may be held, and
+    /// no client may send anything (G7).
+    async fn await_rest(&self) {
+        let world = &self.world;
+        sleep(world.plan.longest_ttl() * 2 + MINUTE / 2).await;
+        let request_count = world.servers().request_count;
+        sleep(world.plan.ttl + MINUTE / 2).await;
+        let mut servers = world.servers();
+        assert!(servers.request_count == request_count, "leftovers: an idle client sends requests");
+        let primary = servers.primary;
+        for (index, node) in servers.nodes.iter_mut().enumerate() {
+            node.remove_expired_keys();
+            node.lost_states.clear();
+            let held = node.redis.data.keys().find(|key| !key.contains("~fl1:"));
+            let counts = world.plan.topology == Topology::Quorum || index == primary;
+            assert!(!counts || held.is_none(), "leftovers: s{index} still has {held:?}");
+        }
+    }
+
+    /// Does what `fencelock doctor` does. A quorum's server then waits out its last restart.
+    async fn check_servers(&self) {
+        let world = self.world.clone();
+        if world.plan.topology == Topology::Quorum {
+            let doctor = async move {
+                let client = workload::connect(&world, false).await.expect("all servers are up");
+                client.guarantees().await.expect("all servers are up");
+                client.close().await;
+            };
+            Process::new(1.0).spawn(doctor).await;
+            let wait =
+                if now() < MINUTE { up_to(MINUTE / 4) } else { self.world.plan.longest_ttl() };
+            sleep(wait.mul_f64(1.01)).await;
+        }
+    }
+}
+
+/// Waits for a while, or until the middle of the next exchange with a server.
+async fn await_random_moment(world: &World) {
+    sleep(random_duration(world)).await;
+    if chance(0.6) {
+        cancel_after(world.plan.ttl, world.request_served.notified()).await;
+        sleep(up_to(world.plan.round_trip)).await;
+    }
+}

@@ -1,0 +1,163 @@
+//! The promises that hold once the faults have healed. The checks read the calls of a calm phase.
+
+use std::time::Duration;
+
+use crate::executor::{Process, Time};
+use crate::plan::{Drift, Topology};
+use crate::workload::{Call, CallKind, Outcome};
+use crate::world::World;
+
+/// The time for which a crashed holder may block others after its ttl (G4).
+const AFTER_TTL: Duration = Duration::from_secs(1);
+/// The time for which dead waiters may block others (G4).
+const DEAD_WAITERS: Duration = Duration::from_secs(13);
+
+/// A fault that fencelock must absorb in a calm phase, and its time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mishap {
+    None,
+    ClientCrashed(Process, Time),
+    /// One server of the quorum, or one sentinel, is dead or frozen for the rest of the phase.
+    ServerFailed(Time),
+}
+
+pub(crate) fn check(world: &World, calls: &[Call], mishap: Mishap) {
+    let phase = Phase { world, calls, mishap, prompt: world.plan.prompt() };
+    for call in calls.iter().filter(|call| !phase.has_crashed(call)) {
+        if matches!(call.outcome, Outcome::Granted | Outcome::Released) {
+            phase.check_duration(call);
+            phase.check_cooldown(call);
+        }
+        match (call.kind, call.outcome, &*call.names) {
+            (CallKind::Try, Outcome::Busy, _) => phase.check_busy(call),
+            (CallKind::Acquire, _, [name]) => {
+                phase.check_handover(call, name);
+                phase.check_order(call, name);
+            }
+            _ => {}
+        }
+    }
+}
+
+struct Phase<'a> {
+    world: &'a World,
+    calls: &'a [Call],
+    mishap: Mishap,
+    prompt: Duration,
+}
+
+impl Phase<'_> {
+    /// No lease ends before its time. A lease without the watchdog gets its whole ttl.
+    fn check_duration(&self, call: &Call) {
+        // A lease needs a moment to collect the votes beyond its majority.
+        if matches!(self.mishap, Mishap::ServerFailed(time) if call.returned < time && time < call.returned + self.prompt)
+        {
+            return;
+        }
+        let ttl = (!call.has_watchdog).then_some(self.world.plan.ttl);
+        let due = ttl.into_iter().chain(call.max_hold).min().map(|due| due.mul_f64(0.98));
+        let lasted = call.ended - call.returned;
+        assert!(
+            !call.was_lost || due.is_some_and(|due| lasted + self.prompt >= due),
+            "liveness: #{} lost its lease after {lasted:?}",
+            call.id
+        );
+    }
+
+    /// After a release, the lock stays unavailable for the rest of `min_hold`.
+    fn check_cooldown(&self, call: &Call) {
+        let end = call.returned + call.min_hold.mul_f64(0.98);
+        for other in self.rivals(call).filter(|other| !other.tokens.is_empty()) {
+            let is_in_cooldown =
+                call.returned < other.returned && other.returned + Duration::from_millis(2) < end;
+            assert!(
+                call.outcome != Outcome::Released || call.limit > 1 || !is_in_cooldown,
+                "min_hold: #{} got the lock during the min_hold of #{}",
+                other.id,
+                call.id
+            );
+        }
+    }
+
+    /// A try only fails if another call holds or awaits the lock. So of several tries, one wins.
+    fn check_busy(&self, call: &Call) {
+        let is_cause = |other: &Call| {
+            let (_, end) = self.occupation(other);
+            let is_plain_loser = other.outcome == Outcome::Busy && other.names.len() == 1;
+            !is_plain_loser && other.began <= call.returned && call.began <= end + self.prompt
+        };
+        assert!(self.rivals(call).any(is_cause), "liveness: #{} found a free lock busy", call.id);
+    }
+
+    /// A lock doesn't stay free while a caller waits for it.
+    fn check_handover(&self, call: &Call, name: &str) {
+        let mut occupations: Vec<_> =
+            self.rivals(call).map(|other| self.occupation(other)).collect();
+        occupations.push((call.returned, call.returned));
+        occupations.sort_unstable();
+        let mut free_since = call.began;
+        for (start, end) in occupations.into_iter().filter(|(start, _)| *start <= call.returned) {
+            assert!(
+                start <= free_since + self.prompt,
+                "liveness: {name:?} was free from {free_since:?} to {start:?} while #{} waited",
+                call.id
+            );
+            free_since = free_since.max(end);
+        }
+    }
+
+    /// No later caller overtakes a waiter (G5).
+    fn check_order(&self, call: &Call, name: &str) {
+        let mut lead = self.prompt;
+        if self.world.plan.topology == Topology::Quorum {
+            // A quorum orders its waiters by their estimates of the servers' clocks.
+            if self.world.safety.borrow().has_wrong_clock {
+                return;
+            } else if self.world.plan.drift != Drift::None {
+                lead += Duration::from_secs(2);
+            }
+        }
+        for other in self.rivals(call).filter(|other| !other.tokens.is_empty()) {
+            assert!(
+                other.began <= call.began + lead || call.returned <= other.returned + self.prompt,
+                "order: #{} overtook #{} on {name:?}",
+                other.id,
+                call.id
+            );
+        }
+    }
+
+    /// Returns the time in which a call may keep others from its locks.
+    fn occupation(&self, call: &Call) -> (Time, Time) {
+        // A transaction, and a wait for several names, hold leases that the program doesn't see.
+        let is_opaque = call.kind == CallKind::Transaction || call.names.len() > 1;
+        let start = if is_opaque { call.began } else { call.returned };
+        let end = call.ended.max(call.returned + call.min_hold.mul_f64(1.01));
+        match self.mishap {
+            Mishap::ClientCrashed(process, crash)
+                if process == call.process && crash <= call.ended + self.prompt =>
+            {
+                let expiry = crash + call.ttl.mul_f64(1.01) + AFTER_TTL;
+                let was_waiting = call.tokens.is_empty();
+                (
+                    start.min(crash),
+                    if was_waiting { expiry.max(crash + DEAD_WAITERS) } else { expiry },
+                )
+            }
+            _ if call.tokens.is_empty() && call.kind != CallKind::Transaction => {
+                (start, call.ended)
+            }
+            _ => (start, end),
+        }
+    }
+
+    fn has_crashed(&self, call: &Call) -> bool {
+        matches!(self.mishap, Mishap::ClientCrashed(process, crash) if process == call.process && crash <= call.ended)
+    }
+
+    /// Returns the other calls that have a name in common with `call`.
+    fn rivals<'a>(&'a self, call: &'a Call) -> impl Iterator<Item = &'a Call> {
+        let shares_name = |other: &Call| other.names.iter().any(|name| call.names.contains(name));
+        self.calls.iter().filter(move |other| other.id != call.id && shares_name(other))
+    }
+}

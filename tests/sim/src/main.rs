@@ -1,0 +1,88 @@
+//! Runs many seeds on all cores, or prints the history of one; see README.md.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fencelock_sim::{Mode, Topology, simulate};
+
+const SECONDS_PER_YEAR: f64 = 365.25 * 86_400.0;
+
+/// The sums over the histories of one topology.
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    time: Duration,
+    requests: u64,
+    grants: u64,
+    commits: u64,
+}
+
+fn main() -> ExitCode {
+    // `simulate` returns the message of each panic.
+    std::panic::set_hook(Box::new(|_| {}));
+    if let Some(seed) = setting("SEED") {
+        return finish(Vec::from_iter(simulate(seed, Mode::Trace).err()));
+    }
+    let first = setting("FROM").unwrap_or_else(|| fastrand::u64(..1_000_000) * 100_000_000);
+    let end = setting("SEEDS").map_or(u64::MAX, |count| first + count);
+    let minutes = setting("MINUTES").unwrap_or(if end == u64::MAX { 1 } else { 1_000_000 });
+    let max_failures = setting("FAILURES").unwrap_or(1) as usize;
+    let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
+    let threads = setting("THREADS").unwrap_or(cores);
+    let (start, next) = (Instant::now(), AtomicU64::new(first));
+    let results = Mutex::new((BTreeMap::<Topology, Totals>::new(), BTreeMap::new()));
+    let run_seeds = || {
+        while start.elapsed().as_secs() < minutes * 60
+            && let seed = next.fetch_add(1, Relaxed)
+            && seed < end
+        {
+            let result = simulate(seed, Mode::Quiet);
+            let (totals, failures) = &mut *results.lock().expect("no thread panics");
+            match result {
+                Ok(report) => {
+                    let totals = totals.entry(Topology::of(seed)).or_default();
+                    totals.seeds += 1;
+                    totals.time += report.time;
+                    totals.requests += report.requests;
+                    totals.grants += report.grants;
+                    totals.commits += report.commits;
+                }
+                Err(failure) => drop(failures.insert(seed, failure)),
+            }
+            if failures.len() >= max_failures {
+                return;
+            }
+        }
+    };
+    thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(run_seeds))));
+    let (totals, failures) = results.into_inner().expect("no thread panics");
+    let count = next.into_inner().min(end) - first;
+    println!("FROM={first} SEEDS={count}: {:.0?} on {threads} threads\n", start.elapsed());
+    println!("| Servers | Seeds | Simulated years | Requests | Leases | Transactions |");
+    println!("|---|--:|--:|--:|--:|--:|");
+    for (topology, Totals { seeds, time, requests, grants, commits }) in totals {
+        let years = time.as_secs_f64() / SECONDS_PER_YEAR;
+        println!("| {topology:?} | {seeds} | {years:.0} | {requests} | {grants} | {commits} |");
+    }
+    finish(failures.into_values().collect())
+}
+
+fn finish(failures: Vec<String>) -> ExitCode {
+    println!();
+    failures.iter().for_each(|failure| println!("{failure}"));
+    println!("{} broken promises", failures.len());
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Reads a number from the environment.
+fn setting(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
+    text.parse().ok().or_else(|| {
+        eprintln!("{name} is {text:?}; expected a whole number");
+        std::process::exit(2)
+    })
+}

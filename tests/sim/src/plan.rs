@@ -1,0 +1,147 @@
+//! The setting of one history. Each seed enables only some features and some faults, so that rare
+//! combinations get their turn (Groce et al., "Swarm Testing", 2012).
+
+use std::time::Duration;
+
+use crate::executor::{chance, pick, random};
+use crate::faults::Fault;
+
+/// The names of the locks.
+pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// The servers of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topology {
+    /// One Redis server.
+    Single,
+    /// A primary, a replica and three sentinels.
+    Sentinel,
+    /// Three or five separate servers.
+    Quorum,
+}
+
+impl Topology {
+    /// Returns the topology of a seed. Half of all seeds test the quorum.
+    pub fn of(seed: u64) -> Self {
+        [Self::Single, Self::Quorum, Self::Sentinel, Self::Quorum][(seed % 4) as usize]
+    }
+}
+
+/// A part of fencelock's API, besides plain acquires and releases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Feature {
+    Try,
+    Timeout,
+    Cancel,
+    Limits,
+    SeveralNames,
+    MinHold,
+    MaxHold,
+    NoWatchdog,
+    ManualRenewal,
+    LazyConnect,
+    Transaction,
+}
+
+/// The clocks whose speeds differ. They stay within the 1 % that fencelock allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Drift {
+    None,
+    Clients,
+    All,
+}
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) topology: Topology,
+    /// The number of servers, sentinels included.
+    pub(crate) servers: usize,
+    /// True if clients set the option `replicas`.
+    pub(crate) waits_for_replica: bool,
+    pub(crate) clients: usize,
+    pub(crate) names: &'static [&'static str],
+    /// The shortest ttl. Most other times are fractions or multiples of it.
+    pub(crate) ttl: Duration,
+    /// The longest round trip without faults.
+    pub(crate) round_trip: Duration,
+    pub(crate) drift: Drift,
+    pub(crate) features: Vec<Feature>,
+    pub(crate) faults: Vec<Fault>,
+}
+
+impl Plan {
+    pub(crate) fn random(topology: Topology) -> Self {
+        use Feature::*;
+        let mut features = vec![
+            Try,
+            Timeout,
+            Cancel,
+            Limits,
+            SeveralNames,
+            MinHold,
+            MaxHold,
+            NoWatchdog,
+            ManualRenewal,
+            LazyConnect,
+            Transaction,
+        ];
+        features
+            .retain(|feature| chance(0.4) && (*feature, topology) != (Limits, Topology::Quorum));
+        let share = pick(&[0.2, 0.4, 0.8]);
+        let ttl = Duration::from_millis(pick(&[500, 2_000, 8_000, 30_000]));
+        let drift = pick(&[Drift::None, Drift::Clients, Drift::All]);
+        Plan {
+            topology,
+            servers: match topology {
+                Topology::Single => 1,
+                Topology::Sentinel => 5,
+                Topology::Quorum => pick(&[3, 3, 3, 5]),
+            },
+            waits_for_replica: topology == Topology::Sentinel && chance(0.5),
+            clients: pick(&[2, 3, 3, 4]),
+            names: &NAMES[..pick(&[1, 1, 2, 3])],
+            ttl,
+            round_trip: Duration::from_micros(pick(&[400, 4_000, 20_000, 80_000])).min(ttl / 50),
+            // A replica gets each expiry as a time of day, so it needs the clock of its primary.
+            drift: match (drift, topology) {
+                (Drift::All, Topology::Sentinel) => Drift::Clients,
+                _ => drift,
+            },
+            features,
+            faults: Fault::ALL.into_iter().filter(|_| chance(share)).collect(),
+        }
+    }
+
+    /// Returns true with this probability, if the feature is enabled.
+    pub(crate) fn uses(&self, feature: Feature, probability: f64) -> bool {
+        self.features.contains(&feature) && chance(probability)
+    }
+
+    /// Returns the limit for each ttl, renewal and `min_hold`.
+    pub(crate) fn longest_ttl(&self) -> Duration {
+        self.ttl * 3
+    }
+
+    /// Returns the time that counts as "at once". It covers a new client's handshake and
+    /// subscription, scripts that aren't cached yet, and a split vote. It is far below the poll
+    /// interval of most ttls, so a lost wake-up shows.
+    pub(crate) fn prompt(&self) -> Duration {
+        self.round_trip * 16 + Duration::from_millis(120)
+    }
+
+    pub(crate) fn url(&self) -> String {
+        let hosts = |range: std::ops::Range<usize>| {
+            range.map(|index| format!("s{index}")).collect::<Vec<_>>().join(",")
+        };
+        match self.topology {
+            Topology::Single => "redis://s0/".into(),
+            Topology::Sentinel => format!("redis-sentinel://{}/main", hosts(2..self.servers)),
+            Topology::Quorum => format!("redis-quorum://{}/", hosts(0..self.servers)),
+        }
+    }
+}
+
+/// Returns the speed of a clock that drifts. The extremes are the most likely.
+pub(crate) fn random_clock_rate() -> f64 {
+    1.0 + 0.0049 * pick(&[-1.0, 1.0, random(|random| random.f64() * 2.0 - 1.0)])
+}

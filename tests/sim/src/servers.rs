@@ -1,0 +1,225 @@
+//! The servers of a history: their connections, clocks, restarts and replication.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt;
+
+use crate::executor::{Process, Time, chance, now, sleep_until, up_to};
+use crate::host::EPOCH;
+use crate::network::{self, Pipe, Socket};
+use crate::plan::{Drift, Plan, Topology, random_clock_rate};
+use crate::redis::{Data, Frame, Redis};
+use crate::world::World;
+
+pub(crate) struct Servers {
+    /// With Sentinel, the first two store the locks, and the others are sentinels.
+    pub(crate) nodes: Vec<Node>,
+    /// The server that has the locks, except in a quorum.
+    pub(crate) primary: usize,
+    /// The stream from the primary to its replica, while it has one.
+    pub(crate) replication: Option<Replication>,
+    pub(crate) request_count: u64,
+}
+
+pub(crate) struct Node {
+    pub(crate) redis: Redis,
+    pub(crate) process: Process,
+    clock_rate: f64,
+    /// The wall clock at the start of the history, in microseconds.
+    clock_offset: i64,
+    /// The primary that this node names, if it is a sentinel.
+    pub(crate) named_primary: usize,
+    /// Earlier states of the data, from which the node can restart.
+    pub(crate) snapshots: Vec<Data>,
+    /// The states that the node had before each loss of data.
+    pub(crate) lost_states: Vec<Data>,
+    subscribers: Vec<(String, Pipe)>,
+}
+
+/// The states of the primary that are on their way to the replica, with their times of arrival.
+#[derive(Default)]
+pub(crate) struct Replication {
+    states: VecDeque<(Time, Data)>,
+    pub(crate) stalled_until: Time,
+}
+
+impl Node {
+    /// Returns the wall clock in microseconds.
+    pub(crate) fn read_clock(&self) -> i64 {
+        self.clock_offset + now().mul_f64(self.clock_rate).as_micros() as i64
+    }
+
+    /// Returns the true time at which the wall clock reaches `micros`, or now if it already has.
+    pub(crate) fn time_of(&self, micros: i64) -> Time {
+        let left = Duration::from_micros((micros - self.read_clock()).max(0) as u64);
+        now() + left.div_f64(self.clock_rate)
+    }
+
+    pub(crate) fn step_clock(&mut self, micros: i64) {
+        self.remove_expired_keys();
+        self.clock_offset += micros;
+    }
+
+    pub(crate) fn remove_expired_keys(&mut self) {
+        self.redis.set_clock(self.read_clock());
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        !self.process.has_crashed()
+    }
+}
+
+impl Servers {
+    /// Creates servers that aren't running yet.
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let new_node = |_| Node {
+            redis: Redis::default(),
+            process: Process::new(1.0),
+            clock_rate: if plan.drift == Drift::All { random_clock_rate() } else { 1.0 },
+            clock_offset: EPOCH.as_micros() as i64,
+            named_primary: 0,
+            snapshots: Vec::new(),
+            lost_states: Vec::new(),
+            subscribers: Vec::new(),
+        };
+        let nodes = (0..plan.servers).map(new_node).collect();
+        let mut servers = Servers { nodes, primary: 0, replication: None, request_count: 0 };
+        if plan.topology == Topology::Sentinel {
+            servers.attach_replica();
+        }
+        servers
+    }
+
+    /// Makes the other server a replica with all data of the primary.
+    pub(crate) fn attach_replica(&mut self) {
+        self.nodes[1 - self.primary].redis.is_replica = true;
+        self.nodes[1 - self.primary].redis.data = self.nodes[self.primary].redis.data.clone();
+        self.replication = Some(Replication::default());
+    }
+
+    /// Makes the replica the primary. The old primary doesn't know, and still accepts writes.
+    pub(crate) fn promote_replica(&mut self) {
+        self.apply_replicated_states();
+        self.replication = None;
+        self.primary = 1 - self.primary;
+        self.nodes[self.primary].redis.is_replica = false;
+    }
+
+    /// Sends the data of this server to its replica, if it has one. Returns the time of arrival.
+    pub(crate) fn replicate(&mut self, index: usize, delay: Duration) -> Time {
+        self.apply_replicated_states();
+        let Some(replication) = self.replication.as_mut().filter(|_| index == self.primary) else {
+            return Time::ZERO;
+        };
+        let previous = replication.states.back().map_or(Time::ZERO, |(arrival, _)| *arrival);
+        let arrival = (now() + up_to(delay)).max(previous).max(replication.stalled_until);
+        replication.states.push_back((arrival, self.nodes[index].redis.data.clone()));
+        arrival
+    }
+
+    fn apply_replicated_states(&mut self) {
+        let Some(Replication { states, .. }) = &mut self.replication else { return };
+        while let Some((_, data)) = states.pop_front_if(|(arrival, _)| *arrival <= now()) {
+            self.nodes[1 - self.primary].redis.data = data;
+        }
+    }
+
+    fn has_replica(&self, index: usize) -> bool {
+        index == self.primary && self.replication.is_some()
+    }
+}
+
+/// Kills a server. Its data stays until [`start`].
+pub(crate) fn stop(world: &World, index: usize) {
+    world.servers().nodes[index].process.crash();
+    network::stop_listening(index);
+}
+
+/// Makes the port of a stopped server accept connections, and never reply.
+pub(crate) fn listen_in_silence(index: usize) {
+    let sockets = RefCell::new(Vec::new());
+    network::listen(index, Rc::new(move |socket| sockets.borrow_mut().push(socket)));
+}
+
+/// Starts a new run of a server, with the data that it has.
+pub(crate) fn start(world: &Rc<World>, index: usize) {
+    let process = Process::new(1.0);
+    let node = &mut world.servers().nodes[index];
+    node.redis = node.redis.restarted(process.0 as u64, node.read_clock());
+    node.process = process;
+    node.subscribers.clear();
+    let world = world.clone();
+    let accept = move |socket| drop(process.spawn(serve(world.clone(), index, socket)));
+    network::listen(index, Rc::new(accept));
+}
+
+/// Replies to the requests of one connection.
+async fn serve(world: Rc<World>, index: usize, mut socket: Socket) {
+    let mut buffer = Vec::with_capacity(1024);
+    let mut replicated_at = Time::ZERO;
+    while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
+        while let Some(Frame::Array(frames)) = Frame::take(&mut buffer) {
+            let to_text = |frame| if let Frame::Text(text) = frame { text } else { String::new() };
+            let request: Vec<String> = frames.into_iter().map(to_text).collect();
+            let reply = if request[0] == "WAIT" {
+                if request[1] != "0" {
+                    let timeout = Duration::from_millis(request[2].parse().expect("a number"));
+                    sleep_until(replicated_at.min(now() + timeout)).await;
+                }
+                Frame::Integer(
+                    (world.servers().has_replica(index) && replicated_at <= now()).into(),
+                )
+            } else {
+                execute(&world, index, &request, &socket.outgoing, &mut replicated_at)
+            };
+            world.on_request(index, &request, &reply);
+            socket.outgoing.send(reply.encode());
+        }
+    }
+}
+
+fn execute(
+    world: &World,
+    index: usize,
+    request: &[String],
+    connection: &Pipe,
+    replicated_at: &mut Time,
+) -> Frame {
+    let mut servers = world.servers();
+    servers.request_count += 1;
+    let replicas = vec![Frame::texts(["replica", "6379", "0"]); servers.has_replica(index).into()];
+    let node = &mut servers.nodes[index];
+    let text = |text: &str| Frame::Text(text.into());
+    match request[0].as_str() {
+        "SENTINEL" => return Frame::texts([format!("s{}", node.named_primary), "6379".into()]),
+        "ROLE" if node.redis.is_replica => return Frame::texts(["slave"]),
+        "ROLE" => {
+            return Frame::Array(vec![text("master"), Frame::Integer(0), Frame::Array(replicas)]);
+        }
+        "SUBSCRIBE" if node.redis.denied_command != Some("SUBSCRIBE") => {
+            node.subscribers.retain(|(_, pipe)| !pipe.is_closed() && pipe != connection);
+            node.subscribers.push((request[1].clone(), connection.clone()));
+            return Frame::Array(vec![text("subscribe"), text(&request[1]), Frame::Integer(1)]);
+        }
+        _ => {}
+    }
+    node.remove_expired_keys();
+    world.record(&node.redis, request);
+    let write_count = node.redis.write_count;
+    let reply = node.redis.execute(request);
+    for (channel, message) in std::mem::take(&mut node.redis.published) {
+        let message = Frame::texts(["message", &channel, &message]).encode();
+        let subscribers = node.subscribers.iter().filter(|(subscribed, _)| *subscribed == channel);
+        subscribers.for_each(|(_, pipe)| pipe.send(message.clone()));
+    }
+    if node.redis.write_count > write_count {
+        if chance(0.2) {
+            node.snapshots.push(node.redis.data.clone());
+        }
+        *replicated_at = servers.replicate(index, world.plan.round_trip);
+    }
+    reply
+}

@@ -1,0 +1,283 @@
+//! The programs that use fencelock. They make random calls of its public API.
+
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use fencelock::{Caller, Client, ClientOptions, Error, ErrorKind, Lease, Lock, LockOptions};
+use futures_util::future::join_all;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::executor::{Process, Time, cancel_after, chance, now, pick, sleep, sleep_until, up_to};
+use crate::faults::Fault;
+use crate::host::TIMER_RESOLUTION;
+use crate::plan::{Drift, Feature, Topology, random_clock_rate};
+use crate::safety::Amnesty;
+use crate::world::{World, trace};
+use crate::{database, safety};
+
+/// One acquire and its lease. The checks of the promises read these records.
+pub(crate) struct Call {
+    pub(crate) id: usize,
+    pub(crate) process: Process,
+    pub(crate) names: Vec<&'static str>,
+    pub(crate) kind: CallKind,
+    pub(crate) limit: u32,
+    /// The longest ttl that the call or its renewals have asked for.
+    pub(crate) ttl: Duration,
+    pub(crate) min_hold: Duration,
+    pub(crate) max_hold: Option<Duration>,
+    pub(crate) has_watchdog: bool,
+    pub(crate) began: Time,
+    pub(crate) outcome: Outcome,
+    /// The time at which the acquire returned or was cancelled.
+    pub(crate) returned: Time,
+    /// The time at which the program was done with the call and its lease.
+    pub(crate) ended: Time,
+    /// The token of each name.
+    pub(crate) tokens: Vec<u64>,
+    pub(crate) lease: Weak<Lease>,
+    /// The last deadline of the lease, in true time.
+    pub(crate) deadline: Time,
+    pub(crate) was_lost: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    Acquire,
+    Try,
+    Transaction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The call is under way, or its process has crashed.
+    Pending,
+    Busy,
+    /// The call failed, timed out or was cancelled.
+    Abandoned,
+    Granted,
+    /// The lease was granted, and its release has succeeded.
+    Released,
+}
+
+/// The work of one phase, for each thread of each program.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Work {
+    calls: usize,
+    /// The probability that a call is a try.
+    tries: f64,
+}
+
+impl Work {
+    pub(crate) fn random(world: &World) -> Self {
+        let tries = if world.plan.uses(Feature::Try, 1.0) { pick(&[0.2, 0.5, 1.0]) } else { 0.0 };
+        Work { calls: pick(&[1, 2, 4]), tries }
+    }
+}
+
+/// A process with one client. Dropping this handle closes the client.
+pub(crate) struct Program {
+    pub(crate) process: Process,
+    phases: mpsc::UnboundedSender<(Work, oneshot::Sender<()>)>,
+}
+
+impl Program {
+    pub(crate) fn start(world: &Rc<World>) -> Self {
+        let has_drift = world.plan.drift != Drift::None;
+        let process = Process::new(if has_drift { random_clock_rate() } else { 1.0 });
+        let (phases, mut next_phase) = mpsc::unbounded_channel::<(Work, oneshot::Sender<()>)>();
+        let world = world.clone();
+        drop(process.spawn(async move {
+            let mut client = None;
+            while let Some((work, _done)) = next_phase.recv().await {
+                if client.is_none() {
+                    client = connect(&world, world.plan.uses(Feature::LazyConnect, 0.5)).await;
+                }
+                let Some(client) = &client else { continue };
+                let thread = |_| process.spawn(run_thread(world.clone(), client.clone(), work));
+                join_all((0..pick(&[1, 1, 2, 3])).map(thread)).await;
+            }
+            if let Some(client) = client {
+                client.close().await;
+            }
+        }));
+        Program { process, phases }
+    }
+
+    /// Does the work of a phase. Returns when it is done, or when the process has crashed.
+    pub(crate) async fn run(&self, work: Work) {
+        let (done, is_done) = oneshot::channel();
+        drop(self.phases.send((work, done)));
+        let _ = is_done.await;
+    }
+}
+
+pub(crate) async fn connect(world: &World, lazy: bool) -> Option<Client> {
+    let mut options = ClientOptions::new().lazy(lazy);
+    if world.plan.topology == Topology::Quorum {
+        options = options.longest_ttl(world.plan.longest_ttl());
+    } else if world.plan.waits_for_replica {
+        options = options.replicas(1);
+    }
+    let began = now();
+    let client = Client::connect_with(&world.plan.url(), options).await;
+    let took = now() - began;
+    trace!(world, "{:?} has connected, lazy: {lazy}", Process::current());
+    assert!(!world.is_calm.get() || took <= world.plan.prompt(), "liveness: connect took {took:?}");
+    client.inspect_err(|error| check_error(world, "connect", error)).ok()
+}
+
+/// Checks that an error is one that the faults can explain.
+pub(crate) fn check_error(world: &World, call: &str, error: &Error) {
+    trace!(world, "{call} fails: {error}");
+    let is_expected = match error.kind() {
+        ErrorKind::Timeout => true,
+        ErrorKind::Conflict => world.safety.borrow().may_tokens_fall() || !world.is_calm.get(),
+        ErrorKind::Unavailable | ErrorKind::AuthFailed | ErrorKind::Lost => !world.is_calm.get(),
+        _ => false,
+    };
+    assert!(is_expected, "liveness: {call} failed without a cause: {error}");
+}
+
+async fn run_thread(world: Rc<World>, client: Client, work: Work) {
+    let plan = &world.plan;
+    for _ in 0..work.calls {
+        if chance(0.5) {
+            // Like cron jobs, these calls begin at the same moment on all hosts.
+            sleep_until(plan.ttl * (now().div_duration_f64(plan.ttl) as u32 + 1)).await;
+        } else {
+            sleep(random_duration(&world)).await;
+        }
+        if !world.is_calm.get() && plan.faults.contains(&Fault::ForceRelease) && chance(0.1) {
+            let _amnesty = Amnesty::begin(&world);
+            let result = client.force_release(pick(plan.names)).await;
+            trace!(world, "{:?} forced a release: {result:?}", Process::current());
+        }
+        let (id, lock) = new_call(&world, &client, work);
+        let patience =
+            if plan.uses(Feature::Cancel, 0.3) { random_duration(&world) } else { FOREVER };
+        let lease = cancel_after(patience, acquire(&world, id, &lock)).await.flatten().map(Rc::new);
+        world.call(id).returned = now();
+        if let Some(lease) = lease {
+            safety::on_grant(&world, id, &lease);
+            hold(&world, id, &lease).await;
+        } else if world.call(id).outcome == Outcome::Pending {
+            world.call(id).outcome = Outcome::Abandoned;
+        }
+        world.call(id).ended = now();
+        trace!(world, "#{id} ends: {:?}", world.call(id).outcome);
+    }
+}
+
+const FOREVER: Duration = Duration::from_secs(1_000_000_000);
+
+/// Returns a time on the scale of a round trip, of a claim or of a ttl.
+pub(crate) fn random_duration(world: &World) -> Duration {
+    let plan = &world.plan;
+    up_to(pick(&[plan.round_trip, plan.round_trip * 4, plan.ttl / 8, plan.ttl * 3 / 2]))
+}
+
+/// Creates a lock with random names and options, and the record of its call.
+fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
+    let plan = &world.plan;
+    let mut names = vec![pick(plan.names)];
+    if plan.uses(Feature::SeveralNames, 0.4) {
+        names.extend([pick(plan.names), pick(plan.names)]);
+        names.sort_unstable();
+        names.dedup();
+    }
+    let kind = match (plan.uses(Feature::Transaction, 0.5), chance(work.tries)) {
+        (true, _) => CallKind::Transaction,
+        (_, true) => CallKind::Try,
+        _ => CallKind::Acquire,
+    };
+    let may_share = kind != CallKind::Transaction && plan.uses(Feature::Limits, 0.7);
+    let limit = if may_share { pick(&[2, 3, u32::MAX]) } else { 1 };
+    let ttl = plan.ttl * pick(&[1, 1, 2]);
+    let min_hold = if plan.uses(Feature::MinHold, 0.5) { up_to(ttl / 2) } else { Duration::ZERO };
+    let max_hold = plan.uses(Feature::MaxHold, 0.5).then(|| ttl / 2 + up_to(ttl));
+    let has_watchdog = !plan.uses(Feature::NoWatchdog, 0.5);
+    let timeout = plan.uses(Feature::Timeout, 0.5).then(|| plan.prompt() + up_to(plan.ttl * 2));
+    let id = world.calls.borrow().len();
+    let options = LockOptions::new().ttl(ttl).min_hold(min_hold).max_hold(max_hold);
+    // The servers store the metadata, so the checks can find this call's lease there.
+    let options = options.renew(has_watchdog).timeout(timeout).metadata(format!("#{id}"));
+    let options = if limit == u32::MAX { options.shared() } else { options.limit(limit) };
+    let process = Process::current();
+    trace!(world, "#{id} of {process:?} begins: {kind:?} {names:?} {options:?}");
+    let lock = client.lock_all_with(&names, options).expect("the options are valid");
+    world.calls.borrow_mut().push(Call {
+        id,
+        process,
+        names,
+        kind,
+        limit,
+        ttl,
+        min_hold,
+        max_hold,
+        has_watchdog,
+        began: now(),
+        outcome: Outcome::Pending,
+        returned: FOREVER,
+        ended: FOREVER,
+        tokens: Vec::new(),
+        lease: Weak::new(),
+        deadline: Time::ZERO,
+        was_lost: false,
+    });
+    // The id of a thread would differ between two runs of a seed.
+    (id, lock.called_by(Caller::default()))
+}
+
+async fn acquire(world: &Rc<World>, id: usize, lock: &Lock) -> Option<Lease> {
+    let kind = world.call(id).kind;
+    let result = match kind {
+        CallKind::Acquire => lock.acquire().await.map(Some),
+        CallKind::Try => lock.try_acquire().await,
+        CallKind::Transaction => database::sell(world, lock).await.map(|()| None),
+    };
+    if matches!(result, Ok(None)) && kind == CallKind::Try {
+        world.call(id).outcome = Outcome::Busy;
+    }
+    result.inspect_err(|error| check_error(world, &format!("#{id}"), error)).ok()?
+}
+
+/// Works under a lease, and then releases or drops it.
+async fn hold(world: &World, id: usize, lease: &Lease) {
+    let work = async {
+        for _ in 0..pick(&[0, 1, 1, 3]) {
+            sleep(random_duration(world)).await;
+            if world.plan.uses(Feature::ManualRenewal, 0.6) {
+                let ttl = pick(&[world.plan.ttl / 2, world.plan.ttl, world.plan.longest_ttl()]);
+                let longest = world.call(id).ttl.max(ttl);
+                world.call(id).ttl = longest;
+                let result = lease.renew_for(ttl).await;
+                trace!(world, "#{id} renewed for {ttl:?}: {result:?}");
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = lease.lost() => {}
+        () = work => {}
+    }
+    if lease.is_lost() {
+        trace!(world, "#{id} is lost");
+        let mut call = world.call(id);
+        call.was_lost = true;
+        let due = call.deadline.max(call.process.paused_until()) + TIMER_RESOLUTION * 2;
+        assert!(now() <= due, "deadline: #{id} heard of its loss {:?} late", now() - due);
+        return;
+    }
+    let patience =
+        if world.plan.uses(Feature::Cancel, 0.3) { random_duration(world) } else { FOREVER };
+    if chance(0.8) {
+        let is_at_deadline = lease.remaining() < world.plan.prompt();
+        match cancel_after(patience, lease.release()).await {
+            Some(Ok(())) => world.call(id).outcome = Outcome::Released,
+            Some(Err(error)) if error.kind() == ErrorKind::Lost && is_at_deadline => {}
+            Some(Err(error)) => check_error(world, &format!("the release of #{id}"), &error),
+            None => {}
+        }
+    }
+}
