@@ -119,7 +119,7 @@ impl Plan {
 
     /// Returns the limit for each ttl, renewal and `min_hold`.
     pub(crate) fn longest_ttl(&self) -> Duration {
-        self.ttl * 3
+        (self.ttl * 3).max(Duration::from_secs(3))
     }
 
     /// Returns the time that counts as "at once". It covers a new client's handshake and

@@ -195,7 +195,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let limit = if may_share { pick(&[2, 3, u32::MAX]) } else { 1 };
     let ttl = plan.ttl * pick(&[1, 1, 2]);
     let min_hold = if plan.uses(Feature::MinHold, 0.5) { up_to(ttl / 2) } else { Duration::ZERO };
-    let max_hold = plan.uses(Feature::MaxHold, 0.5).then(|| ttl / 2 + up_to(ttl));
+    let max_hold = plan.uses(Feature::MaxHold, 0.5).then(|| ttl * 9 / 8 + up_to(ttl));
     let has_watchdog = !plan.uses(Feature::NoWatchdog, 0.5);
     let timeout = plan.uses(Feature::Timeout, 0.5).then(|| plan.prompt() + up_to(plan.ttl * 2));
     let id = world.calls.borrow().len();

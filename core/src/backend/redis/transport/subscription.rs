@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use redis::ConnectionAddr;
-use redis::aio::{PubSub, PubSubSink};
+use futures_util::stream::{BoxStream, unfold};
+use redis::{Cmd, ConnectionAddr, Msg, RedisConnectionInfo, RedisResult, Value, cmd, parse_redis_value_async};
+use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::Notify;
 
 use super::connector::Connector;
+use super::socket::Socket;
 use crate::backend::EventSink;
 use crate::backend::redis::error::{RequestError, ServerName};
 use crate::backend::redis::owner_value::LockValue;
@@ -153,7 +155,7 @@ impl SubscriptionInner {
                         // delivered.
                         biased;
                         () = self.endpoint.wait_until_replaced(&address) => {}
-                        () = self.listen(connection) => {}
+                        _ = self.listen(connection) => {}
                     }
                     tracing::debug!("the wake-up subscription broke; subscribing again");
                 }
@@ -165,11 +167,11 @@ impl SubscriptionInner {
         }
     }
 
-    async fn subscribe(&self) -> Result<(PubSub, ConnectionAddr), RequestError> {
+    async fn subscribe(&self) -> Result<(Subscriber, ConnectionAddr), RequestError> {
         let address = self.endpoint.address().await?;
-        let socket = self.connector.open(&address).await?;
-        let mut connection = PubSub::new(self.connector.settings(), socket).await?;
-        connection.subscribe(&self.channel).await?;
+        let mut connection = Subscriber::new(self.connector.open(&address).await?);
+        connection.log_in(self.connector.settings()).await?;
+        connection.request(cmd("SUBSCRIBE").arg(&self.channel)).await?;
         Ok((connection, address))
     }
 
@@ -186,26 +188,65 @@ impl SubscriptionInner {
     }
 
     /// Listens until the connection is dead.
-    async fn listen(&self, connection: PubSub) {
-        let (mut commands, mut messages) = connection.split();
+    ///
+    /// To test the connection, this repeats the SUBSCRIBE. That works like PING, but needs no extra
+    /// permission.
+    async fn listen(&self, mut connection: Subscriber) -> RedisResult<()> {
         loop {
-            tokio::select! {
+            let value = tokio::select! {
                 biased;
-                message = messages.next() => match message {
-                    Some(message) => self.listener.on_message(message.get_payload_bytes()),
-                    None => return,
-                },
-                () = self.check_requested.notified() => if !self.resubscribe(&mut commands).await {
-                    return;
-                },
+                value = connection.receive() => value?,
+                () = self.check_requested.notified() => {
+                    let check = async { connection.request(cmd("SUBSCRIBE").arg(&self.channel)).await };
+                    let Ok(value) = timeout(CONFIRMATION_TIMEOUT, check).await else { return Ok(()) };
+                    value?
+                }
+            };
+            if let Some(message) = Msg::from_owned_value(value) {
+                self.listener.on_message(message.get_payload_bytes());
             }
         }
     }
+}
 
-    /// Repeats the SUBSCRIBE, and returns true if the server confirms it. This works like PING, but
-    /// needs no extra permission.
-    async fn resubscribe(&self, commands: &mut PubSubSink) -> bool {
-        matches!(timeout(CONFIRMATION_TIMEOUT, commands.subscribe(&self.channel)).await, Ok(Ok(())))
+/// The connection of a subscription. The `PubSub` of the `redis` crate would spawn its own task,
+/// which a [`Host`](crate::runtime::host::Host) can't run.
+struct Subscriber {
+    requests: WriteHalf<Socket>,
+    values: BoxStream<'static, RedisResult<Value>>,
+}
+
+impl Subscriber {
+    fn new(socket: Socket) -> Self {
+        let (reader, requests) = tokio::io::split(socket);
+        let values = unfold((Default::default(), reader), |(mut decoder, mut reader)| async {
+            let value = parse_redis_value_async(&mut decoder, &mut reader).await;
+            Some((value, (decoder, reader)))
+        });
+        Subscriber { requests, values: values.boxed() }
+    }
+
+    async fn log_in(&mut self, settings: &RedisConnectionInfo) -> RedisResult<()> {
+        let Some(password) = settings.password() else { return Ok(()) };
+        match self.request(cmd("AUTH").arg(settings.username()).arg(password)).await {
+            // Redis 5 has no users.
+            Err(error) if error.to_string().contains("wrong number of arguments") => {
+                self.request(cmd("AUTH").arg(password)).await.map(drop)
+            }
+            reply => reply.map(drop),
+        }
+    }
+
+    /// Sends a command, and returns the next value, which is its reply or a message.
+    async fn request(&mut self, command: &Cmd) -> RedisResult<Value> {
+        self.requests.write_all(&command.get_packed_command()).await?;
+        self.requests.flush().await?;
+        self.receive().await
+    }
+
+    /// Returns the next value from the server. Cancel-safe.
+    async fn receive(&mut self) -> RedisResult<Value> {
+        self.values.next().await.expect("the stream has no end")?.extract_error()
     }
 }
 
