@@ -26,8 +26,9 @@ pub(crate) async fn run(world: Rc<World>) {
     history.check_servers().await;
     for _ in 0..pick(&[1, 1, 2]) {
         history.storm().await;
-        history.stay_idle().await;
-        history.calm().await;
+        let has_restarted_all = history.stay_idle().await;
+        // A quorum only recovers from an unnoticed restart of all servers while all of them reply.
+        history.calm(!has_restarted_all).await;
     }
     history.closed.extend(history.programs.drain(..).map(|program| program.process));
     sleep(MINUTE).await;
@@ -68,7 +69,7 @@ impl History {
     }
 
     /// Runs the programs with one fault at most, and checks that they make progress.
-    async fn calm(&mut self) {
+    async fn calm(&mut self, may_server_fail: bool) {
         let world = self.world.clone();
         trace!(world, "CALM");
         let first_call = world.calls.borrow().len();
@@ -83,7 +84,7 @@ impl History {
             for _ in 0..pick(&[0, 2, 8]) {
                 await_random_moment(&world).await;
             }
-            if let Some(server) = spare.filter(|_| chance(0.5)) {
+            if let Some(server) = spare.filter(|_| may_server_fail && chance(0.5)) {
                 mishap = Mishap::ServerFailed(now());
                 trace!(world, "FAULT s{server} fails");
                 servers::stop(&world, server);
@@ -106,15 +107,19 @@ impl History {
         self.check_servers().await;
     }
 
-    /// Lets time pass without any call. Operators use it for their maintenance.
-    async fn stay_idle(&self) {
+    /// Lets time pass without any call. Returns true if all servers have restarted meanwhile.
+    async fn stay_idle(&self) -> bool {
         let world = &self.world;
         let has = |fault| world.plan.faults.contains(&fault);
         if has(Fault::StepClockBack) && chance(0.5) {
+            // The step would prolong each queue and lock, so let them expire first.
+            sleep(3 * MINUTE).await;
+            world.servers().nodes.iter_mut().for_each(|node| node.snapshots.clear());
             trace!(world, "all clocks of the servers are set back by an hour");
             faults::step_clocks(world, None, -3_600_000_000);
         }
-        if has(Fault::Restart) && world.plan.topology == Topology::Quorum && chance(0.5) {
+        let restarts = has(Fault::Restart) && world.plan.topology == Topology::Quorum && chance(0.5);
+        if restarts {
             trace!(world, "the servers restart one by one");
             let fault = pick(&[Fault::Restart, Fault::RestartEmpty]);
             for server in 0..world.plan.servers {
@@ -123,6 +128,7 @@ impl History {
             }
         }
         sleep(pick(&[Duration::ZERO, MINUTE, 13 * MINUTE, 40 * DAY])).await;
+        restarts
     }
 
     /// Lets all programs do random work. `faults` is dropped when they are done.

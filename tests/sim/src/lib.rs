@@ -49,6 +49,7 @@ pub struct Report {
 pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
     let result = catch_unwind(|| {
         fencelock::host::install(&host::Simulator);
+        fencelock::engine::cache_process_id();
         executor::start(seed);
         let plan = Plan::random(Topology::of(seed));
         network::reset(plan.round_trip / 2);

@@ -15,14 +15,13 @@ pub enum Frame {
 }
 
 impl fmt::Display for Frame {
-    /// Writes the frame on one line.
+    /// Writes the frame on one line, and cuts long texts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Frame::Nil => write!(f, "nil"),
             Frame::Integer(number) => write!(f, "{number}"),
-            Frame::Status(text) | Frame::Error(text) | Frame::Text(text) => {
-                write!(f, "{}", text.lines().next().unwrap_or_default())
-            }
+            Frame::Status(text) | Frame::Error(text) => write!(f, "{text}"),
+            Frame::Text(text) => write!(f, "{text:.18}"),
             Frame::Array(frames) => frames.iter().try_for_each(|frame| write!(f, "{frame} ")),
         }
     }

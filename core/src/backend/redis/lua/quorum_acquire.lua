@@ -6,7 +6,7 @@
 --   'granted', token; 'out'; 'gone'; 'newer';
 --   'queued', holder's remaining ms, smallest token of a later vote, 1 if first in the queue,
 --     1 if the holder is foreign;
---   'taken' (only for a try), the holder's owner id if its ticket is later, or else ''
+--   'taken' (only for a try), the holder's owner id if it is a later try, or else ''
 local caller, ttl, mode, min_token = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[5])
 local id, rank = string.sub(caller, 5, 36), ARGV[6]
 
@@ -65,7 +65,7 @@ if mode ~= 'try' and (holder or first_waiter()) then
 end
 holder = holder or hand_over(caller, vote_ttl, min_token)
 if not holder and not first_waiter() then
-  grant(caller, vote_ttl, min_token)
+  grant(caller, vote_ttl, min_token, mode == 'try')
   holder = caller
 end
 if holder == caller then
@@ -74,7 +74,8 @@ end
 
 local is_holder_later = holder and not foreign and caller < holder
 if mode == 'try' then
-  return reply('taken', is_holder_later and string.sub(holder, 5, 36) or '')
+  -- Only a try gives way to an earlier try. A waiter wouldn't know of it, because it doesn't queue.
+  return reply('taken', is_holder_later and flag == 'T' and string.sub(holder, 5, 36) or '')
 end
 -- A holder that polls gives up the vote, unless it has already won a majority.
 if rank == 'first' or mode == 'enqueue' and is_holder_later then

@@ -4,6 +4,7 @@
 --
 -- queue   ordered by ticket: the time, in microseconds, at which a waiter began to wait. Owner
 --         ids begin with it, so all servers have the same order and compute the same token
+-- record  has the flag T instead of H if the vote went to a try
 -- status  string without an expiry, "in <start> <run id>" or "out <end> <run id>", in server
 --         microseconds. A server without a status is new or has lost its data. With the status of
 --         another run, its data may be an older copy. Leases that it forgot may still be valid, so
@@ -95,15 +96,15 @@ local function is_in_service()
 end
 
 -- Gives the vote to `owner`, replacing any current vote. Call read_record first.
-local function grant(owner, ttl, min_token)
+local function grant(owner, ttl, min_token, is_try)
   -- The servers' clocks may differ by a second. Without a token record, the clock bounds the last
   -- token. A record may be an older copy from before the server returned to service.
   local lowest = math.max(token and token + 1 or now() - SECOND, since - SECOND, min_token or 0)
   local next_token = math.max(lowest, math.min(parse_ticket(owner), now() + SECOND))
-  if flag == 'H' or not lost_token then
+  if flag ~= 'R' or not lost_token then
     lost_token = next_token - 1
   end
-  token, flag = next_token, 'H'
+  token, flag = next_token, is_try and 'T' or 'H'
   redis.call('SET', LOCK, owner, 'PX', ttl)
   write_record(ttl)
 end

@@ -53,8 +53,8 @@ pub(super) enum Rank {
 pub(super) enum NodeReply {
     Vote(u64),
     Queued(Queued),
-    /// Another waiter has the vote, and a try doesn't queue. `later_holder` is that waiter, if its
-    /// ticket is later.
+    /// Another waiter has the vote, and a try doesn't queue. `later_holder` is that waiter, if it
+    /// is a try with a later ticket.
     Taken {
         later_holder: Option<OwnerId>,
     },
