@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use fencelock::Safety;
 use futures_util::future::join_all;
 
 use crate::executor::{Process, cancel_after, chance, now, pick, sleep, up_to};
@@ -113,8 +114,10 @@ impl History {
         let has = |fault| world.plan.faults.contains(&fault);
         if has(Fault::StepClockBack) && chance(0.5) {
             // The step would prolong each queue and lock, so let them expire first.
-            sleep(3 * MINUTE).await;
+            sleep(2 * MINUTE).await;
             world.servers().nodes.iter_mut().for_each(|node| node.snapshots.clear());
+            // Redis forgets the last token of a name after ten idle minutes.
+            world.safety.borrow_mut().has_lost_data |= now() > 10 * MINUTE;
             trace!(world, "all clocks of the servers are set back by an hour");
             faults::step_clocks(world, None, -3_600_000_000);
         }
@@ -169,19 +172,23 @@ impl History {
         }
     }
 
-    /// Does what `fencelock doctor` does. A quorum's server then waits out its last restart.
+    /// Runs `fencelock doctor` until all servers of a quorum are in service, as the pages advise.
     async fn check_servers(&self) {
         let world = self.world.clone();
-        if world.plan.topology == Topology::Quorum {
-            let doctor = async move {
-                let client = workload::connect(&world, false).await.expect("all servers are up");
-                client.guarantees().await.expect("all servers are up");
-                client.close().await;
+        let doctor = async move {
+            let client = workload::connect(&world, false).await.expect("all servers are up");
+            let is_safe = async || {
+                let guarantees = client.guarantees().await.expect("all servers are up");
+                guarantees.iter().any(|g| g.subject == "outage" && g.safety == Safety::Safe)
             };
+            if !is_safe().await {
+                sleep(world.plan.longest_ttl().mul_f64(1.01)).await;
+                assert!(is_safe().await, "liveness: a server stays out for more than longest_ttl");
+            }
+            client.close().await;
+        };
+        if self.world.plan.topology == Topology::Quorum {
             Process::new(1.0).spawn(doctor).await;
-            let wait =
-                if now() < MINUTE { up_to(MINUTE / 4) } else { self.world.plan.longest_ttl() };
-            sleep(wait.mul_f64(1.01)).await;
         }
     }
 }

@@ -11,6 +11,8 @@ use crate::world::World;
 const AFTER_TTL: Duration = Duration::from_secs(1);
 /// The time for which dead waiters may block others (G4).
 const DEAD_WAITERS: Duration = Duration::from_secs(13);
+/// The time for which a try waits for a silent server of a quorum, if that server can decide.
+const SILENT_SERVER: Duration = Duration::from_millis(500);
 
 /// A fault that fencelock must absorb in a calm phase, and its time.
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +145,9 @@ impl Phase<'_> {
                     start.min(crash),
                     if was_waiting { expiry.max(crash + DEAD_WAITERS) } else { expiry },
                 )
+            }
+            Mishap::ServerFailed(_) if call.outcome == Outcome::Busy => {
+                (call.began, call.returned.min(call.began + SILENT_SERVER + self.prompt))
             }
             _ if call.tokens.is_empty() && call.kind != CallKind::Transaction => {
                 (start, call.ended)

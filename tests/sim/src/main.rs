@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 
 use fencelock_sim::{Mode, Topology, simulate};
 
+/// With the system's allocator, a third of the time goes to `malloc` and `free`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const SECONDS_PER_YEAR: f64 = 365.25 * 86_400.0;
 
 /// The sums over the histories of one topology.

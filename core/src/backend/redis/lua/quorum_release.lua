@@ -15,7 +15,12 @@ if is_holder and cooldown > 0 then
 elseif is_holder then
   redis.call('DEL', LOCK)
 else
+  local was_first = first_waiter() == caller
   dequeue(caller)
+  if was_first and holder then
+    -- Only the first waiter polls when a cooldown or the vote of a crashed holder expires.
+    wake(first_waiter())
+  end
 end
 
 local released = is_holder

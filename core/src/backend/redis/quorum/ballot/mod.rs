@@ -187,10 +187,12 @@ impl Ballot {
             (_, Standing::Revoked) => Instant::NEVER,
             // The earlier holder relies on this try to give up; see `has_try_lost`.
             (Stage::Trying, Standing::Taken { later_holder: None }) => Instant::NEVER,
-            (_, Standing::Voted(vote)) if Some(vote.token) < self.target_token_for_raise(now) => {
-                due
-            }
-            (Stage::Trying | Stage::Holding(_), Standing::Voted(vote)) => vote.until.max(due),
+            (stage, Standing::Voted(vote)) => match self.target_token_for_raise(now) {
+                Some(target) if vote.token < target => due,
+                // A poll gives the vote up, so a waiter with a majority first finishes its raise.
+                None if stage == Stage::Waiting => due,
+                _ => vote.until.max(due),
+            },
             _ => due,
         }
     }

@@ -180,6 +180,8 @@ impl NodeState {
                 if let (Some(_), NodeRequest::Raise(token)) = (self.vote(), request) {
                     self.record_vote(token, deadline(sent, timing.ttl));
                 }
+                // The raise may have taken the place of a poll that an earlier waiter asked for.
+                due = now;
             }
             NodeReply::Queued(queued @ Queued { min_token, .. }) => {
                 // The node may have pushed a vote while this request was in flight. Keep that vote,
@@ -256,7 +258,7 @@ impl NodeState {
         let interval = timing.poll_interval();
         match queued.remaining {
             _ if queued.first && queued.foreign => self.next_fast_poll().min(interval),
-            Some(left) if queued.first && left < interval => left + Duration::from_millis(1),
+            Some(left) if queued.first && left < interval + timing.jitter => left + Duration::from_millis(1),
             _ => interval + timing.jitter,
         }
     }
