@@ -74,7 +74,7 @@ testkit: tools-rust ## build target/debug/testkit, which runs a command with its
 	cargo build $(LOCKED) -p fencelock-shared -p fencelock-testkit --bin testkit
 
 # The crates that `make test-core` tests. Each binding has its own step.
-CRATES := $(LOCKED) $(call tier,$(addprefix -p fencelock-,shared metrics testkit) -p fencelock,\
+CRATES := $(LOCKED) $(call tier,$(addprefix -p fencelock-,shared metrics sim testkit) -p fencelock,\
 	--workspace $(addprefix --exclude fencelock-,python node java c c-header cli uniffi uniffi-bindgen))
 
 rust-tests: testkit
@@ -193,7 +193,11 @@ test-packages: tools-c tools-packages $(call needs,$(BUILDS)) ## each package is
 
 # ---- Long runs
 
+simulate: tools-rust ## new seeds of the simulator for MINUTES=1; SEED=n prints one history
+	cargo run $(LOCKED) --profile simulation -p fencelock-sim
+
 chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java interop) ## faults at random moments; the C tests under valgrind
+	$(MAKE) simulate MINUTES=5
 	tests/chaos/run.sh
 	$(WITH_POSTGRESQL),mariadb $(VENV)/python tests/e2e/transactions/chaos.py
 	$(C_LIBRARY)

@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from mutants import client, mongodb, quorum, redis, transaction, zookeeper
+from mutants import client, mongodb, quorum, redis, simulated, transaction, zookeeper
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
@@ -70,6 +70,9 @@ REDIS_SELECTIONS = [
     ["--test", "contract", "redis"],
     ["--test", "deployments", "g4_a_client_leaves_a_primary_that_became_a_replica"],
 ]
+# The simulator must catch the mutants with this prefix, within this many seeds.
+SIMULATED = "simulated: "
+MAX_SEEDS = 20_000
 
 
 @dataclass
@@ -79,6 +82,8 @@ class Mutant:
     edits: list[tuple[str, str, str]]
 
     def selections(self) -> list[list[str]]:
+        if self.name.startswith(SIMULATED):
+            return []
         return SELECTIONS.get(self.name.split(":")[0], REDIS_SELECTIONS)
 
     def mutated_files(self, root: Path) -> dict[Path, str]:
@@ -95,7 +100,7 @@ class Mutant:
 
 MUTANTS = [
     Mutant(name, list(zip(edits[0::3], edits[1::3], edits[2::3], strict=True)))
-    for module in (redis, quorum, mongodb, zookeeper, client, transaction)
+    for module in (redis, quorum, mongodb, zookeeper, client, transaction, simulated)
     for name, *edits in module.MUTANTS
 ]
 
@@ -168,6 +173,17 @@ def first_failure(selection: list[str], timeout: float) -> str | None:
             timer.cancel()
 
 
+def first_failing_seed() -> str | None:
+    """Simulates the seeds from 0 until one fails, and returns its message."""
+    words = ["cargo", "run", "--profile", "simulation", "-p", "fencelock-sim"]
+    environment = ENVIRONMENT | {"SEED": "", "FROM": "0", "SEEDS": str(MAX_SEEDS)}
+    run = subprocess.run(words, cwd=COPY, env=environment, capture_output=True, text=True)
+    if failure := re.search(r"^SEED=.*", run.stdout, re.MULTILINE):
+        return failure[0]
+    run.check_returncode()
+    return None
+
+
 def for_each(mutants: list[Mutant], problem: Callable[[Mutant], str | None]) -> list[str]:
     """Applies each mutant to the copy in turn, and returns the problems."""
     problems = []
@@ -217,6 +233,9 @@ def check_caught(mutants: list[Mutant]) -> list[str]:
             timeouts[tuple(selection)] = max(MIN_TIMEOUT, 2 * (time.monotonic() - start))
 
     def survival(mutant: Mutant) -> str | None:
+        if mutant.name.startswith(SIMULATED) and (failure := first_failing_seed()):
+            print(f"    caught by {failure}", flush=True)
+            return None
         for selection in mutant.selections():
             if failure := first_failure(selection, timeouts[tuple(selection)]):
                 print(f"    caught by {failure}", flush=True)

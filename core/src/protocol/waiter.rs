@@ -441,7 +441,9 @@ impl WaitMachine {
         match queued.remaining {
             // Poll right after the holder's lease expires, because a crashed holder sends no
             // notification.
-            Some(left) if queued.first && left < interval + self.owner.jitter => left + Duration::from_millis(1),
+            Some(left) if queued.first && left < interval + self.owner.jitter => {
+                left + Duration::from_millis(1)
+            }
             // The server removes only a limited number of dead waiters per request. Poll again soon
             // to remove the rest.
             Some(Duration::ZERO) => MIN_FOREIGN_POLL_INTERVAL.min(interval),

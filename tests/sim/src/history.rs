@@ -121,7 +121,8 @@ impl History {
             trace!(world, "all clocks of the servers are set back by an hour");
             faults::step_clocks(world, None, -3_600_000_000);
         }
-        let restarts = has(Fault::Restart) && world.plan.topology == Topology::Quorum && chance(0.5);
+        let restarts =
+            has(Fault::Restart) && world.plan.topology == Topology::Quorum && chance(0.5);
         if restarts {
             trace!(world, "the servers restart one by one");
             let fault = pick(&[Fault::Restart, Fault::RestartEmpty]);

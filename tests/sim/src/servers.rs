@@ -162,8 +162,7 @@ async fn serve(world: Rc<World>, index: usize, mut socket: Socket) {
     let mut replicated_at = Time::ZERO;
     while socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
         while let Some(Frame::Array(frames)) = Frame::take(&mut buffer) {
-            let to_text = |frame| if let Frame::Text(text) = frame { text } else { String::new() };
-            let request: Vec<String> = frames.into_iter().map(to_text).collect();
+            let request: Vec<_> = frames.into_iter().filter_map(Frame::into_text).collect();
             let reply = if request[0] == "WAIT" {
                 if request[1] != "0" {
                     let timeout = Duration::from_millis(request[2].parse().expect("a number"));

@@ -204,7 +204,10 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let options = options.renew(has_watchdog).timeout(timeout).metadata(format!("#{id}"));
     let options = if limit == u32::MAX { options.shared() } else { options.limit(limit) };
     let process = Process::current();
-    trace!(world, "#{id} of {process:?} begins: {kind:?} {names:?}, ttl {ttl:?}, limit {limit}, min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}");
+    trace!(
+        world,
+        "#{id} of {process:?} begins: {kind:?} {names:?}, ttl {ttl:?}, limit {limit}, min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}"
+    );
     let lock = client.lock_all_with(&names, options).expect("the options are valid");
     world.calls.borrow_mut().push(Call {
         id,

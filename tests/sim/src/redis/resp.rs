@@ -33,6 +33,11 @@ impl Frame {
         Frame::Array(texts.into_iter().map(|text| Frame::Text(text.into())).collect())
     }
 
+    /// Returns the text of a bulk string.
+    pub fn into_text(self) -> Option<String> {
+        if let Frame::Text(text) = self { Some(text) } else { None }
+    }
+
     /// Returns the bytes on the wire.
     pub fn encode(&self) -> Vec<u8> {
         let mut text = String::new();

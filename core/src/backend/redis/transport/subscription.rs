@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
-use redis::{Cmd, ConnectionAddr, Msg, RedisConnectionInfo, RedisResult, Value, cmd, parse_redis_value_async};
+use redis::{
+    Cmd, ConnectionAddr, Msg, RedisConnectionInfo, RedisResult, Value, cmd, parse_redis_value_async,
+};
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::Notify;
 

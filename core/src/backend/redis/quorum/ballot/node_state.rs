@@ -258,7 +258,9 @@ impl NodeState {
         let interval = timing.poll_interval();
         match queued.remaining {
             _ if queued.first && queued.foreign => self.next_fast_poll().min(interval),
-            Some(left) if queued.first && left < interval + timing.jitter => left + Duration::from_millis(1),
+            Some(left) if queued.first && left < interval + timing.jitter => {
+                left + Duration::from_millis(1)
+            }
             _ => interval + timing.jitter,
         }
     }

@@ -1,0 +1,42 @@
+//! The seeds of `make test`. `make simulate` runs new ones.
+
+use std::thread;
+
+use fencelock_sim::{Mode, Report, Topology, simulate};
+
+const SEEDS: std::ops::Range<u64> = 0..120;
+
+fn run(seed: u64) -> Report {
+    simulate(seed, Mode::Quiet).unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+fn run_fixed_seeds(topology: Topology) {
+    let reports: Vec<_> = SEEDS.filter(|seed| Topology::of(*seed) == topology).map(run).collect();
+    assert!(reports.iter().any(|report| report.grants > 0));
+    assert!(reports.iter().any(|report| report.commits > 0));
+}
+
+#[test]
+fn one_server_keeps_its_promises() {
+    run_fixed_seeds(Topology::Single);
+}
+
+#[test]
+fn sentinel_keeps_its_promises() {
+    run_fixed_seeds(Topology::Sentinel);
+}
+
+#[test]
+fn the_quorum_keeps_its_promises() {
+    run_fixed_seeds(Topology::Quorum);
+}
+
+#[test]
+fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
+    let fingerprint = |seed| run(seed).fingerprint;
+    let backwards = thread::spawn(move || Vec::from_iter((1000..1008).rev().map(fingerprint)));
+    let mut forwards = Vec::from_iter((1000..1008).map(fingerprint));
+    forwards.reverse();
+    assert_eq!(forwards, backwards.join().unwrap());
+    assert_ne!(forwards[0], forwards[1]);
+}
