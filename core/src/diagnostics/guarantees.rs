@@ -25,7 +25,8 @@ pub enum Safety {
     Safe,
     /// The server didn't disclose the settings that determine this risk.
     Unknown,
-    /// A lock can be lost early, so two holders may have it for a while.
+    /// A lock can be lost early, so two holders may have it for a while. A quorum also reports
+    /// this if one of its servers gives no votes.
     Risk,
 }
 

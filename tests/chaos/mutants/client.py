@@ -7,7 +7,7 @@ MUTANTS = [
     ("client: deadline of a grant from its reply", CORE + "protocol/waiter.rs",
            "validity.deadline(sent, self.config.ttl);", "validity.deadline(now, self.config.ttl);"),
     ("client: a grant past its deadline is a lease", CORE + "protocol/waiter.rs",
-           "if !left.is_zero() {", "if true {"),
+           "if now < deadline {", "if true {"),
     ("client: deadline from the arrival of the push", CORE + "protocol/waiter.rs",
            "let deadline = deadline(sent, window);", "let deadline = deadline(now, window);"),
     ("client: deadline from an unanswered attempt", CORE + "protocol/waiter.rs",
@@ -66,4 +66,8 @@ MUTANTS = [
     ("client: a dead waiter stays first in the table", CORE + "protocol/table.rs",
            "(has_cooldown || self.has_capacity(NO_LIMIT))", "self.has_capacity(NO_LIMIT)"),
     ("client: a full pipe loses grants", CORE + "backend/file/client.rs", "events.on_notifications_missed();", ""),
+    ("client: only a grant below half the ttl is renewed early", "core/src/protocol/waiter.rs",
+     "deadline < Validity::FullTtl.deadline(sent, self.config.ttl)", "deadline < Validity::FullTtl.deadline(sent, self.config.ttl / 2)"),
+    ("client: servers that recover get only the connect timeout", "core/src/protocol/waiter.rs",
+     "self.is_recovering |= error.is_recovering();", ""),
 ]

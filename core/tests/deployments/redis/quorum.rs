@@ -285,7 +285,7 @@ async fn g5_a_waiter_with_a_stale_clock_does_not_jump_the_queue() {
     .await;
     holder.release().await.unwrap();
     expect_soon("the first waiter", first).await.unwrap().release().await.unwrap();
-    expect_soon("the second waiter", second).await.unwrap().unwrap();
+    expect_soon("the second waiter", second).await.unwrap().unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 //! Each server has a queue and gives one *vote*. The waiter with the votes of a majority holds the
 //! lock. Each owner id begins with a *ticket*: the time at which the waiter began to wait. So all
 //! servers queue in the same order. A waiter that hasn't won yields its votes to any waiter with an
-//! older ticket. This resolves a split vote in one more round trip.
+//! older ticket. This resolves a split vote in one more round trip. `PROTOCOL.md` lists all rules.
 //!
 //! `ballot/` has the rules for clients, and `lua/quorum_*.lua` the rules for servers.
 
