@@ -270,8 +270,6 @@ async fn g1_a_clock_that_steps_forward_ends_one_vote_and_the_doctor_reports_it()
 async fn g5_a_waiter_with_a_stale_clock_does_not_jump_the_queue() {
     let quorum = Quorum::start_with_clocks();
     let stale = quorum.client().await;
-    // The client's estimate ages, and the servers' clocks run away from it.
-    tokio::time::sleep(ms(2_000)).await;
     quorum.servers.iter().for_each(|server| server.step_clock(3_600));
     let fresh = quorum.client().await;
     let holder = lock(&fresh, "a", TTL).acquire().await.unwrap();

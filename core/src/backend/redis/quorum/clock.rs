@@ -51,11 +51,15 @@ impl QuorumClock {
         QuorumClock { samples: Mutex::new(vec![None; nodes]) }
     }
 
-    /// Records a node's sample, unless the previous one is still more exact.
+    /// Records a node's sample, unless the previous one is still more exact and agrees with it.
     pub(super) fn record(&self, node: usize, sample: Sample) {
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         let now = sample.received;
-        if samples[node].is_none_or(|old| sample.max_error(now) <= old.max_error(now)) {
+        let is_better = |old: Sample| {
+            let has_jumped = !(sample.lead_over(&old) + old.lead_over(&sample)).is_zero();
+            has_jumped || sample.max_error(now) <= old.max_error(now)
+        };
+        if samples[node].is_none_or(is_better) {
             samples[node] = Some(sample);
         }
     }
@@ -96,7 +100,7 @@ mod tests {
         clock.record(0, Sample::new(5_000_000, at(0), at(10)));
         assert_eq!(clock.time_at(at(5)), Some(5_000_000));
         // A slower reply is less exact, so it doesn't replace the estimate.
-        clock.record(0, Sample::new(5_090_000, at(0), at(100)));
+        clock.record(0, Sample::new(5_060_000, at(0), at(100)));
         assert_eq!(clock.time_at(at(5)), Some(5_000_000));
         clock.record(1, Sample::new(5_300_000, at(0), at(10)));
         clock.record(2, Sample::new(5_100_000, at(0), at(10)));
@@ -112,6 +116,8 @@ mod tests {
         assert!(clock.is_ticket_of(ticket, at(DAY)));
         clock.record(0, Sample::new(ticket + 60_000_000, at(DAY), at(DAY + 200)));
         assert!(!clock.is_ticket_of(ticket, at(DAY)));
+        clock.record(0, Sample::new(ticket, at(DAY), at(DAY + 400)));
+        assert!(clock.is_ticket_of(ticket, at(DAY)), "the clock jumped back");
     }
 
     #[test]
