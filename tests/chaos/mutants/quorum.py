@@ -17,7 +17,7 @@ MUTANTS = [
     ("quorum: a request without min_token", BALLOT, "let min_token = node.min_token;", "let min_token = 0;"),
     ("quorum: a push without min_token", NODE, "(self.pushed_token >= min_token)", "(self.pushed_token >= min_token.min(1))"),
     ("quorum: a holder puts its vote at risk when it is told to poll", BALLOT,
-     "(Stage::Trying | Stage::Holding(_), Standing::Voted(vote))", "(Stage::Trying, Standing::Voted(vote))"),
+     "None if stage == Stage::Waiting => due,", "None if stage != Stage::Trying => due,"),
     ("quorum: one vote short of a majority is enough", BALLOT, "self.nodes.len() / 2 + 1", "self.nodes.len() / 2"),
     ("quorum: one server has two votes", QUORUM + "mod.rs", "run_ids[index] = Some(run_id.to_vec());", ""),
     ("quorum: no vote goes to an earlier waiter", ACQUIRE,
@@ -44,7 +44,7 @@ MUTANTS = [
     # Tries
     ("quorum: the earliest try doesn't ask again", BALLOT,
      "(Stage::Trying, Standing::Taken { later_holder: None })", "(Stage::Trying, Standing::Taken { .. })"),
-    ("quorum: a try yields to later tries", ACQUIRE, "is_holder_later and string.sub(holder, 5, 36) or ''", "''"),
+    ("quorum: a try yields to later tries", ACQUIRE, "is_holder_later and flag == 'T'", "false"),
     ("quorum: a try queues", ACQUIRE, "if mode ~= 'try' and (", "if ("),
     ("quorum: one broken connection fails a try", NODE, "self.failures >= 2", "self.failures >= 1"),
     # Tokens and tickets
@@ -80,5 +80,5 @@ MUTANTS = [
      ".map(NodeState::leftover_if_unanswered)", ".map(|node| node.leftover)"),
     ("quorum: a failed acquire lives on", QUORUM + "mod.rs", "Err(error) => !error.is_transient(),", "Err(_) => false,"),
     ("quorum: a vote has no cooldown", RELEASE, "if is_holder and cooldown > 0 then", "if false then"),
-    ("quorum: a cooldown wakes no waiter", RELEASE, "wake(first_waiter())", ""),
+    ("quorum: a cooldown wakes no waiter", RELEASE, "when to poll.\n  wake(first_waiter())", "when to poll."),
 ]
