@@ -85,10 +85,8 @@
               <!-- Reports each conformance case under its own name. -->
               <usePhrasedTestCaseMethodName>true</usePhrasedTestCaseMethodName>
             </statelessTestsetReporter>
-            <environmentVariables>
-              <!-- A test that connects without a URL must find none. -->
-              <FENCELOCK_URL/>
-            </environmentVariables>
+            <!-- A test that connects without a URL must find none. -->
+            <excludedEnvironmentVariables>FENCELOCK_URL</excludedEnvironmentVariables>
           </configuration>
         </plugin>
         <plugin>

@@ -58,8 +58,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns `InvalidArgument` if the variable isn't set. There is no default URL, because a
-    /// local backend would silently fail to exclude other machines.
+    /// Returns `InvalidArgument` if the variable is empty or isn't set. There is no default URL,
+    /// because a local backend would silently fail to exclude other machines.
     pub async fn from_env() -> Result<Self> {
         Self::from_env_with(ClientOptions::new()).await
     }
@@ -69,7 +69,7 @@ impl Client {
         match std::env::var("FENCELOCK_URL") {
             Ok(url) if !url.is_empty() => Self::connect_with(&url, options).await,
             _ => Err(Error::invalid(
-                "no URL given and FENCELOCK_URL is not set; give one such as redis://host/ (or file:///dir for the processes of one machine, memory: for this process only)",
+                "no URL given and FENCELOCK_URL is empty or not set; give one such as redis://host/ (or file:///dir for the processes of one machine, memory: for this process only)",
             )),
         }
     }

@@ -10,24 +10,23 @@ const URL_VARIABLE: &str = "FENCELOCK_URL";
 
 /// Returns the URL from the option, else from the environment, else for files of this machine.
 pub(crate) fn url(option: Option<String>) -> Result<String, CliError> {
-    let url = match option {
-        // A script passes an empty URL if it forgot to set a variable. It wants a lock between
-        // hosts, so a lock on this machine alone would be the worst result.
-        Some(url) if url.is_empty() => {
-            return Err(CliError::new(
-                USAGE,
-                "--url is empty; leave it out to use files of this machine",
-            ));
-        }
-        Some(url) => url,
+    let (url, origin) = match option {
+        Some(url) => (url, "--url"),
         None => match env::var(URL_VARIABLE) {
-            Ok(url) if !url.is_empty() => url,
-            Ok(_) | Err(VarError::NotPresent) => local_file_url(),
+            Ok(url) => (url, URL_VARIABLE),
+            Err(VarError::NotPresent) => return Ok(local_file_url()),
             Err(VarError::NotUnicode(_)) => {
                 return Err(CliError::new(USAGE, format!("{URL_VARIABLE} is not UTF-8")));
             }
         },
     };
+    // An empty URL is usually a secret that wasn't filled in. The script wants a lock between
+    // hosts, so a lock on this machine alone would be the worst result.
+    if url.is_empty() {
+        let text =
+            format!("{origin} is empty; give a URL, or omit it to use files of this machine");
+        return Err(CliError::new(USAGE, text));
+    }
     if url.get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case("memory:")) {
         return Err(CliError::new(
             USAGE,

@@ -172,6 +172,9 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("FENCELOCK_URL", raising=False)
     with pytest.raises(InvalidArgument, match="file:"):
         fencelock.connect()
+    monkeypatch.setenv("FENCELOCK_URL", "")
+    with pytest.raises(InvalidArgument, match="FENCELOCK_URL is empty"):
+        fencelock.connect()
     monkeypatch.setenv("FENCELOCK_URL", "memory:")
     fencelock.connect().close()
 

@@ -15,10 +15,8 @@ fn plain(args: &[&str], url: Option<&str>) -> Finished {
 fn without_a_url_locks_are_kept_in_files_of_this_machine() {
     let name = Fixture::file().name();
     let script = "ls -d /var/tmp/fencelock-$(id -u)";
-    for url in [None, Some("")] {
-        let finished = plain(&["run", &name, "--", "sh", "-c", script], url);
-        assert_eq!(finished.code(), 0, "{finished:?}");
-    }
+    let finished = plain(&["run", &name, "--", "sh", "-c", script], None);
+    assert_eq!(finished.code(), 0, "{finished:?}");
 }
 
 #[test]
@@ -37,6 +35,7 @@ fn g10_invalid_arguments_are_rejected_before_any_io() {
     let nowhere = Some("redis://127.0.0.1:1/");
     for (args, url, code, why) in [
         (&["run", "--url", "", "a", "true"][..], None, 64, "--url is empty"),
+        (&["run", "a", "true"], Some(""), 64, "FENCELOCK_URL is empty"),
         (&["run", "a", "true"], Some("memory:"), 64, "memory: locks nothing"),
         (&["run", "a", "true"], Some("Memory:x"), 64, "memory: locks nothing"),
         (&["run", "a", "true"], Some("gopher://x"), 78, "gopher"),

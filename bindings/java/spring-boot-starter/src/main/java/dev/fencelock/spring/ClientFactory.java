@@ -48,7 +48,11 @@ final class ClientFactory {
     }
 
     Fencelock create(FencelockProperties properties) {
-        if (StringUtils.hasText(properties.getUrl())) {
+        if (properties.getUrl() != null) {
+            // An empty URL is usually a missing secret. Other services keep their locks at the real URL.
+            if (!StringUtils.hasText(properties.getUrl())) {
+                throw needsUrl("The property fencelock.url or the variable FENCELOCK_URL is empty");
+            }
             return connect(new Backend(properties.getUrl(), null), "fencelock.url");
         }
         String name = chooseBean(properties.getServerBean());

@@ -112,6 +112,13 @@ class AutoConfigurationTest {
     }
 
     @Test
+    void anEmptyUrlStopsTheStart() {
+        application
+                .withPropertyValues("fencelock.url=")
+                .run(context -> assertThat(context).getFailure().hasStackTraceContaining("FENCELOCK_URL is empty"));
+    }
+
+    @Test
     void withoutAUrlRedisOrMongoDbTheStartFails() {
         application.run(
                 context -> {
