@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use fencelock::{Guarantee, Safety};
 use fencelock_shared::model::ToModel;
 
+use crate::connect;
 use crate::exit::{CONFLICT, CliError, Exit, SUCCESS};
 use crate::options::OutputFormat;
-use crate::{connect, output};
+use crate::output::{self, escape};
 
 pub(crate) async fn doctor(url: &str, format: &OutputFormat) -> Result<Exit, CliError> {
     let client = connect::connect(url).await?;
@@ -27,10 +28,25 @@ fn text(found: &[Guarantee]) -> String {
     let mut text = String::new();
     for Guarantee { subject, safety, text: what, remedy, .. } in found {
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "{safety:<8} {subject:<9} {what}");
+        let _ = writeln!(text, "{safety:<8} {subject:<9} {}", escape(what));
         if let Some(remedy) = remedy {
-            let _ = writeln!(text, "{:<18} For more: {remedy}", "");
+            let _ = writeln!(text, "{:<18} For more: {}", "", escape(remedy));
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_from_a_server_is_escaped() {
+        let client = fencelock::blocking::Client::connect("memory:").unwrap();
+        let mut guarantee = client.guarantees().unwrap().remove(0);
+        guarantee.text = "a\u{1b}[2J".into();
+        guarantee.remedy = Some("b\nsafe".into());
+        let text = text(&[guarantee]);
+        assert!(text.contains("a\\u{1b}[2J") && text.contains("b\\nsafe"), "{text:?}");
+    }
 }
