@@ -29,7 +29,7 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// | `limit` | 1 | 1 to 1,000,000 |
 /// | `shared` | no | can't be combined with `limit` |
 /// | `metadata` | host, pid, language | up to 256 bytes without control characters |
-/// | `group` | the name up to its last `/` | same limits as `metadata` |
+/// | `group` | the name up to its first `/` | same limits as `metadata` |
 #[derive(Clone, Debug)]
 pub struct LockOptions {
     pub(crate) timeout: Option<Duration>,
@@ -146,7 +146,7 @@ impl LockOptions {
     }
 
     /// Sets the group that this lock belongs to in [`Client::stats`](crate::Client::stats).
-    /// Default: the name up to its last `/`.
+    /// Default: the name up to its first `/`.
     #[must_use]
     pub fn group(mut self, group: impl Into<Arc<str>>) -> Self {
         self.group = Some(group.into());

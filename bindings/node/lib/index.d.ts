@@ -82,7 +82,7 @@ export interface LockOptions {
   shared?: boolean
   /** A short text that `inspect` shows; default: host, process id, language. */
   metadata?: string
-  /** The group in `stats` that counts this lock; default: the name up to its last `/`. */
+  /** The group in `stats` that counts this lock; default: the name up to its first `/`. */
   group?: string
 }
 
@@ -485,7 +485,7 @@ export interface WaiterInfo {
 
 /** The stats of the locks of one group, since the client connected. */
 export interface Stats {
-  /** The option `group` of the locks, or their names up to the last `/`. */
+  /** The option `group` of the locks, or their names up to the first `/`. */
   group: string
   /** The number of waiters that wait now. */
   waiting: number

@@ -158,9 +158,9 @@ fn add_relaxed(counter: &AtomicU64, amount: u64) {
 pub(crate) struct GroupCounters(Mutex<BTreeMap<String, Arc<Counters>>>);
 
 impl GroupCounters {
-    /// Returns the counters for `group`, which defaults to `name` up to its last `/`.
+    /// Returns the counters for `group`, which defaults to `name` up to its first `/`.
     pub(crate) fn counters_for(&self, group: Option<&str>, name: &str) -> Arc<Counters> {
-        let group = group.unwrap_or_else(|| name.rsplit_once('/').map_or("", |(group, _)| group));
+        let group = group.unwrap_or_else(|| name.split_once('/').map_or("", |(group, _)| group));
         let mut groups = self.groups();
         if let Some(counters) = groups.get(group) {
             return counters.clone();
@@ -197,9 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn names_count_together_up_to_their_last_slash_and_groups_are_limited() {
+    fn names_count_together_up_to_their_first_slash_and_groups_are_limited() {
         let groups = GroupCounters::default();
-        for (group, name) in [(None, "orders/42"), (None, "orders/43"), (Some("mine"), "orders/42")]
+        for (group, name) in
+            [(None, "orders/42"), (None, "orders/43/cart"), (Some("mine"), "orders/42")]
         {
             groups
                 .counters_for(group, name)

@@ -77,7 +77,7 @@ class LockOptions(TypedDict, total=False):
     metadata: str | None
     """A short text that ``inspect`` shows. Default: host, process id, language."""
     group: str | None
-    """The group in ``stats`` that counts this lock. Default: the name up to its last ``/``."""
+    """The group in ``stats`` that counts this lock. Default: the name up to its first ``/``."""
 
 
 def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> "Client":

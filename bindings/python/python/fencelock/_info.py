@@ -111,7 +111,7 @@ class Stats:
     """The numbers of the locks of one group, since the client connected."""
 
     group: str
-    """The option ``group`` of the locks, or their names up to the last ``/``."""
+    """The option ``group`` of the locks, or their names up to the first ``/``."""
     waiting: int
     """The number of waiters that wait now."""
     held: int

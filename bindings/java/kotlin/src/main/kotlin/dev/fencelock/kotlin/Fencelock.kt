@@ -37,7 +37,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      * @param metadata a text that [inspect] shows with the holder, up to 256 bytes of UTF-8 without
      *   control characters; by default host, process id and language
      * @param group the group under which [stats] counts the lock; by default the name up to its
-     *   last slash
+     *   first slash
      * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
      *   timeout. 0 to 10 years; zero makes one attempt; null = forever
      * @throws InvalidArgumentException if a name or an option is not allowed

@@ -8,7 +8,7 @@ import kotlin.time.Duration.Companion.milliseconds
 /**
  * The numbers of one group of locks, since the client connected.
  *
- * @property group the option `group` of the locks, or their names up to the last slash
+ * @property group the option `group` of the locks, or their names up to the first slash
  * @property waiting the number of waiters that wait now
  * @property held the number of leases that are held now
  * @property expired the number of leases that ended because no renewal came in time, or because
