@@ -117,5 +117,5 @@ slow('tasks that wait for each other get a deadlock report', async (t) => {
     })
   const [one, other] = await Promise.allSettled([lockBoth('a', 'b'), lockBoth('b', 'a')])
   const error = one.reason ?? other.reason
-  assert.match(error.message, /; deadlock: .* waits for "[ab]", which/)
+  assert.match(error.message, /; possible deadlock: .* waits for "[ab]", which/)
 })

@@ -6,6 +6,10 @@ use std::fmt;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 
 /// Threads or tasks that wait for each other. They stay blocked until one of them gives up.
+///
+/// A lease counts as held by the thread or task that acquired it. If you pass a lease to another
+/// one, the cycle may end by itself. Permits of a semaphore are often passed on, so they are never
+/// part of a cycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deadlock {
@@ -82,7 +86,9 @@ impl Deadlock {
         let mut stuck: BTreeSet<&str> = waits.keys().copied().collect();
         let all_holders_stuck = |stuck: &BTreeSet<&str>, info: &LockInfo| {
             let is_stuck = |holder: &HolderInfo| {
+                let is_permit = holder.limit.is_some_and(|limit| limit > 1);
                 holder.state == LockState::Held
+                    && !is_permit
                     && holder.task_id.as_deref().is_some_and(|task| stuck.contains(task))
             };
             !info.holders.is_empty() && info.holders.iter().all(is_stuck)
@@ -202,6 +208,15 @@ mod tests {
             ),
         ] {
             assert_eq!(cycles(&infos), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_dispatcher_that_waits_for_another_permit_is_no_deadlock() {
+        for (limit, expected) in [(Some(2), vec![]), (Some(1), vec!["x"]), (None, vec!["x"])] {
+            let mut lock = info("x", &["a", "a"], &["a"]);
+            lock.holders.iter_mut().for_each(|holder| holder.limit = limit);
+            assert_eq!(cycles(&[lock]), expected, "{limit:?}");
         }
     }
 

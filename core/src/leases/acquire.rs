@@ -318,7 +318,9 @@ impl<'a> AcquireRunner<'a> {
             None => error,
         };
         match self.diagnostics.deadlock() {
-            Some(deadlock) => error.with_message_suffix(&format!("; deadlock: {deadlock}")),
+            Some(deadlock) => {
+                error.with_message_suffix(&format!("; possible deadlock: {deadlock}"))
+            }
             None => error,
         }
     }

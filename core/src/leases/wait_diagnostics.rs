@@ -103,7 +103,7 @@ impl WaitDiagnostics {
             let deadlocks = with_timeout(timeout, reply).await.flatten().unwrap_or_default();
             let task_id = task_id.to_string();
             if let Some(deadlock) = deadlocks.iter().find(|deadlock| deadlock.involves(&task_id)) {
-                tracing::warn!(lock = %waiter.name, "deadlock: {deadlock}");
+                tracing::warn!(lock = %waiter.name, "possible deadlock: {deadlock}");
                 let _ = slot.set(deadlock.clone());
             }
         });

@@ -137,7 +137,7 @@ async fn a_deadlock_names_the_tasks_that_wait_for_each_other_slow(fixture: Fixtu
         assert!(found.contains(part), "{found}");
     }
     let error = short.await.unwrap().expect("a wait that has a time limit");
-    assert!(error.contains("; deadlock: "), "{error}");
+    assert!(error.contains("; possible deadlock: "), "{error}");
     assert_eq!(long.await.unwrap(), None);
     assert_eq!(client.deadlocks().await.unwrap(), []);
 }
