@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::backend::{Backend, ReplyFuture};
+use crate::backend::{Backend, ReplyFuture, reply_within};
 use crate::config::url::BackendUrl;
 use crate::diagnostics::deadlock::Deadlock;
 use crate::diagnostics::guarantees::Guarantee;
@@ -15,7 +15,6 @@ use crate::leases::wait_diagnostics::find_deadlocks;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
-use crate::runtime::clock::with_timeout;
 use crate::runtime::engine::Engine;
 
 /// A client of one backend. All its locks share its connections and its renewal task.
@@ -133,10 +132,14 @@ impl Client {
     /// Returns all locks under this client's prefix that have a holder or a waiter. Cancel-safe.
     ///
     /// This call scans all keys, so use it for inspection and keep it off your hot path.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Unavailable` if one page of the listing exceeds the request timeout. The whole
+    /// listing may take longer.
     pub async fn list(&self) -> Result<Vec<LockInfo>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        // The request timeout isn't applied here, because listing may take one request per page.
         inner.call(async { inner.backend.list().await }).await
     }
 
@@ -221,8 +224,7 @@ impl Client {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
         let timeout = inner.settings.request_timeout;
-        let reply = async { with_timeout(timeout, request(&*inner.backend)).await };
-        inner.call(reply).await.unwrap_or_else(|| Err(Error::no_reply(timeout)))
+        inner.call(async { reply_within(timeout, request(&*inner.backend)).await }).await
     }
 }
 

@@ -10,6 +10,8 @@
 mod common;
 
 mod deployments {
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod frozen;
     #[cfg(feature = "mongodb")]
     mod mongodb;
     #[cfg(feature = "redis")]

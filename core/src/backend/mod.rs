@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::OwnerId;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, with_timeout};
 use crate::token::Token;
 
 #[cfg(feature = "file")]
@@ -44,6 +44,14 @@ mod zookeeper;
 /// The future owns all its data, so a cancelled caller can move it to a background task. Dropping
 /// it discards the reply but doesn't undo the request.
 pub(crate) type ReplyFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'static>>;
+
+/// Waits for the reply to `request`. Fails with `Unavailable` after `timeout`.
+pub(crate) async fn reply_within<T>(
+    timeout: Duration,
+    request: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    with_timeout(timeout, request).await.unwrap_or_else(|| Err(Error::no_reply(timeout)))
+}
 
 /// Receives the events that a backend pushes, such as a grant.
 pub(crate) trait EventSink: Send + Sync {
@@ -122,6 +130,8 @@ pub(crate) trait Backend: Send + Sync + 'static {
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo>;
 
     /// Returns all names that have a holder or a waiter.
+    ///
+    /// A listing can have any number of pages, so the backend applies the request timeout to each.
     fn list(&self) -> ReplyFuture<Vec<LockInfo>>;
 
     /// Returns the guarantees of the deployment, as reported by its servers.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use futures_util::TryStreamExt;
+use futures_util::{TryFutureExt, TryStreamExt};
 use mongodb::bson::{Bson, DateTime, Document, RawDocumentBuf, rawdoc};
 
 use super::document::{self, SCHEMA_VERSION};
 use super::error::RequestError;
 use super::{MongoDbInner, pipeline};
+use crate::backend::reply_within;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
@@ -56,9 +57,12 @@ impl MongoDbInner {
         let mut infos = Vec::new();
         let translate_error =
             |error: mongodb::error::Error| self.store.translate_error(&RequestError::from(error));
-        let listing = self.store.database.run_raw_cursor_command(command).await;
-        let mut rows = listing.map_err(translate_error)?;
-        while let Some(row) = rows.try_next().await.map_err(translate_error)? {
+        let listing = self.store.database.run_raw_cursor_command(command).into_future();
+        let timeout = self.request_timeout;
+        let mut rows = reply_within(timeout, listing.map_err(translate_error)).await?;
+        while let Some(row) =
+            reply_within(timeout, rows.try_next().map_err(translate_error)).await?
+        {
             let timed = self.parse_row(&row)?;
             let Ok(name) = timed.document.get_str("_id") else { continue };
             if document::check_all_fields(timed.document, name).is_err() {

@@ -4,12 +4,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use futures_util::{FutureExt, TryFutureExt};
 use redis::{Cmd, Value, from_redis_value};
 
 use super::owner_value::LockValue;
 use super::replies::{bytes, newer_layout_error, parse_pttl, parse_unsigned};
 use super::transport::manager::ConnectionManager;
 use super::{MAX_BATCH_SIZE, RedisInner, scripts};
+use crate::backend::reply_within;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
@@ -74,7 +76,8 @@ impl RedisInner {
                 let (call, slot) = self.build_inspect_call(name);
                 self.add_to_batch(&mut calls, call, slot);
             }
-            let replies = self.run_all(&scripts::INSPECT, &calls, None).await;
+            let page = self.run_all(&scripts::INSPECT, &calls, None).map(Ok);
+            let replies = reply_within(self.request_timeout, page).await?;
             for (name, reply) in batch.iter().zip(replies) {
                 let reply = match reply {
                     Ok(reply) => reply,
@@ -109,7 +112,7 @@ impl RedisInner {
     /// Scans every primary, and returns the names that have a lock key or a queue key.
     async fn scan_all_names(&self) -> Result<BTreeSet<Name>> {
         let mut names = BTreeSet::new();
-        for manager in self.managers().await? {
+        for manager in reply_within(self.request_timeout, self.managers()).await? {
             self.scan_names(&manager, &mut names).await?;
         }
         Ok(names)
@@ -130,8 +133,8 @@ impl RedisInner {
                 .arg(self.prefix.scan_pattern())
                 .arg("COUNT")
                 .arg(SCAN_COUNT);
-            let reply =
-                manager.send(&scan).await.map_err(|error| self.server.translate_error(&error))?;
+            let page = manager.send(&scan).map_err(|error| self.server.translate_error(&error));
+            let reply = reply_within(self.request_timeout, page).await?;
             let (next, keys): (String, Vec<Vec<u8>>) =
                 from_redis_value(reply).map_err(|_| self.server.unexpected_reply_error("SCAN"))?;
             names.extend(keys.iter().filter_map(|key| self.prefix.parse_lock_name(key)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use super::ZooKeeperInner;
 use super::error::RequestError;
@@ -12,6 +12,7 @@ use super::heartbeat::Heartbeat;
 use super::layout::{NodeData, parse_limit};
 use super::sequence::{holder_count, sorted_waiters};
 use super::session::NodeStat;
+use crate::backend::reply_within;
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -50,32 +51,35 @@ impl ZooKeeperInner {
     /// Returns all locks that have holders or waiters.
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let session = self.sessions.get_any_connected(LockOptions::default().ttl);
-        let infos = async {
-            let heartbeat = &session.heartbeat().await?;
+        let translate_error = |error: RequestError| self.ensemble.translate_error(&error);
+        // The pool applies the connect timeout.
+        let heartbeat = &session.heartbeat().await.map_err(translate_error)?;
+        let children = async {
             sync_with_leader(heartbeat, self.layout.root.path()).await?;
-            let children = match heartbeat.session.list(self.layout.root.path()).await {
-                Err(RequestError::NoNode) => return Ok(Vec::new()),
-                children => children?,
-            };
-            let read_lock = |name: Name| async move {
-                let directory = match self.layout.root.directory(&name) {
-                    Ok(directory) => directory,
-                    // Skip ZooKeeper's reserved node `/zookeeper`, which isn't a lock.
-                    Err(_) => return Ok(None),
-                };
-                let waiters = read_waiters(heartbeat, &directory).await?;
-                if waiters.is_empty() {
-                    return Ok(None);
-                }
-                let now = self.leader_time_ms(heartbeat, &waiters).await;
-                Ok(Some(lock_info(&name, waiters, now)))
-            };
-            let names: Vec<Name> =
-                children.iter().map(String::as_str).filter_map(unescape).collect();
-            let infos = stream::iter(names).map(read_lock).buffered(MAX_CONCURRENT_READS);
-            infos.try_filter_map(|info| std::future::ready(Ok(info))).try_collect().await
+            match heartbeat.session.list(self.layout.root.path()).await {
+                Err(RequestError::NoNode) => Ok(Vec::new()),
+                children => children,
+            }
         };
-        infos.await.map_err(|error: RequestError| self.ensemble.translate_error(&error))
+        let children =
+            reply_within(self.request_timeout, children.map_err(translate_error)).await?;
+        let read_lock = |name: Name| async move {
+            // Skip ZooKeeper's reserved node `/zookeeper`, which isn't a lock.
+            let Ok(directory) = self.layout.root.directory(&name) else { return Ok(None) };
+            let waiters = read_waiters(heartbeat, &directory).await.map_err(translate_error)?;
+            if waiters.is_empty() {
+                return Ok(None);
+            }
+            let now = self.leader_time_ms(heartbeat, &waiters).await;
+            Ok(Some(lock_info(&name, waiters, now)))
+        };
+        let names: Vec<Name> = children.iter().map(String::as_str).filter_map(unescape).collect();
+        let mut reads = stream::iter(names).map(read_lock).buffered(MAX_CONCURRENT_READS);
+        let mut infos = Vec::new();
+        while let Some(info) = reply_within(self.request_timeout, reads.try_next()).await? {
+            infos.extend(info);
+        }
+        Ok(infos)
     }
 
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {

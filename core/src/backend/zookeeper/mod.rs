@@ -67,6 +67,7 @@ struct ZooKeeperInner {
     sessions: Arc<SessionPool>,
     events: Arc<dyn EventSink>,
     nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
+    request_timeout: Duration,
 }
 
 impl ZooKeeper {
@@ -102,6 +103,7 @@ impl ZooKeeper {
             sessions: Arc::new(sessions),
             events,
             nodes: Mutex::default(),
+            request_timeout: settings.request_timeout,
         };
         Ok(ZooKeeper { inner: Arc::new(inner) })
     }
