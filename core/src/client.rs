@@ -34,7 +34,7 @@ impl Client {
     /// Connects to the backend of `url`: `memory:`, `file:///dir`, `redis://…`, `mongodb://…`,
     /// `zookeeper://…` and their variants.
     ///
-    /// Makes one connection attempt and doesn't retry.
+    /// Makes one connection attempt. It retries only if this process was paused meanwhile.
     ///
     /// # Errors
     ///

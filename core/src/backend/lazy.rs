@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{OnceCell, oneshot};
 
 use super::select::connect;
-use super::{Backend, EventSink, ReplyFuture};
+use super::{Backend, EventSink, ReplyFuture, reply_within};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
@@ -20,7 +20,6 @@ use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::OwnerId;
-use crate::runtime::clock::with_timeout;
 use crate::runtime::task::spawn;
 use crate::token::Token;
 
@@ -66,10 +65,8 @@ impl Connector {
         let connecting = self
             .connected
             .get_or_try_init(|| connect(&self.url, &self.settings, self.events.clone()));
-        with_timeout(timeout, connecting)
-            .await
-            .unwrap_or_else(|| Err(Error::no_reply(timeout)))
-            .cloned()
+        // The timeout includes the wait for another request's attempt.
+        reply_within(timeout, connecting).await.cloned()
     }
 }
 

@@ -12,10 +12,11 @@ use super::mongodb;
 use super::redis;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
-use super::{Backend, EventSink, lazy};
+use super::{Backend, EventSink, lazy, reply_within};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
 use crate::error::{Error, ErrorKind, Result};
+use crate::protocol::instant::{Instant, stall_grace};
 
 /// Returns a backend that connects at its first request.
 pub(crate) fn lazy_backend(
@@ -46,11 +47,29 @@ pub(crate) fn validate_config(
     }
 }
 
-/// Connects to the backend of the URL. The caller applies the timeout.
+/// Connects to the backend of the URL, within the connect timeout.
+pub(crate) async fn connect(
+    url: &BackendUrl,
+    settings: &Settings,
+    events: Arc<dyn EventSink>,
+) -> Result<Arc<dyn Backend>> {
+    let timeout = settings.connect_timeout;
+    let due = Instant::now().plus(timeout);
+    let attempt = |timeout| reply_within(timeout, connect_once(url, settings, events.clone()));
+    let error = match attempt(timeout).await {
+        Err(error) if error.is_transient() => error,
+        result => return result,
+    };
+    // The drivers have timeouts of their own, which blame the server for a stall of this process.
+    let Some(grace) = stall_grace(timeout, due, Instant::now()) else { return Err(error) };
+    attempt(grace).await.map_err(|again| if again.is_transient() { error } else { again })
+}
+
+/// Makes one attempt to connect.
 ///
 /// Each server backend's connect future is boxed, because it is large and callers may have small
 /// stacks.
-pub(crate) async fn connect(
+async fn connect_once(
     url: &BackendUrl,
     settings: &Settings,
     events: Arc<dyn EventSink>,

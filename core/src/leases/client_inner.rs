@@ -69,11 +69,7 @@ impl ClientInner {
             backend::select::validate_config(url, settings, registry.clone())?;
             backend::select::lazy_backend(url, settings, registry.clone())
         } else {
-            let connect_timeout = settings.connect_timeout;
-            let connecting = backend::select::connect(url, settings, registry.clone());
-            let backend = with_timeout(connect_timeout, connecting)
-                .await
-                .unwrap_or_else(|| Err(Error::no_reply(connect_timeout)))?;
+            let backend = backend::select::connect(url, settings, registry.clone()).await?;
             engine.spawn(warn_if_eviction_enabled(backend.eviction_risk()));
             backend
         };

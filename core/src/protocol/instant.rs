@@ -29,6 +29,15 @@ impl Instant {
     }
 }
 
-/// The process counts as stalled if a timer fires at least this late. An expired timeout then gets
-/// this much extra time, so that replies that arrived during the stall can still be read.
+/// The process counts as stalled if a timer fires at least this late.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(50);
+
+/// Returns the extra time for a `timeout` that was `due` while the process was stalled. Returns
+/// `None` if there was no stall.
+///
+/// A stall isn't the server's fault. Its reply may have arrived, and a request may need further
+/// round trips. So the request gets the lost time back, up to one more timeout.
+pub(crate) fn stall_grace(timeout: Duration, due: Instant, now: Instant) -> Option<Duration> {
+    let late = due.until(now);
+    (late >= STALL_THRESHOLD).then(|| late.min(timeout).max(STALL_THRESHOLD))
+}

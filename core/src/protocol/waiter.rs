@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::protocol::instant::{Instant, STALL_THRESHOLD};
+use crate::protocol::instant::{Instant, STALL_THRESHOLD, stall_grace};
 use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
 use crate::protocol::timing::{PollSchedule, Validity, claim_window, deadline};
 use crate::token::Token;
@@ -127,6 +127,8 @@ pub(crate) struct WaitMachine {
     /// The timeout of one request. It doubles after each request that times out, because the server
     /// may just be slow.
     request_timeout: Duration,
+    /// The instant at which the acquire fails if the backend has never replied.
+    first_reply_deadline: Instant,
     /// True once the backend has replied to any request of this acquire.
     has_reply: bool,
     /// The time of the first failed request since the last reply.
@@ -157,6 +159,8 @@ struct RequestState {
     foreign_poll_interval: Duration,
     /// The instant at which the waiter's timer should fire.
     wake_at: Instant,
+    /// The end of the extra time for a request that was in flight while the process was stalled.
+    grace_until: Instant,
     leftover: Leftover,
 }
 
@@ -185,6 +189,7 @@ impl RequestState {
             pushed_token: 0,
             foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
             wake_at: Instant::NEVER,
+            grace_until: Instant::from_nanos(0),
             leftover: Leftover::None,
         }
     }
@@ -194,6 +199,7 @@ impl WaitMachine {
     pub(crate) fn new(config: WaitConfig, first_mode: AcquireMode, now: Instant) -> Self {
         WaitMachine {
             request_timeout: config.initial_request_timeout(first_mode),
+            first_reply_deadline: now.plus(config.connect_timeout),
             config,
             first_mode,
             started: now,
@@ -222,6 +228,7 @@ impl WaitMachine {
 
     /// Processes an event and returns the next action.
     pub(crate) fn handle(&mut self, event: Event, now: Instant) -> Action {
+        self.allow_for_stall(now);
         let action = match event {
             Event::Started { jitter } => {
                 self.owner = RequestState::new(jitter);
@@ -241,6 +248,21 @@ impl WaitMachine {
             Event::Cancelled => Some(Action::Fail(Error::cancelled(&self.config.name))),
         };
         action.unwrap_or_else(|| self.next_action(now))
+    }
+
+    /// Postpones the backend's timeouts if the process was stalled past its timer.
+    fn allow_for_stall(&mut self, now: Instant) {
+        let Some(grace) = stall_grace(self.request_timeout, self.owner.wake_at, now) else {
+            return;
+        };
+        let stall = self.owner.wake_at.until(now);
+        self.first_reply_deadline = self.first_reply_deadline.plus(stall);
+        self.outage_start = self.outage_start.map(|start| start.plus(stall));
+        if self.owner.in_flight.is_some() {
+            // The caller's own timeout only waits for a reply that has already arrived.
+            let latest = self.acquire_deadline().max(now.plus(STALL_THRESHOLD));
+            self.owner.grace_until = now.plus(grace).min(latest);
+        }
     }
 
     fn on_reply(&mut self, reply: AcquireReply, now: Instant) -> Option<Action> {
@@ -307,7 +329,8 @@ impl WaitMachine {
         if mode != AcquireMode::Poll {
             self.owner.leftover = Leftover::Unanswered;
         }
-        if mode == AcquireMode::Try {
+        // After a stall, the error may come from a driver's own timeout, so even a try is repeated.
+        if mode == AcquireMode::Try && now >= self.owner.grace_until {
             return Some(Action::Fail(error.for_lock(&self.config.name)));
         }
         self.outage_start.get_or_insert(now);
@@ -346,10 +369,8 @@ impl WaitMachine {
     fn next_action(&mut self, now: Instant) -> Action {
         let is_first_attempt = self.owner.leftover == Leftover::None;
         if !is_first_attempt {
-            // If the process was stalled, read the replies that arrived during the stall before
-            // applying any timeout.
-            if self.owner.in_flight.is_some() && self.owner.wake_at.until(now) >= STALL_THRESHOLD {
-                self.owner.wake_at = now.plus(STALL_THRESHOLD);
+            if self.owner.in_flight.is_some() && now < self.owner.grace_until {
+                self.owner.wake_at = self.owner.grace_until;
                 return Action::Wait(None, self.owner.wake_at);
             }
             if let Some(error) = self.timeout_error(now) {
@@ -395,7 +416,7 @@ impl WaitMachine {
             Some(since) if self.is_recovering => {
                 since.plus(RETRY_BUDGET + self.config.connect_timeout)
             }
-            _ if !self.has_reply => self.started.plus(self.config.connect_timeout),
+            _ if !self.has_reply => self.first_reply_deadline,
             Some(since) => since.plus(RETRY_BUDGET),
             None => Instant::NEVER,
         }

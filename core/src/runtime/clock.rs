@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 use futures_util::{FutureExt, TryFutureExt};
 
 pub(crate) use crate::protocol::instant::Instant;
-use crate::protocol::instant::STALL_THRESHOLD;
+use crate::protocol::instant::stall_grace;
 use crate::runtime::{host, unix};
 
 impl Instant {
@@ -49,17 +49,13 @@ pub(crate) fn timeout<F: Future>(
 
 /// Waits up to `duration` for `work`. Returns `None` on timeout.
 ///
-/// If the process was stalled past the timeout, `work` gets another [`STALL_THRESHOLD`] to read a
-/// reply that has already arrived.
+/// If the process was stalled past the timeout, `work` gets extra time; see [`stall_grace`].
 pub(crate) async fn with_timeout<F: Future>(duration: Duration, work: F) -> Option<F::Output> {
     let end = Instant::now().plus(duration);
     let mut work = pin!(work);
     match timeout(duration, work.as_mut()).await {
         Ok(output) => Some(output),
-        Err(_) if end.until(Instant::now()) >= STALL_THRESHOLD => {
-            timeout(STALL_THRESHOLD, work).await.ok()
-        }
-        Err(_) => None,
+        Err(_) => timeout(stall_grace(duration, end, Instant::now())?, work).await.ok(),
     }
 }
 
@@ -103,6 +99,17 @@ mod tests {
         assert_eq!(now.plus(Duration::MAX), Instant::NEVER);
         assert_eq!(Instant::NEVER.until(now), Duration::ZERO);
         assert_eq!(now.until(now.plus(Duration::from_millis(7))), Duration::from_millis(7));
+    }
+
+    #[tokio::test]
+    async fn work_gets_back_the_time_that_a_stall_took() {
+        let ms = Duration::from_millis;
+        let work = async {
+            tokio::task::yield_now().await;
+            std::thread::sleep(ms(1_000));
+            tokio::time::sleep(ms(100)).await;
+        };
+        assert_eq!(with_timeout(ms(500), work).await, Some(()));
     }
 
     #[tokio::test]

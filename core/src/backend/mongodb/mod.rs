@@ -35,7 +35,7 @@ use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::name::Name;
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
@@ -102,28 +102,21 @@ pub(super) fn check(target: &BackendUrl, settings: &Settings) -> Result<()> {
 }
 
 impl MongoDb {
-    /// Checks the settings, then connects to the primary within the connect timeout.
+    /// Checks the settings, then connects to the primary. The caller applies the timeout.
     pub(super) async fn connect(
         target: &BackendUrl,
         settings: &Settings,
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let namespace = Namespace::parse(&settings.collection)?;
-        let timeout = settings.connect_timeout;
-        let connecting = async {
-            let options = address::driver_options(target, settings).await?;
-            let deployment = Deployment::new(&options);
-            let is_direct = options.direct_connection == Some(true);
-            let driver = Client::with_options(options)
-                .map_err(|error| deployment.translate_url_error(&error, &target.url))?;
-            let store = Arc::new(Store::new(&driver, namespace, deployment));
-            wait_for_primary(&store, is_direct).await?;
-            Ok(Self::new(driver, store, settings, events))
-        };
-        match tokio::time::timeout(timeout, connecting).await {
-            Ok(connected) => connected,
-            Err(_) => Err(Error::no_reply(timeout)),
-        }
+        let options = address::driver_options(target, settings).await?;
+        let deployment = Deployment::new(&options);
+        let is_direct = options.direct_connection == Some(true);
+        let driver = Client::with_options(options)
+            .map_err(|error| deployment.translate_url_error(&error, &target.url))?;
+        let store = Arc::new(Store::new(&driver, namespace, deployment));
+        wait_for_primary(&store, is_direct).await?;
+        Ok(Self::new(driver, store, settings, events))
     }
 
     fn new(

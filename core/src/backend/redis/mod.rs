@@ -40,7 +40,6 @@ use crate::protocol::messages::{
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::timing::{PollSchedule, Validity};
-use crate::runtime::clock::timeout;
 use crate::token::Token;
 
 mod error;
@@ -104,18 +103,15 @@ struct Batch {
 }
 
 impl Redis {
-    /// Validates the settings, connects, and runs the handshake within the connect timeout.
+    /// Validates the settings, connects, and runs the handshake. The caller applies the timeout.
     pub(super) async fn connect(
         target: &BackendUrl,
         settings: &Settings,
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let redis = Self::new(target, settings, events)?;
-        let limit = settings.connect_timeout;
-        match timeout(limit, redis.inner.handshake()).await {
-            Ok(done) => done.map(|()| redis),
-            Err(_) => Err(Error::no_reply(limit)),
-        }
+        redis.inner.handshake().await?;
+        Ok(redis)
     }
 
     /// Validates the settings and creates the backend without connecting.

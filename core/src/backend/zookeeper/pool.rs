@@ -7,14 +7,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::address::Root;
 use super::error::RequestError;
 use super::heartbeat::Heartbeat;
 use super::session::SessionConfig;
 use crate::backend::EventSink;
-use crate::runtime::clock::Instant;
+use crate::runtime::clock::{Instant, with_timeout};
 
 /// The minimum time that an unused session stays open.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -138,8 +137,8 @@ impl SessionPool {
         generation: u64,
         open_result: watch::Sender<SessionOpenResult>,
     ) {
-        let opening = timeout(self.connect_timeout, self.config.open(ttl)).await;
-        let session = opening.unwrap_or_else(|_| {
+        let opening = with_timeout(self.connect_timeout, self.config.open(ttl)).await;
+        let session = opening.unwrap_or_else(|| {
             let limit = self.connect_timeout.as_millis();
             Err(RequestError::Unreachable(format!("no reply within {limit} ms")))
         });

@@ -231,6 +231,18 @@ fn g7_an_unanswered_request_needs_a_tombstone() {
     assert_eq!(wait.leftover(), Leftover::Unanswered);
 }
 
+/// Fires each timer on time. Returns the instant at which the wait fails with `Unavailable`.
+#[track_caller]
+fn time_of_unavailable(wait: &mut WaitMachine, mut action: Action) -> Instant {
+    let mut now = at(0);
+    while let Action::Wait(_, until) = action {
+        now = until;
+        action = wait.handle(Event::Timer, now);
+    }
+    assert_fails(action, ErrorKind::Unavailable);
+    now
+}
+
 #[test]
 fn a_wait_ends_with_timeout_after_a_reply_and_with_unavailable_without_one() {
     let mut wait = started(config(Some(ms(1_000))), AcquireMode::Enqueue, ms(0));
@@ -244,8 +256,8 @@ fn a_wait_ends_with_timeout_after_a_reply_and_with_unavailable_without_one() {
     failing.handle(transient_error(), at(1));
     assert_fails(failing.handle(Event::Timer, at(50)), ErrorKind::Unavailable);
     let mut failing = started(config(None), AcquireMode::Enqueue, ms(0));
-    failing.handle(transient_error(), at(1));
-    assert_fails(failing.handle(Event::Timer, at(5_000)), ErrorKind::Unavailable);
+    let action = failing.handle(transient_error(), at(1));
+    assert_eq!(time_of_unavailable(&mut failing, action), at(5_000));
 }
 
 #[test]
@@ -268,7 +280,7 @@ fn a_reply_that_arrived_while_the_process_was_stalled_counts() {
     let mut wait = started(config(Some(ms(60_000))), AcquireMode::Enqueue, ms(0));
     // The request timed out at 2 s, and the connect timeout ended at 5 s. But the process was
     // stalled.
-    assert_waits(wait.handle(Event::Timer, at(7_000)), None, 7_050);
+    assert_waits(wait.handle(Event::Timer, at(7_000)), None, 9_000);
     assert_holds(wait.handle(granted(7, Validity::FullTtl), at(7_001)), 7, 0, 29_698, false);
 }
 
@@ -283,9 +295,37 @@ fn g2_any_grant_for_less_than_a_full_ttl_is_renewed_early() {
 #[test]
 fn g4_a_waiter_outlasts_servers_that_recover_within_the_retry_budget() {
     let mut wait = waiting();
-    wait.handle(Event::Reply(Err(Error::unavailable("no votes").mark_recovering())), at(1));
-    assert_waits(wait.handle(Event::Timer, at(32_000)), Some(AcquireMode::Enqueue), 34_000);
-    assert_waits(wait.handle(transient_error(), at(32_001)), None, 32_041);
-    let Action::Fail(error) = wait.handle(Event::Timer, at(35_001)) else { panic!("it waits") };
-    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    let recovering = Event::Reply(Err(Error::unavailable("no votes").mark_recovering()));
+    let action = wait.handle(recovering, at(1));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(35_001));
+}
+
+#[test]
+fn a_stall_is_no_outage_of_the_backend() {
+    let mut wait = waiting();
+    assert_waits(wait.handle(transient_error(), at(0)), None, 20);
+    let action = wait.handle(Event::Timer, at(7_020));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(12_000));
+
+    let mut wait = waiting();
+    wait.handle(queued(1), at(0));
+    wait.handle(Event::Timer, at(2_000));
+    assert_waits(wait.handle(transient_error(), at(2_000)), None, 2_020);
+    let action = wait.handle(Event::Timer, at(62_020));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(92_000));
+}
+
+#[test]
+fn a_stall_barely_extends_the_timeout_of_the_caller() {
+    let mut wait = started(config(Some(ms(3_000))), AcquireMode::Enqueue, ms(0));
+    let action = wait.handle(Event::Timer, at(7_000));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(7_050));
+}
+
+#[test]
+fn a_try_is_repeated_only_right_after_a_stall() {
+    let mut wait = started(config(None), AcquireMode::Try, ms(0));
+    assert_waits(wait.handle(transient_error(), at(7_000)), None, 7_020);
+    assert_waits(wait.handle(Event::Timer, at(7_020)), Some(AcquireMode::Try), 9_020);
+    assert_fails(wait.handle(transient_error(), at(9_000)), ErrorKind::Unavailable);
 }

@@ -278,7 +278,7 @@ async fn g10_connecting_to_a_silent_server_times_out_slow() {
         .into_settings(crate::config::settings::BackendKind::Redis)
         .unwrap();
     let start = Instant::now();
-    let connected = Redis::connect(
+    let connected = crate::backend::select::connect(
         &target(&fake_server(|_| String::new())),
         &options,
         Arc::<Registry>::default(),

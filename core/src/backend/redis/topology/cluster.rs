@@ -25,7 +25,7 @@ use crate::backend::redis::transport::connector::Connector;
 use crate::backend::redis::transport::manager::ConnectionManager;
 use crate::backend::redis::transport::script_runner::{ScriptReply, ScriptRunner};
 use crate::protocol::owner::OwnerId;
-use crate::runtime::clock::{Instant, sleep, timeout};
+use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::task::spawn;
 
 /// The reply timeout for requests that can be retried on another cluster node.
@@ -365,10 +365,10 @@ impl Cluster {
         let limit = NODE_REPLY_TIMEOUT.min(self.connector.timeout() / 2);
         let (mut last_error, mut has_timed_out) = (RequestError::NoNodeForSlot, false);
         for node in nodes {
-            match timeout(limit, self.fetch_layout_from(&node)).await {
-                Ok(Ok(layout)) => return Ok(layout),
-                Ok(Err(error)) => last_error = error,
-                Err(_) => has_timed_out = true,
+            match with_timeout(limit, self.fetch_layout_from(&node)).await {
+                Some(Ok(layout)) => return Ok(layout),
+                Some(Err(error)) => last_error = error,
+                None => has_timed_out = true,
             }
         }
         // If any node timed out, report a timeout, so that callers retry. But if the last error

@@ -13,7 +13,7 @@ use super::connector::Connector;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::endpoint::Endpoint;
 use crate::backend::redis::topology::sentinel::PRIMARY_CACHE_TTL;
-use crate::runtime::clock::{Instant, sleep, timeout};
+use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::task::spawn;
 
@@ -203,9 +203,9 @@ impl ConnectionSlot {
         } else {
             drop(previous);
         }
-        let opened = timeout(limit, Connection::open(&self.endpoint, &self.connector)).await;
+        let opened = with_timeout(limit, Connection::open(&self.endpoint, &self.connector)).await;
         Ok(OpenConnection {
-            connection: opened.map_err(|_| RequestError::TimedOut(limit))??,
+            connection: opened.ok_or(RequestError::TimedOut(limit))??,
             confirmed_until,
         })
     }

@@ -16,7 +16,7 @@ use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
-use crate::runtime::clock::timeout;
+use crate::runtime::clock::with_timeout;
 use crate::runtime::fork::ForkSafeLazy;
 use crate::runtime::host::Stream;
 
@@ -85,11 +85,11 @@ impl Tls {
             RequestError::Certificate("the host is not a valid name for a certificate".into())
         })?;
         let connecting = TlsConnector::from(self.config.clone()).connect(name, stream);
-        match timeout(limit, connecting).await {
-            Ok(Ok(stream)) => Ok(Box::new(stream)),
-            Ok(Err(error)) => Err(certificate_error(&error)
+        match with_timeout(limit, connecting).await {
+            Some(Ok(stream)) => Ok(Box::new(stream)),
+            Some(Err(error)) => Err(certificate_error(&error)
                 .unwrap_or_else(|| RequestError::TlsHandshake(error.to_string().into()))),
-            Err(_) => Err(RequestError::TlsHandshake(
+            None => Err(RequestError::TlsHandshake(
                 format!("no reply to the handshake within {} ms", limit.as_millis()).into(),
             )),
         }
