@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::executor::{Process, chance, now, pick, random, sleep, up_to};
+use crate::executor::{Process, chance, now, pick, random, sleep, sleep_until, up_to};
 use crate::network::{self, Connection, TCP_TIMEOUT};
 use crate::plan::Topology;
 use crate::redis::Data;
-use crate::safety::Amnesty;
+use crate::safety::{self, Amnesty};
 use crate::servers;
 use crate::world::{World, trace};
 
@@ -23,7 +23,8 @@ pub(crate) enum Fault {
     DelayReplies,
     /// One connection loses its data in flight, and both ends notice that at once.
     Reset,
-    /// The client sees a reset, but its requests in flight still arrive.
+    /// The client sees a reset, but its requests in flight still arrive, after those of its
+    /// next connection.
     LoseReplies,
     /// One connection loses all data in silence, until TCP gives it up.
     BlackHole,
@@ -34,6 +35,8 @@ pub(crate) enum Fault {
     Restart,
     RestartEmpty,
     RestartFromSnapshot,
+    /// A promoted replica, which has run for long and has older data, replaces a server.
+    Replace,
     FlushAll,
     FlushScripts,
     OutOfMemory,
@@ -47,7 +50,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Fault; 21] = [
+    pub(crate) const ALL: [Fault; 22] = [
         Fault::CutLink,
         Fault::Partition,
         Fault::DelayRequests,
@@ -61,6 +64,7 @@ impl Fault {
         Fault::Restart,
         Fault::RestartEmpty,
         Fault::RestartFromSnapshot,
+        Fault::Replace,
         Fault::FlushAll,
         Fault::FlushScripts,
         Fault::OutOfMemory,
@@ -70,6 +74,18 @@ impl Fault {
         Fault::Failover,
         Fault::ForceRelease,
     ];
+
+    /// Returns the relative probability that a plan has this fault. A fault with an amnesty hides
+    /// others, so it is rare.
+    pub(crate) fn weight(self, topology: Topology) -> f64 {
+        match (self, topology) {
+            (Fault::Failover, Topology::Sentinel) => 2.0,
+            (Fault::Failover, _) => 0.0,
+            (Fault::ForceRelease | Fault::StepClockForward | Fault::StepClockBack, _) => 0.4,
+            (Fault::Partition | Fault::LoseReplies, _) => 1.5,
+            _ => 1.0,
+        }
+    }
 }
 
 /// Lets a fault happen to a random client and server, and returns when it is over.
@@ -103,16 +119,19 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
         Fault::DelayRequests => on_connection(&|c| c.requests.stall_until(end)),
         Fault::DelayReplies => on_connection(&|c| c.replies.stall_until(end)),
         Fault::Reset => on_connection(&|c| c.lose_all_and_close_at(now())),
-        Fault::LoseReplies => on_connection(&|c| c.replies.lose_all_and_close_at(now())),
+        Fault::LoseReplies => on_connection(&|c| {
+            c.requests.stall_until(end);
+            c.replies.lose_all_and_close_at(now() + up_to(plan.round_trip));
+        }),
         Fault::BlackHole => on_connection(&|c| c.lose_all_and_close_at(now() + TCP_TIMEOUT)),
         Fault::PauseClient => client.pause_until(end),
         Fault::CrashClient => client.crash(),
         Fault::FreezeServer => world.servers().nodes[server].process.pause_until(end),
-        Fault::Restart | Fault::RestartEmpty | Fault::RestartFromSnapshot => {
+        Fault::Restart | Fault::RestartEmpty | Fault::RestartFromSnapshot | Fault::Replace => {
             return restart(&world, server, fault, duration).await;
         }
         Fault::FlushAll => {
-            world.servers().nodes[storage].redis.has_flushed = true;
+            world.servers().nodes[storage].redis.flush_count += 1;
             replace_data(&world, storage, Data::new());
         }
         Fault::FlushScripts => world.servers().nodes[storage].redis.scripts.clear(),
@@ -129,7 +148,9 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
                 let nodes = &mut world.servers().nodes[targets.clone()];
                 nodes.iter_mut().for_each(|node| node.redis.denied_command = command);
             };
-            deny(Some(pick(&["EVAL", "EVAL", "SUBSCRIBE", "PUBLISH", "TIME", "ZADD", "INFO"])));
+            let in_scripts =
+                pick(&["PUBLISH", "TIME", "INFO", "SET", "DEL", "PEXPIRE", "ZADD", "ZREM"]);
+            deny(Some(pick(&["EVAL", "SUBSCRIBE", in_scripts, in_scripts])));
             sleep(duration).await;
             deny(None);
         }
@@ -139,18 +160,19 @@ pub(crate) async fn inject(world: Rc<World>, fault: Fault) {
             let one = (plan.topology == Topology::Quorum).then_some(server);
             step_clocks(&world, one, if is_forward { micros } else { -micros });
         }
-        Fault::Failover if plan.topology == Topology::Sentinel => fail_over(&world, duration).await,
-        Fault::Failover | Fault::ForceRelease => {}
+        Fault::Failover => fail_over(&world, duration).await,
+        Fault::ForceRelease => {}
     }
-    crate::executor::sleep_until(end).await;
+    sleep_until(end).await;
 }
 
 /// Steps the clock of one server, or of all.
 pub(crate) fn step_clocks(world: &World, server: Option<usize>, micros: i64) {
     if micros > 0 {
-        drop(Amnesty::begin(world));
+        drop(Amnesty::begin(world, None));
     }
-    world.safety.borrow_mut().has_wrong_clock = true;
+    safety::observe_clocks(world);
+    world.safety.borrow_mut().had_slow_clock |= micros < 0;
     for (index, node) in world.servers().nodes.iter_mut().enumerate() {
         if server.is_none_or(|server| server == index) {
             node.step_clock(micros);
@@ -170,30 +192,27 @@ pub(crate) async fn restart(world: &Rc<World>, server: usize, fault: Fault, down
         let max_age = pick(&[3, 30]);
         let age = random(|random| random.usize(..max_age));
         let snapshot = snapshots.into_iter().nth_back(age);
-        let data = snapshot.filter(|_| fault == Fault::RestartFromSnapshot).unwrap_or_default();
+        let data = snapshot.filter(|_| fault != Fault::RestartEmpty).unwrap_or_default();
         replace_data(world, server, data);
     }
     trace!(world, "s{server} starts");
     servers::start(world, server);
+    if fault == Fault::Replace {
+        let redis = &mut world.servers().nodes[server].redis;
+        (redis.started_at, redis.previous_replication_id) = (0, 1);
+    }
 }
 
-/// Makes a server lose data. Only the quorum promises to survive that, while one server has data.
+/// Makes a server lose data. Only a quorum survives that, while one of its servers has a status.
 fn replace_data(world: &World, server: usize, data: Data) {
+    world.safety.borrow_mut().has_lost_data = true;
     let mut servers = world.servers();
     let node = &mut servers.nodes[server];
-    let mut safety = world.safety.borrow_mut();
-    safety.has_lost_data = true;
-    if !data.keys().any(|key| key.ends_with("~fl1:m")) {
-        safety.blank_servers.insert(server);
-    }
     node.remove_expired_keys();
     node.lost_states.push(std::mem::replace(&mut node.redis.data, data));
-    let is_survivable =
-        world.plan.topology == Topology::Quorum && safety.blank_servers.len() < world.plan.servers;
-    drop(safety);
     servers.replicate(server, world.plan.round_trip);
-    if !is_survivable {
-        drop(Amnesty::begin(world));
+    if servers.nodes.iter().all(|node| node.status().is_none()) {
+        drop(Amnesty::begin(world, None));
     }
 }
 
@@ -208,7 +227,7 @@ async fn fail_over(world: &Rc<World>, lag: Duration) {
         return;
     }
     let old = world.servers().primary;
-    let amnesty = (!world.plan.waits_for_replica).then(|| Amnesty::begin(world));
+    let amnesty = (!world.plan.waits_for_replica).then(|| Amnesty::begin(world, None));
     world.safety.borrow_mut().has_lost_data |= amnesty.is_some();
     trace!(world, "s{} is promoted", 1 - old);
     world.servers().promote_replica();

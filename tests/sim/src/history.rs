@@ -10,7 +10,7 @@ use crate::executor::{Process, cancel_after, chance, now, pick, sleep, up_to};
 use crate::faults::{self, Fault};
 use crate::liveness::{self, Mishap};
 use crate::network::TCP_TIMEOUT;
-use crate::plan::{Drift, Topology};
+use crate::plan::Topology;
 use crate::servers;
 use crate::workload::{self, Program, Work, random_duration};
 use crate::world::{World, trace};
@@ -20,11 +20,11 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) async fn run(world: Rc<World>) {
     (0..world.plan.servers).for_each(|server| servers::start(&world, server));
-    world.safety.borrow_mut().has_wrong_clock =
-        world.plan.drift == Drift::All && world.plan.servers > 1;
     let mut history = History { world, programs: Vec::new(), closed: Vec::new() };
-    // All servers of a quorum must be up for its first connect.
-    history.check_servers().await;
+    // Some quorums are first used in a storm.
+    if chance(0.8) {
+        history.check_servers().await;
+    }
     for _ in 0..pick(&[1, 1, 2]) {
         history.storm().await;
         let has_restarted_all = history.stay_idle().await;
@@ -52,7 +52,6 @@ impl History {
         let plan = &world.plan;
         trace!(world, "STORM");
         world.is_calm.set(false);
-        world.safety.borrow_mut().blank_servers.clear();
         let mut injected = Vec::new();
         let inject = async {
             for _ in 0..pick(&[2, 6, 20]) * plan.faults.len().min(1) {
@@ -167,6 +166,9 @@ impl History {
         for (index, node) in servers.nodes.iter_mut().enumerate() {
             node.remove_expired_keys();
             node.lost_states.clear();
+            let eternal = node.redis.data.iter().filter(|(_, entry)| entry.expiry.is_none());
+            let eternal = Vec::from_iter(eternal.filter(|(key, _)| !key.ends_with("~fl1:m")));
+            assert!(eternal.is_empty(), "leftovers: s{index} keeps {eternal:?} forever");
             let held = node.redis.data.keys().find(|key| !key.contains("~fl1:"));
             let counts = world.plan.topology == Topology::Quorum || index == primary;
             assert!(!counts || held.is_none(), "leftovers: s{index} still has {held:?}");

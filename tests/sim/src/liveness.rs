@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::executor::{Process, Time};
+use crate::faults::Fault;
 use crate::plan::{Drift, Topology};
 use crate::workload::{Call, CallKind, Outcome};
 use crate::world::World;
@@ -110,14 +111,13 @@ impl Phase<'_> {
 
     /// No later caller overtakes a waiter (G5).
     fn check_order(&self, call: &Call, name: &str) {
-        let mut lead = self.prompt;
-        if self.world.plan.topology == Topology::Quorum {
-            // A quorum orders its waiters by their estimates of the servers' clocks.
-            if self.world.safety.borrow().has_wrong_clock {
-                return;
-            } else if self.world.plan.drift != Drift::None {
-                lead += Duration::from_secs(2);
-            }
+        let (plan, mut lead) = (&self.world.plan, self.prompt);
+        if plan.topology == Topology::Quorum {
+            // A quorum orders its waiters by their estimates of the servers' clocks. Each estimate
+            // may be off by a second.
+            let steps = |fault: &_| matches!(fault, Fault::StepClockBack | Fault::StepClockForward);
+            let is_stale = plan.drift != Drift::None || plan.faults.iter().any(steps);
+            lead += self.world.servers().clock_skew() + Duration::from_secs(2) * is_stale.into();
         }
         for other in self.rivals(call).filter(|other| !other.tokens.is_empty()) {
             assert!(

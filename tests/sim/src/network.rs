@@ -120,7 +120,8 @@ impl Link {
     pub(crate) fn cut_until(&mut self, time: Time) {
         self.cut_until = self.cut_until.max(time);
         for connection in &self.connections {
-            connection.stall_until(time);
+            // TCP retransmits with a backoff, so a new connection can overtake an old one.
+            connection.stall_until(time + up_to(time - now()).min(TCP_TIMEOUT / 2));
             if time > now() + TCP_TIMEOUT {
                 connection.lose_all_and_close_at(now() + TCP_TIMEOUT);
             }
@@ -202,7 +203,9 @@ impl AsyncRead for Socket {
             wake_at(arrival, cx.waker().clone());
             return Poll::Pending;
         }
-        let count = bytes.len().min(buffer.remaining());
+        // TCP has no message boundaries.
+        let count = if chance(0.05) { bytes.len().div_ceil(2) } else { bytes.len() };
+        let count = count.min(buffer.remaining());
         buffer.put_slice(bytes.drain(..count).as_slice());
         if count > 0 && bytes.is_empty() {
             pipe.packets.pop_front();

@@ -65,6 +65,9 @@ pub(crate) struct Plan {
     /// The longest round trip without faults.
     pub(crate) round_trip: Duration,
     pub(crate) drift: Drift,
+    /// The largest difference between the servers' clocks at the start.
+    pub(crate) clock_skew: Duration,
+    pub(crate) has_password: bool,
     pub(crate) features: Vec<Feature>,
     pub(crate) faults: Vec<Fault>,
 }
@@ -108,8 +111,17 @@ impl Plan {
                 (Drift::All, Topology::Sentinel) => Drift::Clients,
                 _ => drift,
             },
+            clock_skew: Duration::from_millis(if topology == Topology::Quorum {
+                pick(&[0, 5, 900])
+            } else {
+                0
+            }),
+            has_password: chance(0.2),
             features,
-            faults: Fault::ALL.into_iter().filter(|_| chance(share)).collect(),
+            faults: Fault::ALL
+                .into_iter()
+                .filter(|fault| chance(share * fault.weight(topology)))
+                .collect(),
         }
     }
 
@@ -134,10 +146,11 @@ impl Plan {
         let hosts = |range: std::ops::Range<usize>| {
             range.map(|index| format!("s{index}")).collect::<Vec<_>>().join(",")
         };
+        let user = if self.has_password { "shop:secret@" } else { "" };
         match self.topology {
-            Topology::Single => "redis://s0/".into(),
-            Topology::Sentinel => format!("redis-sentinel://{}/main", hosts(2..self.servers)),
-            Topology::Quorum => format!("redis-quorum://{}/", hosts(0..self.servers)),
+            Topology::Single => format!("redis://{user}s0/"),
+            Topology::Sentinel => format!("redis-sentinel://{user}{}/main", hosts(2..self.servers)),
+            Topology::Quorum => format!("redis-quorum://{user}{}/", hosts(0..self.servers)),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The promises that hold under all faults. The checks run after each poll of any task.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,16 +15,17 @@ use crate::world::{World, trace};
 /// The error of converting between clocks.
 const ROUNDING: Duration = Duration::from_micros(5);
 
+/// The difference between the servers' clocks up to which a quorum's tokens survive lost data.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 pub(crate) struct Safety {
     watched: Vec<Watched>,
-    open_amnesties: usize,
-    last_amnesty: Option<Time>,
+    /// The name and the end of each [`Amnesty`]. An amnesty without a name covers all names.
+    amnesties: Vec<(Option<&'static str>, Time)>,
     pub(crate) has_lost_data: bool,
-    /// True if a server's clock has been stepped, or drifts away from those of the other servers.
-    pub(crate) has_wrong_clock: bool,
-    /// The servers that have lost all their data in the current storm.
-    pub(crate) blank_servers: BTreeSet<usize>,
+    /// True if a server's clock was set back, or was too far from that of another server.
+    pub(crate) had_slow_clock: bool,
 }
 
 /// A lease that a program still has.
@@ -37,36 +37,44 @@ struct Watched {
 }
 
 /// A time in which a documented cause can end a lease early: lost data, a clock that jumps forward,
-/// or `force_release`. It exempts each call that begins before its end from exclusion.
+/// or `force_release`. Each call that begins before its end is exempt from exclusion for one ttl.
 ///
 /// Transactions get no amnesty; see `database.rs`.
-pub(crate) struct Amnesty<'a>(&'a World);
+pub(crate) struct Amnesty<'a>(&'a World, usize);
 
 impl<'a> Amnesty<'a> {
-    pub(crate) fn begin(world: &'a World) -> Self {
-        world.safety.borrow_mut().open_amnesties += 1;
-        Amnesty(world)
+    pub(crate) fn begin(world: &'a World, name: Option<&'static str>) -> Self {
+        let amnesties = &mut world.safety.borrow_mut().amnesties;
+        amnesties.push((name, Time::MAX));
+        Amnesty(world, amnesties.len() - 1)
     }
 }
 
 impl Drop for Amnesty<'_> {
     fn drop(&mut self) {
         trace!(self.0, "calls that began until now have an amnesty");
-        let mut safety = self.0.safety.borrow_mut();
-        safety.open_amnesties -= 1;
-        safety.last_amnesty = Some(now());
+        self.0.safety.borrow_mut().amnesties[self.1].1 = now();
     }
 }
 
 impl Safety {
     /// Returns true if the documented exception to rising tokens applies.
     pub(crate) fn may_tokens_fall(&self) -> bool {
-        self.has_lost_data && self.has_wrong_clock
+        self.has_lost_data && self.had_slow_clock
     }
 
     fn has_amnesty(&self, call: &Call) -> bool {
-        self.open_amnesties > 0 || self.last_amnesty >= Some(call.began)
+        self.amnesties.iter().any(|(name, end)| {
+            name.is_none_or(|name| call.names.contains(&name))
+                && call.began <= *end
+                && now().saturating_sub(*end) <= call.ttl.mul_f64(1.02)
+        })
     }
+}
+
+/// Notes if the servers' clocks are too far apart. Call this function before each step of a clock.
+pub(crate) fn observe_clocks(world: &World) {
+    world.safety.borrow_mut().had_slow_clock |= world.servers().clock_skew() > MAX_CLOCK_SKEW;
 }
 
 /// Checks a new lease against the limits and tokens of all earlier ones (G1, G3).
@@ -77,7 +85,9 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
     call.lease = Rc::downgrade(lease);
     call.deadline = now() + call.process.to_true_duration(lease.remaining());
     trace!(world, "#{id} is granted: {:?} for {:?}", call.tokens, lease.remaining());
+    call.was_binding = lease.is_held() && !world.safety.borrow().has_amnesty(&call);
     drop(call);
+    observe_clocks(world);
     let (calls, mut safety) = (world.calls.borrow(), world.safety.borrow_mut());
     safety.watched.push(Watched { call: id, has_ended: false, compared_at: 0 });
     let new = &calls[id];
@@ -87,19 +97,20 @@ pub(crate) fn on_grant(world: &World, id: usize, lease: &Rc<Lease>) {
         let (ids, limits): (Vec<_>, Vec<_>) = holders.map(|call| (call.id, call.limit)).unzip();
         let fits = limits.iter().all(|limit| ids.len() <= *limit as usize);
         assert!(fits, "exclusion: calls {ids:?} hold {name:?}, with the limits {limits:?}");
-        for old in calls.iter().filter(|call| call.id != id && !safety.may_tokens_fall()) {
+        for old in calls.iter().filter(|call| call.id != id) {
             let Some((_, old_token)) = old.names.iter().zip(&old.tokens).find(|(n, _)| *n == name)
             else {
                 continue;
             };
             // Leases that share a lock can return in another order than the server granted them.
             let is_earlier = old.returned < new.began
-                || is_binding(new)
-                    && !safety.has_amnesty(old)
-                    && old.limit.min(new.limit) == 1
-                    && old.deadline > old.returned;
+                || old.was_binding && new.was_binding && old.limit.min(new.limit) == 1;
+            // Even a slow clock passes each token in the end.
+            let margin = now() - new.began + 3 * MAX_CLOCK_SKEW;
+            let is_passed =
+                world.servers().slowest_clock() > *old_token as i64 + margin.as_micros() as i64;
             assert!(
-                !is_earlier || old_token < token,
+                !is_earlier || old_token < token || safety.may_tokens_fall() && !is_passed,
                 "tokens: #{id} got {token} for {name:?}, after #{} had {old_token}",
                 old.id
             );
@@ -152,17 +163,16 @@ fn expiry_on_servers(world: &World, name: &str, id: usize) -> Time {
     let servers = world.servers();
     let tag = format!("#{id}");
     let expiry_in = |node: &Node, data: &Data| {
-        // A key lasts through its last millisecond, and a shared lease doesn't.
         stored_expiry(data, name, &tag).map_or(Time::ZERO, |millis| node.time_of(millis * 1000))
     };
     if world.plan.topology != Topology::Quorum {
         let primary = &servers.nodes[servers.primary];
         return expiry_in(primary, &primary.redis.data);
     }
-    // A vote that a server has forgotten still counts, because that server must not vote again
-    // before the vote would have expired. If it does, the check of exclusion fails.
+    // A vote that a server has forgotten still counts while that server gives no other votes.
     let expiry_on = |node: &Node| {
-        node.lost_states.iter().chain([&node.redis.data]).map(|data| expiry_in(node, data)).max()
+        let forgotten = node.lost_states.iter().filter(|_| !node.is_in_service());
+        forgotten.chain([&node.redis.data]).map(|data| expiry_in(node, data)).max()
     };
     let mut expiries: Vec<_> = servers.nodes.iter().filter_map(expiry_on).collect();
     expiries.sort_unstable();
@@ -178,4 +188,16 @@ fn stored_expiry(data: &Data, name: &str, tag: &str) -> Option<i64> {
     let (_, leases) = data.iter().find(|(key, _)| key.contains(":l:{") && key.ends_with(name))?;
     let (expiry, _) = leases.members.iter().find(|(_, owner)| owner.ends_with(tag))?;
     Some(lock.expiry?.min(*expiry as i64))
+}
+
+/// Counts a request of a call, and fails if the call is in a busy loop.
+pub(crate) fn on_request(world: &World, request: &[String]) {
+    let owner = request.iter().find(|word| word.starts_with("fl1:"));
+    let Some(Ok(id)) = owner.and_then(|owner| Some(owner.rsplit_once('#')?.1.parse())) else {
+        return;
+    };
+    let mut call = world.call(id);
+    call.requests += 1;
+    let limit = (100.0 + 60.0 * (now() - call.began).as_secs_f64()) * world.plan.servers as f64;
+    assert!(f64::from(call.requests) < limit, "liveness: #{id} is in a busy loop");
 }

@@ -67,6 +67,16 @@ impl Node {
         self.redis.set_clock(self.read_clock());
     }
 
+    /// Returns the status that a server of a quorum has stored, if it says "in service".
+    pub(crate) fn status(&self) -> Option<&str> {
+        self.redis.data.get("fencelock:~fl1:m")?.text.strip_prefix("in ")
+    }
+
+    /// Returns true if this run of a quorum's server gives votes.
+    pub(crate) fn is_in_service(&self) -> bool {
+        self.status().is_some_and(|status| status.contains(&format!("{:040x}", self.process.0)))
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         !self.process.has_crashed()
     }
@@ -79,7 +89,7 @@ impl Servers {
             redis: Redis::default(),
             process: Process::new(1.0),
             clock_rate: if plan.drift == Drift::All { random_clock_rate() } else { 1.0 },
-            clock_offset: EPOCH.as_micros() as i64,
+            clock_offset: (EPOCH + up_to(plan.clock_skew)).as_micros() as i64,
             named_primary: 0,
             snapshots: Vec::new(),
             lost_states: Vec::new(),
@@ -91,6 +101,17 @@ impl Servers {
             servers.attach_replica();
         }
         servers
+    }
+
+    /// Returns the lowest reading of any server's clock.
+    pub(crate) fn slowest_clock(&self) -> i64 {
+        self.nodes.iter().map(Node::read_clock).min().unwrap_or_default()
+    }
+
+    /// Returns the largest difference between the clocks of two servers.
+    pub(crate) fn clock_skew(&self) -> Duration {
+        let fastest = self.nodes.iter().map(Node::read_clock).max().unwrap_or_default();
+        Duration::from_micros(fastest.abs_diff(self.slowest_clock()))
     }
 
     /// Makes the other server a replica with all data of the primary.
@@ -193,6 +214,7 @@ fn execute(
     let node = &mut servers.nodes[index];
     let text = |text: &str| Frame::Text(text.into());
     match request[0].as_str() {
+        "AUTH" => return Frame::Status("OK".into()),
         "SENTINEL" => return Frame::texts([format!("s{}", node.named_primary), "6379".into()]),
         "ROLE" if node.redis.is_replica => return Frame::texts(["slave"]),
         "ROLE" => {

@@ -39,6 +39,9 @@ pub(crate) struct Call {
     /// The last deadline of the lease, in true time.
     pub(crate) deadline: Time,
     pub(crate) was_lost: bool,
+    /// True if the lease was held and had no amnesty when the acquire returned.
+    pub(crate) was_binding: bool,
+    pub(crate) requests: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +135,10 @@ pub(crate) fn check_error(world: &World, call: &str, error: &Error) {
     trace!(world, "{call} fails: {error}");
     let is_expected = match error.kind() {
         ErrorKind::Timeout => true,
-        ErrorKind::Conflict => world.safety.borrow().may_tokens_fall() || !world.is_calm.get(),
+        ErrorKind::Conflict => {
+            safety::observe_clocks(world);
+            world.safety.borrow().may_tokens_fall() || !world.is_calm.get()
+        }
         ErrorKind::Unavailable | ErrorKind::AuthFailed | ErrorKind::Lost => !world.is_calm.get(),
         _ => false,
     };
@@ -149,8 +155,9 @@ async fn run_thread(world: Rc<World>, client: Client, work: Work) {
             sleep(random_duration(&world)).await;
         }
         if !world.is_calm.get() && plan.faults.contains(&Fault::ForceRelease) && chance(0.1) {
-            let _amnesty = Amnesty::begin(&world);
-            let result = client.force_release(pick(plan.names)).await;
+            let name = pick(plan.names);
+            let _amnesty = Amnesty::begin(&world, Some(name));
+            let result = client.force_release(name).await;
             trace!(world, "{:?} forced a release: {result:?}", Process::current());
         }
         let (id, lock) = new_call(&world, &client, work);
@@ -227,6 +234,8 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         lease: Weak::new(),
         deadline: Time::ZERO,
         was_lost: false,
+        was_binding: false,
+        requests: 0,
     });
     // The id of a thread would differ between two runs of a seed.
     (id, lock.called_by(Caller::default()))

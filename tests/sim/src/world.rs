@@ -9,7 +9,7 @@ use crate::database::Database;
 use crate::executor::{Process, now};
 use crate::plan::Plan;
 use crate::redis::{Frame, Redis};
-use crate::safety::Safety;
+use crate::safety::{self, Safety};
 use crate::servers::Servers;
 use crate::workload::Call;
 
@@ -89,6 +89,7 @@ impl World {
         (now(), server, reply).hash(&mut *fingerprint);
         fingerprint.write_usize(request.len());
         trace!(self, "    s{server} {} -> {reply}", describe(request));
+        safety::on_request(self, request);
         self.request_served.notify_waiters();
     }
 }

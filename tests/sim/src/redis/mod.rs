@@ -40,8 +40,10 @@ pub struct Redis {
     pub denied_command: Option<&'static str>,
     pub(crate) is_replica: bool,
     run_id: u64,
-    started_at: i64,
-    pub(crate) has_flushed: bool,
+    /// The replication id from before a promotion, or 0.
+    pub(crate) previous_replication_id: u64,
+    pub(crate) started_at: i64,
+    pub(crate) flush_count: u32,
     pub(crate) scripts: BTreeSet<String>,
     /// The number of commands that have changed the data.
     pub(crate) write_count: u64,
@@ -84,14 +86,16 @@ impl Redis {
     /// Returns the text of `INFO`, for all sections.
     pub fn info(&self) -> String {
         let uptime = self.now / 1_000_000 - self.started_at / 1_000_000;
+        let flushes = (self.flush_count > 0)
+            .then(|| format!("cmdstat_flushall:calls={},\r\n", self.flush_count));
         format!(
             "redis_version:7.0.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n\
              uptime_in_seconds:{uptime}\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
-             evicted_keys:0\r\nrole:{}\r\nmaster_replid2:{:040}\r\n{}",
+             evicted_keys:0\r\nrole:{}\r\nmaster_replid2:{:040x}\r\n{}",
             self.run_id,
             if self.is_replica { "slave" } else { "master" },
-            0,
-            if self.has_flushed { "cmdstat_flushall:calls=1\r\n" } else { "" },
+            self.previous_replication_id,
+            flushes.unwrap_or_default(),
         )
     }
 
