@@ -9,7 +9,7 @@ BALLOT, NODE = QUORUM + "ballot/mod.rs", QUORUM + "ballot/node_state.rs"
 MUTANTS = [
     # Votes
     ("quorum: a vote still counts after a request that may give it away", BALLOT,
-     "node.give_up_vote();\n                    let mode", "let mode"),
+     "node.give_up_vote();\n                    // The reply", "// The reply"),
     ("quorum: gives back a vote that counts", ACQUIRE,
      "if token and token >= min_token then", "if token and token >= min_token and redis.call('EXISTS', QUEUE) == 0 then"),
     ("quorum: a vote that was given back keeps its token", ACQUIRE,
@@ -66,11 +66,11 @@ MUTANTS = [
     ("quorum: a promotion starts no run", QUEUE, "process_id .. (promotion_id or '')", "process_id"),
     ("quorum: a restarted server hands over", QUEUE, " or not is_in_service() then", " then", QUEUE, "since - SECOND,", "(since or 0) - SECOND,"),
     ("quorum: a restarted server counts as new", STATUS, "elseif has_status or ", "elseif state or "),
-    ("quorum: a late initialization counts for another run", STATUS, " and ARGV[3] == run_id", ""),
-    ("quorum: a late initialization ends the wait after a flush", STATUS, " and (not has_status or has_kept_its_data())", ""),
+    ("quorum: a late initialization counts for another run", STATUS, " and ARGV[3] == epoch", ""),
+    ("quorum: a late initialization ends the wait after a flush", STATUS, " .. data_losses()", ""),
     ("quorum: the status expires", QUEUE, "new_state, time, run_id))", "new_state, time, run_id), 'PX', 2592000000)"),
     ("quorum: the wait never counts from the restart", ACQUIRE, "ARGV[8] == '1'", "false"),
-    ("quorum: uptime counts after a flush", QUEUE, "if use_uptime and has_kept_its_data() then", "if use_uptime then"),
+    ("quorum: uptime counts after a flush", QUEUE, "if use_uptime and data_losses() == '' then", "if use_uptime then"),
     ("quorum: uptime counts although a server is silent", BALLOT,
      "self.nodes.iter().all(NodeState::has_replied)", "self.nodes.iter().any(NodeState::has_replied)"),
     ("quorum: connect waits for a silent server", QUORUM + "status.rs", "if is_initialized && replies", "if is_initialized && false && replies"),

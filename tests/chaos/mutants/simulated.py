@@ -33,7 +33,7 @@ MUTANTS = [
            "new_state, time, run_id))", "new_state, time, run_id), 'PX', 2592000000)",
            QUORUM + "ballot/mod.rs", "self.nodes.iter().all(NodeState::has_replied)", "false"),
     ("simulated: the wait after a restart counts from the first acquire", LUA + "quorum_queue.lua",
-           "if use_uptime and has_kept_its_data() then", "if false then"),
+           "if use_uptime and data_losses() == '' then", "if false then"),
     ("simulated: a silent server delays a connect", QUORUM + "status.rs",
            "if is_initialized && replies.len() >= self.majority() {", "if false && is_initialized {"),
     ("simulated: the loser of a close race keeps its vote", QUORUM + "ballot/mod.rs",

@@ -168,7 +168,12 @@ impl History {
             node.lost_states.clear();
             let eternal = node.redis.data.iter().filter(|(_, entry)| entry.expiry.is_none());
             let eternal = Vec::from_iter(eternal.filter(|(key, _)| !key.ends_with("~fl1:m")));
-            assert!(eternal.is_empty(), "leftovers: s{index} keeps {eternal:?} forever");
+            // A script that may not set an expiry stops halfway.
+            let is_excused = world.plan.faults.contains(&Fault::DenyCommand);
+            assert!(
+                eternal.is_empty() || is_excused,
+                "leftovers: s{index} keeps {eternal:?} forever"
+            );
             let held = node.redis.data.keys().find(|key| !key.contains("~fl1:"));
             let counts = world.plan.topology == Topology::Quorum || index == primary;
             assert!(!counts || held.is_none(), "leftovers: s{index} still has {held:?}");

@@ -53,8 +53,7 @@ impl Phase<'_> {
     /// No lease ends before its time. A lease without the watchdog gets its whole ttl.
     fn check_duration(&self, call: &Call) {
         // A lease needs a moment to collect the votes beyond its majority.
-        if matches!(self.mishap, Mishap::ServerFailed(time) if call.returned < time && time < call.returned + self.prompt)
-        {
+        if self.has_server_failed_between(call.returned, call.returned + self.prompt) {
             return;
         }
         let ttl = (!call.has_watchdog).then_some(self.world.plan.ttl);
@@ -84,6 +83,9 @@ impl Phase<'_> {
 
     /// A try only fails if another call holds or awaits the lock. So of several tries, one wins.
     fn check_busy(&self, call: &Call) {
+        if self.has_server_failed_between(call.began, call.returned + self.prompt) {
+            return;
+        }
         let is_cause = |other: &Call| {
             let (_, end) = self.occupation(other);
             let is_plain_loser = other.outcome == Outcome::Busy && other.names.len() == 1;
@@ -146,14 +148,18 @@ impl Phase<'_> {
                     if was_waiting { expiry.max(crash + DEAD_WAITERS) } else { expiry },
                 )
             }
-            Mishap::ServerFailed(_) if call.outcome == Outcome::Busy => {
-                (call.began, call.returned.min(call.began + SILENT_SERVER + self.prompt))
+            Mishap::ServerFailed(_) if call.kind == CallKind::Try && call.tokens.is_empty() => {
+                (call.began, call.began + SILENT_SERVER * call.names.len() as u32)
             }
             _ if call.tokens.is_empty() && call.kind != CallKind::Transaction => {
                 (start, call.ended)
             }
             _ => (start, end),
         }
+    }
+
+    fn has_server_failed_between(&self, start: Time, end: Time) -> bool {
+        matches!(self.mishap, Mishap::ServerFailed(time) if (start..end).contains(&time))
     }
 
     fn has_crashed(&self, call: &Call) -> bool {

@@ -70,7 +70,8 @@ local function load_group(min_limit)
     end
   end
 
-  group = {}
+  -- Grants are announced after the save. A missing permission can stop the script before that.
+  group = {messages = {}}
 
   -- Returns true if the group can admit another lease with this limit.
   function group.has_room(limit)
@@ -104,6 +105,9 @@ local function load_group(min_limit)
       redis.call('PEXPIRE', LEASES, RECORD_TTL + left)
       redis.call('SET', LOCK, string.format('fl1:limit:%.0f', min_limit), 'PX', left)
       write_record(left)
+    end
+    for _, message in ipairs(group.messages) do
+      redis.call('PUBLISH', unpack(message))
     end
   end
 end
@@ -174,7 +178,12 @@ local function hand_over(caller, caller_ttl, in_cooldown)
       caller_token = grant(caller, caller_ttl, limit)
     elseif alive then
       grant(owner, math.min(ttl, CLAIM_WINDOW), limit)
-      redis.call('PUBLISH', ARGV[2] .. client, owner .. string.format(' %.0f', token))
+      local message = {ARGV[2] .. client, owner .. string.format(' %.0f', token)}
+      if limit > 1 then
+        table.insert(group.messages, message)
+      else
+        redis.call('PUBLISH', unpack(message))
+      end
     end
     if alive and limit == 1 then
       return caller_token, 'no room'

@@ -44,6 +44,11 @@ if holder == caller then
   if token and token >= min_token then
     redis.call('PEXPIRE', LOCK, vote_ttl)
     write_record(vote_ttl)
+    -- A new client misses messages until it has subscribed, so repeat the one about this vote.
+    local first = mode == 'poll' and rank ~= 'first' and first_waiter()
+    if first and first < caller then
+      wake(caller)
+    end
     return reply('granted', token)
   end
   -- The vote's token is below min_token, so the caller has given the vote up. The first waiter gets

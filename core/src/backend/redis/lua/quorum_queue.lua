@@ -31,17 +31,19 @@ local function info_field(section, field)
   return start and string.match(text, '^%w+', start + #field)
 end
 
--- Returns true if this process has always been a primary, and has neither flushed nor evicted keys.
--- It then still has every vote that it gave since it started.
-local function has_kept_its_data()
+-- Returns a text that changes each time this process flushes, evicts keys or becomes a replica. If
+-- the text is empty, the process still has every vote that it gave since it started.
+local function data_losses()
   local commands = redis.pcall('INFO', 'commandstats')
-  for _, name in ipairs({'flush', 'swapdb', 'replicaof', 'slaveof', 'config|resetstat'}) do
-    if type(commands) ~= 'string' or string.find(commands, 'cmdstat_' .. name, 1, true) then
-      return false
+  local losses = type(commands) == 'string' and '' or 'unknown'
+  for name, calls in string.gmatch(losses == '' and commands or '', 'cmdstat_([^:]+):calls=(%d+)') do
+    for _, cause in ipairs({'flush', 'swapdb', 'replicaof', 'slaveof', 'config|resetstat'}) do
+      losses = string.find(name, cause, 1, true) and losses .. name .. calls or losses
     end
   end
-  return info_field('stats', 'evicted_keys:') == '0'
-    and info_field('replication', 'master_replid2:') == string.rep('0', 40)
+  local counters = (info_field('stats', 'evicted_keys:') or 'unknown')
+    .. (info_field('replication', 'master_replid2:') or 'unknown')
+  return losses .. (string.find(counters, '^0*$') and '' or counters)
 end
 
 -- run_id changes with each restart, and each time a replica becomes a primary. It stays nil if the
@@ -75,7 +77,7 @@ local function update_status(wait_ms, use_uptime)
     return
   end
   local start = now()
-  if use_uptime and has_kept_its_data() then
+  if use_uptime and data_losses() == '' then
     -- The uptime is a difference of whole seconds, so it can be up to a second too long.
     local uptime = tonumber(info_field('server', 'uptime_in_seconds:') or 0)
     start = start - math.max(uptime - 1, 0) * SECOND

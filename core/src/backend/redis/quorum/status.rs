@@ -31,7 +31,8 @@ enum ServiceState {
 struct Status {
     node: usize,
     state: ServiceState,
-    run_id: String,
+    /// The run id, a space, and a text that changes with each loss of data.
+    epoch: String,
     clock: Sample,
 }
 
@@ -65,15 +66,35 @@ impl QuorumInner {
             return Err(self.no_majority_error(&errors));
         }
         let new = count(&replies, ServiceState::Uninitialized);
-        if new == self.nodes.len() {
-            let initialize = async |status: &Status| {
-                self.run_status_script(status.node, &["init", &status.run_id]).await
-            };
-            join_all(replies.iter().map(initialize)).await;
-        } else if new > 0 && count(&replies, ServiceState::InService) > 0 {
+        let is_new = new == self.nodes.len();
+        if is_new && self.initialize(&replies).await {
+            return Ok(());
+        }
+        if is_new || new > 0 && count(&replies, ServiceState::InService) > 0 {
             sleep(INITIALIZATION_WAIT).await;
         }
         Ok(())
+    }
+
+    /// Puts the servers in service, which have all reported that they are new. Returns false if
+    /// they no longer look new.
+    ///
+    /// The reports came at different times. In between, another client may have initialized the
+    /// servers, and one of them may have lost its votes. A second round rules that out.
+    async fn initialize(&self, reports: &[Status]) -> bool {
+        let again = self.run_status_script_everywhere("read").await;
+        let is_still_new = |first: &Status| {
+            let second = again[first.node].as_ref();
+            second.is_ok_and(|s| s.epoch == first.epoch && s.state != ServiceState::InService)
+        };
+        if !reports.iter().all(is_still_new) {
+            return false;
+        }
+        let initialize = async |status: &Status| {
+            self.run_status_script(status.node, &["init", &status.epoch]).await
+        };
+        join_all(reports.iter().map(initialize)).await;
+        true
     }
 
     /// Checks each server, and returns the guarantees "outage" and, if the clocks differ, "clock".
@@ -136,16 +157,17 @@ impl QuorumInner {
         call.arg(redis.prefix.quorum_status_key()).arg(whole_millis(self.longest_ttl)).arg(action);
         let sent = Instant::now();
         let reply = redis.run(&scripts::quorum::STATUS, &call, 0).await?;
-        let (state, time, run_id): (String, _, String) = from_redis_value(reply)
+        let (state, time, epoch): (String, _, String) = from_redis_value(reply)
             .map_err(|_| redis.server.unexpected_reply_error("the handshake"))?;
         let clock = Sample::new(time, sent, Instant::now());
+        let run_id = epoch.split(' ').next().unwrap_or_default();
         self.record_server(node, run_id.as_bytes(), clock)?;
         let state = match state.as_str() {
             "in" => ServiceState::InService,
             "none" => ServiceState::Uninitialized,
             _ => ServiceState::OutOfService,
         };
-        Ok(Status { node, state, run_id, clock })
+        Ok(Status { node, state, epoch, clock })
     }
 }
 

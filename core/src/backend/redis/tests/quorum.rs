@@ -26,7 +26,7 @@ impl QuorumNode {
         voter
     }
 
-    /// Returns the state, the server's time and the run id.
+    /// Returns the state, the server's time and the epoch.
     fn status(&mut self, action: &[&str], out_ms: u64) -> (String, u64, String) {
         let mut call = scripts::quorum::STATUS.call(1);
         call.arg(self.prefix.quorum_status_key()).arg(out_ms).arg(action);
@@ -35,8 +35,8 @@ impl QuorumNode {
 
     /// Tells the server that it is new, and returns its state.
     fn initialize(&mut self) -> String {
-        let (_, _, run_id) = self.status(&["read"], HOUR);
-        self.status(&["init", &run_id], HOUR).0
+        let (_, _, epoch) = self.status(&["read"], HOUR);
+        self.status(&["init", &epoch], HOUR).0
     }
 
     fn now(&mut self) -> u64 {
@@ -328,16 +328,18 @@ fn g1_uptime_ends_the_wait_only_of_a_process_that_has_kept_its_data() {
 }
 
 #[test]
-fn g1_only_the_run_that_looked_new_is_initialized() {
+fn g1_a_late_initialization_does_not_count_after_a_restart_or_a_flush() {
     let mut server = QuorumNode::start();
     let (_, _, old_run) = server.status(&["read"], HOUR);
     server.server.restart();
     server.raw = raw(server.server.port());
     assert_eq!(server.status(&["init", &old_run], HOUR).0, "out");
     assert_eq!(server.initialize(), "in", "an acquire may come before the initialization");
-    server.run::<()>(&["FLUSHALL"]);
-    server.status(&["guard"], HOUR);
-    assert_eq!(server.initialize(), "out");
+    for _ in 0..2 {
+        let (_, _, before_flush) = server.status(&["read"], HOUR);
+        server.run::<()>(&["FLUSHALL"]);
+        assert_eq!(server.status(&["init", &before_flush], HOUR).0, "out");
+    }
 }
 
 #[test]

@@ -161,6 +161,8 @@ impl Ballot {
                         node.min_token = node.min_token.max(token);
                     }
                     node.give_up_vote();
+                    // The reply covers all earlier pushes. After lost data, tokens may start lower.
+                    node.pushed_token = 0;
                     let mode = match node.standing {
                         _ if stage == Stage::Trying => AcquireMode::Try,
                         Standing::Queued { .. } => AcquireMode::Poll,
@@ -185,8 +187,6 @@ impl Ballot {
         };
         match (self.stage, node.standing) {
             (_, Standing::Revoked) => Instant::NEVER,
-            // The earlier holder relies on this try to give up; see `has_try_lost`.
-            (Stage::Trying, Standing::Taken { later_holder: None }) => Instant::NEVER,
             (stage, Standing::Voted(vote)) => match self.target_token_for_raise(now) {
                 Some(target) if vote.token < target => due,
                 // A poll gives the vote up, so a waiter with a majority first finishes its raise.
@@ -378,6 +378,8 @@ impl Ballot {
     /// has a majority. That one doesn't give up, because too few nodes remain to block it.
     fn has_try_lost(&self, now: Instant) -> bool {
         let holder = |node: &NodeState| match node.standing {
+            // The request in flight may get this vote, and an earlier try may count on that.
+            Standing::Taken { later_holder: None } if node.in_flight().is_some() => None,
             Standing::Taken { later_holder } => Some(later_holder),
             _ => None,
         };

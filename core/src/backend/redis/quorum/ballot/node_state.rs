@@ -80,7 +80,8 @@ pub(super) struct NodeState {
     pub(super) leftover: Leftover,
     /// The lowest token that still counts. The client has given up all votes with lower tokens.
     pub(super) min_token: u64,
-    /// The highest token of any vote that the node has announced over pub/sub.
+    /// The highest token of any vote that the node has announced over pub/sub, since the last
+    /// vote request.
     pub(super) pushed_token: u64,
     /// The time of the node's last reply, not counting errors and "out of service".
     pub(super) last_reply_at: Option<Instant>,
@@ -194,7 +195,10 @@ impl NodeState {
             }
             NodeReply::Taken { later_holder } => {
                 self.set_standing(Standing::Taken { later_holder });
-                due = now.plus(self.next_fast_poll());
+                // A try that still waits for a slow node asks again, because an earlier try may
+                // have given up. Otherwise each try could block the next one, without end.
+                let slow = timing.silence_limit() / 4;
+                due = now.plus(if later_holder.is_some() { self.next_fast_poll() } else { slow });
             }
             NodeReply::Gone | NodeReply::Lost => {
                 self.set_standing(Standing::Unknown);
