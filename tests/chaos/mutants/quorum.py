@@ -42,8 +42,8 @@ MUTANTS = [
     ("quorum: a late request shortens a vote", ACQUIRE, "math.max(ttl, redis.call('PTTL', LOCK))", "ttl"),
     ("quorum: a late reply shortens a vote", NODE, "old.until.max(until)", "until"),
     # Tries
-    ("quorum: the earliest try doesn't ask again", BALLOT,
-     "(Stage::Trying, Standing::Taken { later_holder: None })", "(Stage::Trying, Standing::Taken { .. })"),
+    ("quorum: the earliest try doesn't ask again", QUORUM + "ballot/node_state.rs",
+     "{ TRY_POLL_INTERVAL }", "{ timing.ttl }"),
     ("quorum: a try yields to later tries", ACQUIRE, "is_holder_later and flag == 'T'", "false"),
     ("quorum: a try queues", ACQUIRE, "if mode ~= 'try' and (", "if ("),
     ("quorum: one broken connection fails a try", NODE, "self.failures >= 2", "self.failures >= 1"),

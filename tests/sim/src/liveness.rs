@@ -86,10 +86,14 @@ impl Phase<'_> {
         if self.has_server_failed_between(call.began, call.returned + self.prompt) {
             return;
         }
+        // While a server is away, a try can also give way to one that a later try then beats.
+        let is_away = matches!(self.mishap, Mishap::ServerFailed(time) if time < call.returned);
         let is_cause = |other: &Call| {
             let (_, end) = self.occupation(other);
             let is_plain_loser = other.outcome == Outcome::Busy && other.names.len() == 1;
-            !is_plain_loser && other.began <= call.returned && call.began <= end + self.prompt
+            !is_plain_loser
+                && (is_away || other.began <= call.returned)
+                && call.began <= end + self.prompt
         };
         assert!(self.rivals(call).any(is_cause), "liveness: #{} found a free lock busy", call.id);
     }

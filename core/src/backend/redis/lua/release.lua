@@ -26,11 +26,11 @@ if is_holder and cooldown > 0 then
 elseif is_holder then
   redis.call('DEL', LOCK)
 elseif is_live then
-  redis.call('ZREM', LEASES, caller)
+  -- Each call changes both entries of the lease, because a missing permission may stop the script.
+  redis.call('ZREM', LEASES, caller, id)
   if cooldown > 0 then
-    redis.call('ZADD', LEASES, math.floor(now() / 1000) + cooldown, cooldown_value(caller))
-  else
-    redis.call('ZREM', LEASES, id)
+    local expiry = math.floor(now() / 1000) + cooldown
+    redis.call('ZADD', LEASES, expiry, cooldown_value(caller), lease_token, id)
   end
 else
   dequeue(caller)

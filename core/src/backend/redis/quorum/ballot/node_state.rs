@@ -25,6 +25,8 @@ use crate::runtime::clock::Instant;
 /// The first and the longest poll interval behind a holder whose release sends no message.
 const FAST_POLL_RANGE: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_millis(200));
+/// The delay before a try asks again for the vote of a later try.
+const TRY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The retry delay after a first error. Each further error doubles it, up to the poll interval.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -198,7 +200,7 @@ impl NodeState {
                 // A try that still waits for a slow node asks again, because an earlier try may
                 // have given up. Otherwise each try could block the next one, without end.
                 let slow = timing.silence_limit() / 4;
-                due = now.plus(if later_holder.is_some() { self.next_fast_poll() } else { slow });
+                due = now.plus(if later_holder.is_some() { TRY_POLL_INTERVAL } else { slow });
             }
             NodeReply::Gone | NodeReply::Lost => {
                 self.set_standing(Standing::Unknown);
