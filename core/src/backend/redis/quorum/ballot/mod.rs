@@ -378,8 +378,6 @@ impl Ballot {
     /// has a majority. That one doesn't give up, because too few nodes remain to block it.
     fn has_try_lost(&self, now: Instant) -> bool {
         let holder = |node: &NodeState| match node.standing {
-            // The request in flight may get this vote, and an earlier try may count on that.
-            Standing::Taken { later_holder: None } if node.in_flight().is_some() => None,
             Standing::Taken { later_holder } => Some(later_holder),
             _ => None,
         };
@@ -387,7 +385,9 @@ impl Ballot {
             |other| self.count(|node| holder(node) == Some(other)) >= self.majority();
         let is_blocked = |(index, node): &(usize, &NodeState)| {
             let is_away = node.has_failed() || self.is_silent(*index, now);
-            holder(node) == Some(None) || node.is_out_of_service() || is_away
+            // A request in flight may get the vote, and an earlier try may count on that.
+            let is_refused = holder(node) == Some(None) || node.is_out_of_service();
+            is_refused && node.in_flight().is_none() || is_away
         };
         let blocked = self.nodes.iter().enumerate().filter(is_blocked).count();
         self.nodes.iter().filter_map(holder).any(has_majority)
