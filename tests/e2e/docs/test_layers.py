@@ -54,6 +54,12 @@ def test_the_protocol_has_no_io_clock_or_randomness() -> None:
     assert [path for path in impure if module_of(path) == "protocol"] == []
 
 
+def test_simulated_code_takes_timers_and_tasks_from_the_runtime() -> None:
+    unsimulated = {"runtime", "file", "mongodb", "zookeeper", "unix"}
+    direct = files_with(r"tokio::(time|spawn|task::spawn)|select! \{(?!\s*biased)")
+    assert [path for path in direct if not unsimulated & set(path.relative_to(SRC).parts)] == []
+
+
 def test_only_the_runtime_asks_the_system_for_time_or_randomness() -> None:
     system = r"SystemTime|time::(\{[^}]*)?\bInstant|clock_gettime|getrandom|fastrand|\brand::"
     assert {module_of(path) for path in files_with(system)} == {"runtime"}
