@@ -334,10 +334,13 @@ async fn g4_a_cooldown_wakes_the_first_waiter_and_the_first_of_another_client() 
         tokens.push(expect_granted(fixture.enqueue(reader).await));
     }
     let [impatient, dead, first, second, standby, last] = [0; 6].map(|_| waiter("n", TTL));
-    let inbox = fixture.registry.add_waiter(first.owner);
+    let [inbox, _second_inbox] =
+        [&first, &second].map(|waiter| fixture.registry.add_waiter(waiter.owner));
     for waiter in [&impatient, &dead, &first, &second] {
         expect_queued(fixture.enqueue(waiter).await);
     }
+    // Now no read can wake the first waiter, only an event.
+    fixture.mongo.inner.waiters.remove(first.owner);
     for waiter in [&standby, &last] {
         expect_queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
     }
