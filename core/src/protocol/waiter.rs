@@ -18,6 +18,10 @@ use crate::token::Token;
 /// backend, starting at this interval and doubling it each time.
 const MIN_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL_BEHIND_OTHER_LIBRARY: Duration = Duration::from_millis(200);
+/// A lease with less time left may belong to a crashed holder.
+const EXPIRES_SOON: Duration = Duration::from_secs(2);
+/// The delay between the expiry of such a lease and the polls of all waiters but the first.
+const BACKUP_POLL_DELAY: Duration = Duration::from_millis(700);
 /// The delay before a waiter tries again to join a full queue.
 const FULL_QUEUE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The time that a waiter keeps retrying during an outage, if the backend has replied at least
@@ -468,6 +472,10 @@ impl WaitMachine {
             // The server removes only a limited number of dead waiters per request. Poll again soon
             // to remove the rest.
             Some(Duration::ZERO) => MIN_FOREIGN_POLL_INTERVAL.min(interval),
+            // The first waiter may give up before that poll, so the others follow a little later.
+            Some(left) if left < EXPIRES_SOON => {
+                interval.min(left + BACKUP_POLL_DELAY) + self.owner.jitter
+            }
             _ => interval + self.owner.jitter,
         }
     }

@@ -142,7 +142,7 @@ async fn g4_100_readers_behind_a_writer_are_granted_together_slow(fixture: Fixtu
 }
 
 async fn g4_waiters_get_the_lock_when_each_cooldown_ends_slow(fixture: Fixture) {
-    if fixture.has_session_leases() || !fixture.supports_sharing().await {
+    if fixture.has_session_leases() {
         return;
     }
     let client = fixture.client().await;

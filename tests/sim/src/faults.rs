@@ -211,7 +211,7 @@ fn replace_data(world: &World, server: usize, data: Data) {
     node.remove_expired_keys();
     node.lost_states.push(std::mem::replace(&mut node.redis.data, data));
     servers.replicate(server, world.plan.round_trip);
-    if servers.nodes.iter().all(|node| node.status().is_none()) {
+    if !servers.nodes.iter().any(|node| node.has_status()) {
         drop(Amnesty::begin(world, None));
     }
 }

@@ -171,8 +171,7 @@ fn expiry_on_servers(world: &World, name: &str, id: usize) -> Time {
     }
     // A vote that a server has forgotten still counts while that server gives no other votes.
     let expiry_on = |node: &Node| {
-        let forgotten = node.lost_states.iter().filter(|_| !node.is_in_service());
-        forgotten.chain([&node.redis.data]).map(|data| expiry_in(node, data)).max()
+        node.lost_states.iter().chain([&node.redis.data]).map(|data| expiry_in(node, data)).max()
     };
     let mut expiries: Vec<_> = servers.nodes.iter().filter_map(expiry_on).collect();
     expiries.sort_unstable();

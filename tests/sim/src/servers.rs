@@ -34,7 +34,7 @@ pub(crate) struct Node {
     pub(crate) named_primary: usize,
     /// Earlier states of the data, from which the node can restart.
     pub(crate) snapshots: Vec<Data>,
-    /// The states that the node had before each loss of data.
+    /// The states that the node had before each loss of data since its last vote.
     pub(crate) lost_states: Vec<Data>,
     subscribers: Vec<(String, Pipe)>,
 }
@@ -67,14 +67,9 @@ impl Node {
         self.redis.set_clock(self.read_clock());
     }
 
-    /// Returns the status that a server of a quorum has stored, if it says "in service".
-    pub(crate) fn status(&self) -> Option<&str> {
-        self.redis.data.get("fencelock:~fl1:m")?.text.strip_prefix("in ")
-    }
-
-    /// Returns true if this run of a quorum's server gives votes.
-    pub(crate) fn is_in_service(&self) -> bool {
-        self.status().is_some_and(|status| status.contains(&format!("{:040x}", self.process.0)))
+    /// Returns true if a server of a quorum remembers that it has been in service.
+    pub(crate) fn has_status(&self) -> bool {
+        self.redis.data.get("fencelock:~fl1:m").is_some_and(|status| status.text.starts_with("in "))
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -231,6 +226,9 @@ fn execute(
     world.record(&node.redis, request);
     let write_count = node.redis.write_count;
     let reply = node.redis.execute(request);
+    if matches!(&reply, Frame::Array(reply) if reply.first() == Some(&text("granted"))) {
+        node.lost_states.clear();
+    }
     for (channel, message) in std::mem::take(&mut node.redis.published) {
         let message = Frame::texts(["message", &channel, &message]).encode();
         let subscribers = node.subscribers.iter().filter(|(subscribed, _)| *subscribed == channel);
