@@ -14,6 +14,10 @@ use std::num::NonZeroU64;
 pub struct Token(NonZeroU64);
 
 impl Token {
+    /// Tokens follow a clock in microseconds, which reaches this number in the year 2255. A stored
+    /// token this large is damaged, and Lua could no longer add 1 to it.
+    pub(crate) const LIMIT: u64 = 1 << 53;
+
     /// Returns the token as a number.
     pub const fn get(self) -> u64 {
         self.0.get()

@@ -248,6 +248,9 @@ impl LockedDirectory<'_> {
             None => LockRecord::default(),
         };
         let last_token = files.read(TOKEN_FILE)?.and_then(|text| text.parse().ok());
+        if last_token >= Some(Token::LIMIT) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
         let mut env = FileContext {
             files,
             now: now.uptime,

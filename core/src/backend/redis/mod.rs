@@ -419,9 +419,12 @@ impl RedisInner {
         (call, keys.slot)
     }
 
-    /// Updates `highest_token` if `token` is higher.
+    /// Updates `highest_token` if `token` is higher. It ignores a damaged token, which would
+    /// otherwise spread to all names.
     fn observe_token(&self, token: u64) {
-        self.highest_token.fetch_max(token, Ordering::Relaxed);
+        if token < Token::LIMIT {
+            self.highest_token.fetch_max(token, Ordering::Relaxed);
+        }
     }
 
     /// Returns the WAIT settings for a grant with this ttl, or `None` if no replicas are required.

@@ -54,6 +54,7 @@ local function load_group(min_limit)
       has_changed = true
     end
     count = redis.call('ZCARD', LEASES) / 2
+    assert(count % 1 == 0, 'the stored leases of this lock are damaged')
     if not token then
       -- The token record was deleted. Rebuild it with tokens above those of all current leases, so
       -- that no lease is mistaken for a lost one.
@@ -121,6 +122,8 @@ local function grant(owner, ttl, limit)
     lost_token = token
   end
   token = math.max((token or 0) + 1, highest_seen + 1, now())
+  -- From 2^53 on, adding 1 wouldn't change the token.
+  assert(token < 2^53, 'the stored token of this lock is damaged')
   lost_token = lost_token or token - 1
   has_granted = true
   if limit > 1 then

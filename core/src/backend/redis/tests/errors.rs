@@ -109,3 +109,27 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
     assert!(script.join().unwrap().is_err());
     assert!(expect_queued(fixture.enqueue(&waiter).await).min_token > token.get());
 }
+
+#[tokio::test]
+async fn g1_a_shared_lease_that_lacks_an_entry_admits_no_writer() {
+    let mut fixture = Fixture::new().await;
+    let reader = limited("n", TTL, 2);
+    expect_granted(fixture.enqueue(&reader).await);
+    let () = fixture.command(&["ZREM", &keys("n").leases, &reader.owner.to_string()]);
+    let error = fixture.redis.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
+    assert!(error.to_string().contains("damaged"), "{error}");
+}
+
+#[tokio::test]
+async fn g3_a_token_that_cannot_rise_is_an_error_and_does_not_spread_to_other_names() {
+    let mut fixture = Fixture::new().await;
+    fixture.hold(TTL).await;
+    fixture.set(keys("n").record, "9999999999999999 H 0000000000000001");
+    let queued = waiter("n", TTL);
+    expect_queued(fixture.enqueue(&queued).await);
+    fixture.expire_lock();
+    let error = fixture.redis.acquire(&queued, AcquireMode::Poll).await.unwrap_err();
+    assert!(error.to_string().contains("damaged"), "{error}");
+    let token = expect_granted(fixture.enqueue(&waiter("other", TTL)).await);
+    assert!(token.get() <= fixture.micros());
+}
