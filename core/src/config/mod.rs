@@ -1,4 +1,5 @@
 //! The URL and the settings of a client.
 
+pub(crate) mod passwords;
 pub(crate) mod settings;
 pub(crate) mod url;

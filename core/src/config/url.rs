@@ -2,6 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
+use crate::config::passwords::Passwords;
 use crate::config::settings::BackendKind;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ClientOptions;
@@ -25,6 +26,14 @@ impl BackendUrl {
                 "the URL has no scheme; expected {SUPPORTED_SCHEMES}"
             )));
         };
+        // A parser ends the credentials at the first `/`, `?` or `#`. It would take the rest of such
+        // a password for a host, a path or an option, and messages show those.
+        if credentials(url).is_some_and(|text| text.contains(':') && text.contains(['/', '?', '#']))
+        {
+            return Err(Error::invalid(
+                "the URL has an @ after a /, ? or #; write these characters as %2F, %3F and %23 in a password, and @ as %40 in a path or an option",
+            ));
+        }
         let mut options = ClientOptions::new();
         let url = match url.split_once('?') {
             None => url.to_owned(),
@@ -73,6 +82,19 @@ impl BackendUrl {
         })
     }
 
+    /// Returns the passwords before the host and in the backend's options.
+    pub(crate) fn passwords(&self) -> Passwords {
+        let written = credentials(&self.url).and_then(|text| Some(text.split_once(':')?.1));
+        let decoded = written.map(|text| percent_decode_str(text).decode_utf8_lossy());
+        let passwords = Passwords::default().with(written).with(decoded.as_deref());
+        self.options().fold(passwords, |passwords, (name, value)| {
+            // MongoDB's `authMechanismProperties` can contain a session token.
+            let name = name.to_ascii_lowercase();
+            let is_secret = name.contains("pass") || name == "authmechanismproperties";
+            passwords.with(is_secret.then_some(&value))
+        })
+    }
+
     /// Returns the rest of the URL after the scheme and its colon.
     pub(crate) fn without_scheme(&self) -> &str {
         self.url.split_once(':').map_or("", |(_, rest)| rest)
@@ -83,6 +105,12 @@ impl std::fmt::Debug for BackendUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:…", self.scheme)
     }
+}
+
+/// Returns the text between `://` and the last `@`, unless the URL has a path instead of a host.
+fn credentials(url: &str) -> Option<&str> {
+    let (credentials, _) = url.split_once("://")?.1.rsplit_once('@')?;
+    (!credentials.starts_with('/')).then_some(credentials)
 }
 
 /// Percent-decodes a query key or value, and turns `+` into a space.
@@ -115,6 +143,23 @@ mod tests {
             let (parsed, options) = BackendUrl::parse(&format!("memory:?{query}")).unwrap();
             assert_eq!((parsed.url.as_str(), options.prefix.as_deref()), ("memory:", Some(prefix)));
         }
+    }
+
+    #[test]
+    fn g10_a_url_is_rejected_if_a_part_of_its_password_could_be_a_host_or_an_option() {
+        for url in ["mongodb://u:42?hunter2@h/", "redis://u:a@hunter2/0@h", "a://u:?fl.hunter2@h"] {
+            let error = BackendUrl::parse(url).unwrap_err().to_string();
+            assert!(error.contains("%3F") && !error.contains("hunter2"), "{error}");
+        }
+        for url in ["redis://u:a@b:c@h:1/", "redis://h/?password=a@b", "file:///a:b/c@d"] {
+            assert!(BackendUrl::parse(url).is_ok(), "{url}");
+        }
+    }
+
+    #[test]
+    fn g10_passwords_are_found_before_the_host_and_in_options() {
+        let (url, _) = BackendUrl::parse("redis://user:a%40b@host?Password=c+d&db=7").unwrap();
+        assert_eq!(url.passwords().hide("user a%40b a@b c d host 7"), "user *** *** *** host 7");
     }
 
     #[test]

@@ -125,7 +125,7 @@ pub(super) async fn driver_options(
     }
     let mut options = parse_driver_options(&url)
         .await
-        .map_err(|error| Deployment::without_hosts().translate_url_error(&error, &target.url))?;
+        .map_err(|error| Deployment::without_hosts(target).translate_url_error(&error))?;
     if options.load_balanced == Some(true) {
         return Err(super::error::sharded_cluster_error());
     }
@@ -153,9 +153,7 @@ pub(super) async fn driver_options(
 pub(super) fn check_url(target: &BackendUrl) -> Result<()> {
     let (url, _) = without_ignored_options(&target.url);
     let parsed = ConnectionString::parse(url);
-    parsed
-        .map(drop)
-        .map_err(|error| Deployment::without_hosts().translate_url_error(&error, &target.url))
+    parsed.map(drop).map_err(|error| Deployment::without_hosts(target).translate_url_error(&error))
 }
 
 async fn parse_driver_options(url: &str) -> mongodb::error::Result<ClientOptions> {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use mongodb::error::{Error as DriverError, ErrorKind as DriverKind, WriteFailure};
 use mongodb::options::ClientOptions;
 
+use crate::config::passwords::Passwords;
+use crate::config::url::BackendUrl;
 use crate::error::{Error, ErrorKind};
 
 /// The maximum length of a driver's error message. Longer ones, which may describe every server in
@@ -67,32 +69,36 @@ impl RequestError {
 #[derive(Clone)]
 pub(super) struct Deployment {
     name: Arc<str>,
+    passwords: Passwords,
 }
 
 impl Deployment {
-    pub(super) fn new(options: &ClientOptions) -> Self {
+    pub(super) fn new(url: &BackendUrl, options: &ClientOptions) -> Self {
         let at: Vec<_> = options.hosts.iter().map(ToString::to_string).collect();
-        Deployment { name: format!("MongoDB at {}", at.join(", ")).into() }
+        Deployment {
+            name: format!("MongoDB at {}", at.join(", ")).into(),
+            passwords: url.passwords(),
+        }
     }
 
     /// Returns a placeholder without host addresses, for reporting errors when the URL can't be
     /// parsed.
-    pub(super) fn without_hosts() -> Self {
-        Deployment { name: "MongoDB".into() }
+    pub(super) fn without_hosts(url: &BackendUrl) -> Self {
+        Deployment { name: "MongoDB".into(), passwords: url.passwords() }
     }
 
     /// Converts a failed command's error into a fencelock error.
     pub(super) fn translate_error(&self, error: &RequestError) -> Error {
         match error {
-            RequestError::Driver(error) => {
-                self.translate_driver_error(error).with_source(error.clone())
-            }
-            RequestError::NoMajority(text) => self.no_majority_error(text),
+            RequestError::Driver(error) => self
+                .translate_driver_error(error)
+                .with_source(self.passwords.hide(&error.to_string())),
+            RequestError::NoMajority(text) => self.no_majority_error(&self.quote(text)),
         }
     }
 
     fn translate_driver_error(&self, error: &DriverError) -> Error {
-        let text = to_short_single_line(&error.kind.to_string());
+        let text = self.quote(&error.kind.to_string());
         match &*error.kind {
             DriverKind::Command(command) => self.translate_error_code(
                 command.code,
@@ -131,7 +137,7 @@ impl Deployment {
     }
 
     fn translate_error_code(&self, code: i32, text: &str) -> Error {
-        let text = to_short_single_line(text);
+        let text = self.quote(text);
         match code {
             // 13 is Unauthorized. 11, 18 and 8000 are UserNotFound, AuthenticationFailed and
             // AtlasError.
@@ -171,15 +177,23 @@ impl Deployment {
         }
     }
 
-    /// Converts the driver's error about a URL, and hides any credentials that the message quotes.
-    pub(super) fn translate_url_error(&self, error: &DriverError, url: &str) -> Error {
+    /// Converts the driver's error about a URL.
+    pub(super) fn translate_url_error(&self, error: &DriverError) -> Error {
         match &*error.kind {
             DriverKind::InvalidArgument { message, .. } => Error::invalid(format!(
                 "fencelock can't use this MongoDB URL: {}; its form is mongodb://user:password@host:27017,…/?replicaSet=NAME",
-                without_secrets(message, url)
+                self.quote(message)
             )),
-            // Other driver errors quote only the host, so they can't leak credentials.
             _ => self.translate_driver_error(error),
+        }
+    }
+
+    /// Hides the passwords in the text, and truncates it to [`MAX_DRIVER_MESSAGE_CHARS`].
+    fn quote(&self, text: &str) -> String {
+        let line = self.passwords.hide(text);
+        match line.char_indices().nth(MAX_DRIVER_MESSAGE_CHARS) {
+            Some((end, _)) => format!("{}…", &line[..end]),
+            None => line,
         }
     }
 
@@ -225,30 +239,4 @@ fn unsupported_error(what: &str) -> Error {
 
 fn is_certificate_error(text: &str) -> bool {
     text.contains("ertificate") || text.contains("UnknownIssuer") || text.contains("UnknownCA")
-}
-
-/// Replaces line breaks with spaces, and truncates the text to [`MAX_DRIVER_MESSAGE_CHARS`].
-fn to_short_single_line(text: &str) -> String {
-    let line = text.replace(['\n', '\r'], " ");
-    match line.char_indices().nth(MAX_DRIVER_MESSAGE_CHARS) {
-        Some((end, _)) => format!("{}…", &line[..end]),
-        None => line,
-    }
-}
-
-/// Returns the driver's message, or a generic one if the message quotes the user name or password.
-fn without_secrets(message: &str, url: &str) -> String {
-    let credentials = url
-        .split_once("://")
-        .and_then(|(_, rest)| rest.rsplit_once('@'))
-        .map(|(credentials, _)| credentials);
-    let quotes = |secrets: &str| {
-        secrets.split([':', '@', '/']).any(|part| !part.is_empty() && message.contains(part))
-    };
-    match credentials {
-        Some(secrets) if quotes(secrets) => {
-            "the user name, password, hosts or options are malformed; write special characters in a password as %XX".to_owned()
-        }
-        _ => to_short_single_line(message),
-    }
 }

@@ -110,10 +110,10 @@ impl MongoDb {
     ) -> Result<Self> {
         let namespace = Namespace::parse(&settings.collection)?;
         let options = address::driver_options(target, settings).await?;
-        let deployment = Deployment::new(&options);
+        let deployment = Deployment::new(target, &options);
         let is_direct = options.direct_connection == Some(true);
         let driver = Client::with_options(options)
-            .map_err(|error| deployment.translate_url_error(&error, &target.url))?;
+            .map_err(|error| deployment.translate_url_error(&error))?;
         let store = Arc::new(Store::new(&driver, namespace, deployment));
         wait_for_primary(&store, is_direct).await?;
         Ok(Self::new(driver, store, settings, events))

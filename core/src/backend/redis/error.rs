@@ -8,6 +8,7 @@ use std::time::Duration;
 use redis::{ConnectionAddr, ErrorKind as RedisKind, RedisError};
 
 use super::topology::deployment::{Deployment, DeploymentKind};
+use crate::config::passwords::Passwords;
 use crate::error::{Error, ErrorKind};
 
 /// The reason why a request failed: no reply came, or the server sent an error.
@@ -59,7 +60,7 @@ pub(crate) enum Redirection {
 }
 
 impl RequestError {
-    /// Returns a one-line description without any part of the URL.
+    /// Returns a description. It may quote the server, so show it only after [`Passwords::hide`].
     pub(crate) fn text(&self) -> String {
         match self {
             RequestError::Redis(error) | RequestError::ClosedByServer(error) => {
@@ -168,12 +169,17 @@ impl RequestError {
 pub(crate) struct ServerName {
     name: Arc<str>,
     kind: DeploymentKind,
+    passwords: Passwords,
 }
 
 impl ServerName {
-    /// Creates the name for one quorum server.
-    pub(crate) fn for_quorum_node(address: &ConnectionAddr) -> Self {
-        ServerName { name: format!("Redis at {address}").into(), kind: DeploymentKind::Single }
+    /// Returns the name of one server of this quorum.
+    pub(crate) fn for_quorum_node(&self, address: &ConnectionAddr) -> Self {
+        ServerName {
+            name: format!("Redis at {address}").into(),
+            kind: DeploymentKind::Single,
+            passwords: self.passwords.clone(),
+        }
     }
 
     pub(crate) fn new(deployment: &Deployment) -> Self {
@@ -187,33 +193,38 @@ impl ServerName {
             }
             DeploymentKind::Quorum => format!("the quorum of Redis servers at {addresses}"),
         };
-        ServerName { name: name.into(), kind: deployment.kind.clone() }
+        ServerName {
+            name: name.into(),
+            kind: deployment.kind.clone(),
+            passwords: deployment.passwords.clone(),
+        }
     }
 
     /// Translates a request's error into an error that tells the user what happened and what to do.
     pub(crate) fn translate_error(&self, error: &RequestError) -> Error {
-        let text = || error.text();
+        let text = || self.passwords.hide(&error.text());
         match error {
             RequestError::Redis(error) => {
-                self.translate_redis_error(error).with_source(error.clone())
+                self.translate_redis_error(error).with_source(text())
             }
-            RequestError::ClosedByServer(error) => self
+            RequestError::ClosedByServer(_) => self
                 .unavailable(&format!(
                     "closed the connection at once ({}); if it expects TLS, the URL begins with rediss",
                     text()
                 ))
-                .with_source(error.clone()),
+                .with_source(text()),
             RequestError::Certificate(text) => {
                 Error::new(ErrorKind::AuthFailed, format!("the TLS handshake with {self} failed: {text}"))
             }
             RequestError::TlsHandshake(text) => self.unavailable(&format!(
                 "failed the TLS handshake: {text}; for a server without TLS, the URL begins with redis"
             )),
-            RequestError::Sentinel { is_auth_failure: true, text } => {
-                Error::new(ErrorKind::AuthFailed, format!("{self}: {text}"))
+            RequestError::Sentinel { is_auth_failure: true, .. } => {
+                Error::new(ErrorKind::AuthFailed, format!("{self}: {}", text()))
             }
-            RequestError::Sentinel { text, .. } => self.unavailable(&format!("cannot be found: {text}")),
-            RequestError::SentinelsDisagree => self.unavailable(&format!("cannot be found: {}", text())),
+            RequestError::Sentinel { .. } | RequestError::SentinelsDisagree => {
+                self.unavailable(&format!("cannot be found: {}", text()))
+            }
             RequestError::NoNodeForSlot => self.unavailable("has no node that serves this name now"),
             RequestError::TimedOut(_) => self.unavailable(&format!("cannot be reached: {}", text())),
             RequestError::Unacknowledged { .. } => Error::unavailable(format!("{}: {self}", text())),
@@ -223,7 +234,8 @@ impl ServerName {
     }
 
     fn translate_redis_error(&self, error: &RedisError) -> Error {
-        let text = describe_error(error);
+        let server_text = describe_error(error);
+        let text = self.passwords.hide(&server_text);
         let auth_failed =
             |what: &str| Error::new(ErrorKind::AuthFailed, format!("{self} {what} ({text})"));
         match error_code(error) {
@@ -259,7 +271,7 @@ impl ServerName {
                     "{self} is a node of a Redis Cluster; the URL for that begins with redis-cluster:// and may name several nodes"
                 ),
             ),
-            _ if text.contains("cluster support disabled") => Error::new(
+            _ if server_text.contains("cluster support disabled") => Error::new(
                 ErrorKind::Unsupported,
                 format!("{self} is not a cluster; the URL of a single server begins with redis://"),
             ),
@@ -278,7 +290,7 @@ impl ServerName {
             _ if error.to_string().contains("switch database") => {
                 Error::invalid(format!("{self} rejected the database number of the URL ({text})"))
             }
-            _ if text.contains("max number of clients") => {
+            _ if server_text.contains("max number of clients") => {
                 self.unavailable("has no room for another connection (maxclients)")
             }
             _ => self.unavailable(&format!("replied with an error: {text}")).mark_permanent(),

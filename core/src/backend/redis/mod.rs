@@ -121,7 +121,8 @@ impl Redis {
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
-        let deployment = Deployment::parse(target)?;
+        let mut deployment = Deployment::parse(target)?;
+        deployment.passwords = deployment.passwords.with(settings.sentinel.password.as_deref());
         let limit = settings.connect_timeout;
         let tls = Tls::from_deployment_if_enabled(&deployment, &settings.tls)?;
         if !matches!(deployment.kind, DeploymentKind::Sentinel(_)) && !settings.sentinel.is_empty()
@@ -131,7 +132,8 @@ impl Redis {
             ));
         }
         let server = ServerName::new(&deployment);
-        let connector = Connector::new(deployment.settings, tls.clone(), limit);
+        let passwords = deployment.passwords;
+        let connector = Connector::new(deployment.settings, passwords.clone(), tls.clone(), limit);
         let addresses = deployment.addresses;
         let (route, subscription_endpoint) = match deployment.kind {
             DeploymentKind::Single => {
@@ -143,8 +145,8 @@ impl Redis {
             }
             DeploymentKind::Sentinel(service) => {
                 let credentials = topology::deployment::sentinel_settings(&settings.sentinel)?;
-                let sentinels =
-                    Sentinels::new(&service, addresses, &Connector::new(credentials, tls, limit));
+                let to_sentinels = Connector::new(credentials, passwords, tls, limit);
+                let sentinels = Sentinels::new(&service, addresses, &to_sentinels);
                 let endpoint = Endpoint::Primary(Arc::new(sentinels));
                 // Give up quickly on a frozen or unreachable primary, because the sentinels may
                 // soon report a new one.

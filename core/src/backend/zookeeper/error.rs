@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::config::passwords::Passwords;
 use crate::error::{Error, ErrorKind};
 
 /// The reason why a request failed. It is `Clone` so that a failure to open a session can be
@@ -48,15 +49,21 @@ pub(super) struct Ensemble {
     name: String,
     /// The number of servers in the URL.
     pub(super) server_count: usize,
+    passwords: Passwords,
 }
 
 impl Ensemble {
-    pub(super) fn new(hosts: &[String]) -> Self {
-        Ensemble { name: format!("ZooKeeper at {}", hosts.join(",")), server_count: hosts.len() }
+    pub(super) fn new(hosts: &[String], passwords: Passwords) -> Self {
+        Ensemble {
+            name: format!("ZooKeeper at {}", hosts.join(",")),
+            server_count: hosts.len(),
+            passwords,
+        }
     }
 
     /// Converts a failed request's error into a fencelock error.
     pub(super) fn translate_error(&self, error: &RequestError) -> Error {
+        let hide = |text| self.passwords.hide(text);
         match error {
             RequestError::NoAuth => Error::new(
                 ErrorKind::AuthFailed,
@@ -79,15 +86,15 @@ impl Ensemble {
             RequestError::NoChroot(path) => Error::invalid(format!(
                 "{self} has no node {path}, which the URL names as chroot; create it first"
             )),
-            RequestError::Invalid(what) => Error::invalid(what.clone()),
+            RequestError::Invalid(what) => Error::invalid(hide(what)),
             RequestError::ReplyLost => Error::unavailable(format!("{self} closed the connection")),
             RequestError::SessionEnded => {
                 Error::unavailable(format!("the session at {self} has ended"))
             }
             RequestError::Unreachable(why) => {
-                Error::unavailable(format!("{self} cannot be reached: {why}"))
+                Error::unavailable(format!("{self} cannot be reached: {}", hide(why)))
             }
-            RequestError::Busy(why) => Error::unavailable(format!("{self}: {why}")),
+            RequestError::Busy(why) => Error::unavailable(format!("{self}: {}", hide(why))),
             RequestError::NoNode | RequestError::NodeExists => Error::unavailable(format!(
                 "{self} kept removing the lock's node while fencelock created it"
             )),
@@ -95,9 +102,10 @@ impl Ensemble {
                 ErrorKind::Unsupported,
                 format!("{self} is too old; 3.6 or later is needed"),
             ),
-            RequestError::Unexpected(what) => {
-                Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply: {what}"))
-            }
+            RequestError::Unexpected(what) => Error::new(
+                ErrorKind::Internal,
+                format!("{self} sent an unexpected reply: {}", hide(what)),
+            ),
         }
     }
 }

@@ -93,7 +93,7 @@ impl ZooKeeper {
     ) -> Result<Self> {
         let address = Address::parse(target)?;
         let root = Root::new(&settings.root, &address.chroot)?;
-        let ensemble = Ensemble::new(&address.hosts);
+        let ensemble = Ensemble::new(&address.hosts, target.passwords());
         let config = SessionConfig::new(address, settings)?;
         let sessions =
             SessionPool::new(config, root.clone(), events.clone(), settings.connect_timeout);

@@ -95,11 +95,16 @@ impl Quorum {
         let deployment = Deployment::parse(target)?;
         let tls = Tls::from_deployment_if_enabled(&deployment, &settings.tls)?;
         let name = ServerName::new(&deployment);
-        let connector = Connector::new(deployment.settings.clone(), tls, settings.connect_timeout);
+        let connector = Connector::new(
+            deployment.settings.clone(),
+            deployment.passwords.clone(),
+            tls,
+            settings.connect_timeout,
+        );
         let client = ClientId::random();
         let inner = Arc::new_cyclic(|quorum| {
             let new_node = |(node, address)| {
-                let server = ServerName::for_quorum_node(&address);
+                let server = name.for_quorum_node(&address);
                 let endpoint = Endpoint::Fixed(address);
                 let listener = Arc::new(NodeListener { quorum: quorum.clone(), node });
                 let subscription = Subscription::new(

@@ -111,6 +111,16 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
 }
 
 #[tokio::test]
+async fn g10_a_server_that_quotes_the_handshake_does_not_reveal_the_password() {
+    let server = RedisServer::start_with(&["--rename-command", "HELLO", ""]);
+    // Redis quotes only the start of such a long password.
+    let password = "hunter2".repeat(30);
+    let error = connect_error(&format!("redis://:{password}@{}?protocol=3", server.host())).await;
+    let text = format!("{error:?}");
+    assert!(text.contains("HELLO") && !text.contains("hunter2"), "{text}");
+}
+
+#[tokio::test]
 async fn g1_a_shared_lease_that_lacks_an_entry_admits_no_writer() {
     let mut fixture = Fixture::new().await;
     let reader = limited("n", TTL, 2);

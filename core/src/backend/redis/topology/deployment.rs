@@ -3,6 +3,7 @@
 use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
+use crate::config::passwords::Passwords;
 use crate::config::settings::SentinelCredentials;
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
@@ -70,6 +71,7 @@ pub(crate) struct Deployment {
     /// Credentials and database, for the servers that store locks.
     pub(crate) settings: RedisConnectionInfo,
     pub(crate) tls: bool,
+    pub(crate) passwords: Passwords,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +137,7 @@ impl Deployment {
             return Err(invalid_url_error("it has a user name without a password"));
         }
         let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
-        Ok(Deployment { kind, addresses, settings, tls })
+        Ok(Deployment { kind, addresses, settings, tls, passwords: target.passwords() })
     }
 }
 
@@ -189,8 +191,8 @@ fn apply_query_options(
                     "{name} would skip a check, but the server's certificate is always checked"
                 )));
             }
-            // Keep the option's name out of the error. If a password contains an unescaped `?`, the
-            // name is part of that password.
+            // Keep the option's name out of the error. If the option `password` contains an
+            // unescaped `&`, the name is part of that password.
             _ => {
                 return Err(invalid_url_error(
                     "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore",

@@ -8,6 +8,7 @@ use redis::{ConnectionAddr, RedisConnectionInfo};
 use super::socket::Socket;
 use super::tls::Tls;
 use crate::backend::redis::error::RequestError;
+use crate::config::passwords::Passwords;
 
 /// The settings to connect to any server of a deployment. Clones share them.
 #[derive(Clone)]
@@ -17,24 +18,39 @@ pub(crate) struct Connector {
 
 struct ConnectorSettings {
     settings: RedisConnectionInfo,
+    passwords: Passwords,
     tls: Option<Tls>,
     timeout: Duration,
 }
 
 impl Connector {
     /// Creates a connector. `timeout` is the timeout for one connection, including its handshakes.
-    pub(crate) fn new(settings: RedisConnectionInfo, tls: Option<Tls>, timeout: Duration) -> Self {
-        Connector { inner: Arc::new(ConnectorSettings { settings, tls, timeout }) }
+    pub(crate) fn new(
+        settings: RedisConnectionInfo,
+        passwords: Passwords,
+        tls: Option<Tls>,
+        timeout: Duration,
+    ) -> Self {
+        Connector { inner: Arc::new(ConnectorSettings { settings, passwords, tls, timeout }) }
     }
 
     /// Returns a copy of this connector whose timeout is at most `timeout`.
     pub(crate) fn with_max_timeout(&self, timeout: Duration) -> Self {
-        let ConnectorSettings { settings, tls, .. } = &*self.inner;
-        Connector::new(settings.clone(), tls.clone(), timeout.min(self.inner.timeout))
+        let ConnectorSettings { settings, passwords, tls, .. } = &*self.inner;
+        Connector::new(
+            settings.clone(),
+            passwords.clone(),
+            tls.clone(),
+            timeout.min(self.inner.timeout),
+        )
     }
 
     pub(crate) fn settings(&self) -> &RedisConnectionInfo {
         &self.inner.settings
+    }
+
+    pub(crate) fn passwords(&self) -> &Passwords {
+        &self.inner.passwords
     }
 
     pub(crate) fn timeout(&self) -> Duration {

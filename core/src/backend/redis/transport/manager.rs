@@ -226,7 +226,8 @@ impl ConnectionSlot {
             *state = match &opened {
                 Ok(current) => ConnectionState::Connected(current.clone()),
                 Err(error) => {
-                    tracing::debug!(error = error.text(), "cannot connect to Redis");
+                    let error = self.connector.passwords().hide(&error.text());
+                    tracing::debug!(error, "cannot connect to Redis");
                     ConnectionState::Disconnected(backoff.after_failure())
                 }
             };

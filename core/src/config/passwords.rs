@@ -1,0 +1,77 @@
+//! Keeps a client's passwords out of the text of servers and drivers.
+
+use std::sync::Arc;
+
+/// The shortest part of a password that is hidden. Servers truncate and escape the text that they
+/// quote, so a search for the whole password isn't enough.
+const MIN_HIDDEN_CHARS: usize = 4;
+/// The length at which quoted text is truncated.
+const MAX_QUOTED_CHARS: usize = 2000;
+
+/// The passwords of a client. All error text from a server or a driver must pass through
+/// [`hide`](Passwords::hide) before it goes into a message, an error's source or a log line.
+#[derive(Clone, Default)]
+pub(crate) struct Passwords(Arc<[Vec<char>]>);
+
+impl Passwords {
+    /// Returns these passwords and one more.
+    pub(crate) fn with(&self, password: Option<&str>) -> Self {
+        let password = password.filter(|text| !text.is_empty()).map(to_line);
+        Passwords(self.0.iter().cloned().chain(password).collect())
+    }
+
+    /// Returns `text` as one line of limited length, with `***` in place of each part of a
+    /// password.
+    pub(crate) fn hide(&self, text: &str) -> String {
+        let line = to_line(text);
+        let mut is_hidden = vec![false; line.len()];
+        for password in self.0.iter() {
+            let length = password.len().min(MIN_HIDDEN_CHARS);
+            for (at, part) in line.windows(length).enumerate() {
+                if password.windows(length).any(|secret| secret == part) {
+                    is_hidden[at..at + length].fill(true);
+                }
+            }
+        }
+        let mut shown = String::new();
+        for (at, character) in line.into_iter().enumerate() {
+            if !is_hidden[at] {
+                shown.push(character);
+            } else if at == 0 || !is_hidden[at - 1] {
+                shown.push_str("***");
+            }
+        }
+        shown
+    }
+}
+
+impl std::fmt::Debug for Passwords {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("***")
+    }
+}
+
+/// Truncates the text, and replaces its control characters with spaces.
+fn to_line(text: &str) -> Vec<char> {
+    text.chars().take(MAX_QUOTED_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn g10_whole_and_truncated_passwords_are_hidden() {
+        let passwords =
+            Passwords::default().with(Some("hun\nter2é")).with(Some("42")).with(Some(""));
+        for (text, shown) in [
+            ("args: 'hun ter2é' '42'", "args: '***' '***'"),
+            ("args: 'hun t", "args: '***"),
+            ("ter2é is\r\nno \x1b[2Jport", "*** is  no  [2Jport"),
+            ("", ""),
+        ] {
+            assert_eq!(passwords.hide(text), shown);
+        }
+        assert_eq!(passwords.hide(&"x".repeat(100_000)).len(), MAX_QUOTED_CHARS);
+    }
+}
