@@ -51,7 +51,10 @@ impl RedisInner {
                 .await
                 .map_err(|error| self.server.translate_error(&error))?;
             all.extend(from_redis_value::<(u64, u64)>(time).ok().map(|(seconds, micros)| {
-                check_clock_skew(seconds * 1_000_000 + micros, unix_micros())
+                check_clock_skew(
+                    seconds.saturating_mul(1_000_000).saturating_add(micros),
+                    unix_micros(),
+                )
             }));
         }
         Ok(Guarantee::worst_per_subject(all))

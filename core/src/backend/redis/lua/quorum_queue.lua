@@ -103,6 +103,7 @@ local function grant(owner, ttl, min_token, is_try)
   -- token. A record may be an older copy from before the server returned to service.
   local lowest = math.max(token and token + 1 or now() - SECOND, since - SECOND, min_token or 0)
   local next_token = math.max(lowest, math.min(parse_ticket(owner), now() + SECOND))
+  assert(next_token < 2^53, 'the stored token of this lock is damaged')
   if flag ~= 'R' or not lost_token then
     lost_token = next_token - 1
   end
