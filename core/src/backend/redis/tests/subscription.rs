@@ -104,3 +104,52 @@ async fn g4_malformed_messages_are_ignored() {
     let Notification::Granted(token) = next_notification(&inbox).await else { panic!("no grant") };
     assert_eq!(fixture.record().unwrap().0, token);
 }
+
+/// A reader pauses after 64 KiB, and no new bytes arrive that would wake it again.
+#[tokio::test]
+async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
+    let authority = fencelock_testkit::CertificateAuthority::new("trusted");
+    let (cert, key) = authority.sign("server", "127.0.0.1", 2100);
+    let [ca, cert, key] = [authority.ca_file(), cert, key].map(|path| path.display().to_string());
+    for is_tls in [false, true] {
+        #[rustfmt::skip]
+        let server = RedisServer::start_with(&[
+            "--tls-port", fencelock_testkit::redis::SECOND_PORT,
+            "--tls-cert-file", &cert,
+            "--tls-key-file", &key,
+            "--tls-auth-clients", "no",
+            "--client-output-buffer-limit", "pubsub 0 0 0",
+        ]);
+        let mut fixture = Fixture::on(server).await;
+        if is_tls {
+            let url = target(&format!("rediss://127.0.0.1:{}", fixture.server.second_port()));
+            let mut settings = settings(PREFIX);
+            settings.tls.ca = Some((&ca).into());
+            fixture.redis =
+                Redis::connect(&url, &settings, fixture.registry.clone()).await.unwrap();
+        }
+        let (holder, token) = fixture.hold(TTL).await;
+        let next = waiter("n", TTL);
+        let inbox = fixture.registry.add_waiter(next.owner);
+        expect_queued(fixture.enqueue(&next).await);
+        assert_eq!(next_notification(&inbox).await, Notification::Changed);
+        let channel = fixture.redis.inner.prefix.channel(fixture.redis.inner.client);
+        let publish = "redis.call('PUBLISH', ARGV[1], redis.call('GET', KEYS[1]))";
+        let name = Name::new("long").unwrap();
+
+        let () = fixture.command(&["SETRANGE", &keys("long").lock, "70000000", "x"]);
+        let error = fixture.redis.force_release(&name).await.unwrap_err();
+        assert!(error.to_string().contains("too large"), "{error}");
+        let () = fixture.command(&["EVAL", publish, "1", &keys("long").lock, &channel]);
+        assert_eq!(next_notification(&inbox).await, Notification::Changed, "subscribed again");
+
+        fixture.set(keys("long").lock, "x".repeat(1_000_000));
+        let () = fixture.command(&["EVAL", publish, "1", &keys("long").lock, &channel]);
+        let values = expect_soon("the long reply", fixture.redis.inner.holder_values(&name)).await;
+        assert_eq!(values.unwrap()[0].len(), 1_000_000);
+        // The waiter's heartbeat may have expired by now.
+        fixture.poll(&next).await;
+        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        assert!(matches!(next_notification(&inbox).await, Notification::Granted(..)));
+    }
+}

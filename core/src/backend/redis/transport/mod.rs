@@ -3,6 +3,7 @@
 mod connection;
 pub(super) mod connector;
 pub(super) mod manager;
+mod reply_limits;
 pub(super) mod script_runner;
 mod socket;
 pub(super) mod subscription;

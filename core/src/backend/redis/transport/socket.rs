@@ -13,6 +13,7 @@ use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 
+use super::reply_limits::ReplyLimits;
 use super::tls::{self, Tls};
 use super::unix::shared_socket::{SharedSocket, SocketIo};
 use crate::backend::redis::error::RequestError;
@@ -33,6 +34,7 @@ pub(crate) struct Socket {
     /// The descriptor below `stream`, unless a host has opened the socket.
     shared_socket: Option<Arc<SharedSocket>>,
     is_plain_tcp: bool,
+    limits: ReplyLimits,
     state: Arc<SocketState>,
 }
 
@@ -81,7 +83,8 @@ impl Socket {
             _ => stream,
         };
         let is_plain_tcp = matches!(address, ConnectionAddr::Tcp(..)) && tls.is_none();
-        Ok(Socket { stream, shared_socket, is_plain_tcp, state: Arc::default() })
+        let limits = ReplyLimits::default();
+        Ok(Socket { stream, shared_socket, is_plain_tcp, limits, state: Arc::default() })
     }
 
     pub(crate) fn is_plain_tcp(&self) -> bool {
@@ -123,10 +126,15 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let start = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
         self.state.read_count.fetch_add(1, Ordering::Relaxed);
         if let Some(error) = read.as_ref().err().and_then(tls::certificate_error) {
             let _ = self.state.certificate_error.set(error);
+        }
+        let read = read.and_then(|()| self.limits.check(&buffer.filled()[start..]));
+        if read.is_err() {
+            buffer.set_filled(start);
         }
         Poll::Ready(read)
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Waker};
 
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::task::unconstrained;
+use tokio::task::{unconstrained, yield_now};
 
 use super::readers::Readers;
 use super::shared_socket::SharedSocket;
@@ -23,6 +23,8 @@ pub(crate) struct DirectDriver {
     runtime: Handle,
     /// True while a task is waiting for the socket to become writable.
     is_awaiting_writable: AtomicBool,
+    /// True while a task is about to continue a paused read.
+    is_read_scheduled: AtomicBool,
 }
 
 impl DirectDriver {
@@ -39,6 +41,7 @@ impl DirectDriver {
             readers: Readers::default(),
             runtime: Handle::current(),
             is_awaiting_writable: AtomicBool::new(false),
+            is_read_scheduled: AtomicBool::new(false),
         })
     }
 
@@ -90,6 +93,18 @@ impl DirectDriver {
                 // socket fills up again.
                 driver.is_awaiting_writable.store(false, Ordering::Release);
                 driver.drive(false);
+            }));
+        }
+        // A reader wakes only for new bytes, so a task must read the rest.
+        if self.socket.take_read_paused_flag()
+            && !self.is_read_scheduled.swap(true, Ordering::AcqRel)
+        {
+            let driver = Arc::downgrade(self);
+            drop(self.runtime.spawn(async move {
+                yield_now().await;
+                let Some(driver) = driver.upgrade() else { return };
+                driver.is_read_scheduled.store(false, Ordering::Release);
+                driver.drive(true);
             }));
         }
         true

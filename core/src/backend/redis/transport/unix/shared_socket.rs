@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
@@ -16,6 +16,9 @@ use tokio::time::sleep;
 
 /// The maximum size of one read. Most replies have less than a hundred bytes.
 const MAX_READ_BYTES: usize = 4096;
+/// The number of bytes after which a reader lets timers and other tasks run. Otherwise, a server
+/// that never stops sending would block the thread.
+const MAX_BYTES_PER_TURN: usize = 64 * 1024;
 /// The interval between I/O attempts if the socket can't be registered with a runtime. That happens
 /// when the process runs out of file descriptors.
 pub(crate) const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -30,6 +33,8 @@ pub(crate) struct SharedSocket {
     is_readable: AtomicBool,
     /// True if a write would have blocked, so unsent bytes remain.
     is_write_blocked: AtomicBool,
+    /// True if a read stopped at [`MAX_BYTES_PER_TURN`], so unread bytes may remain.
+    is_read_paused: AtomicBool,
 }
 
 enum Stream {
@@ -52,6 +57,7 @@ impl SharedSocket {
             is_watched_by_readers: AtomicBool::new(false),
             is_readable: AtomicBool::new(true),
             is_write_blocked: AtomicBool::new(false),
+            is_read_paused: AtomicBool::new(false),
         })
     }
 
@@ -67,6 +73,10 @@ impl SharedSocket {
 
     pub(crate) fn take_write_blocked_flag(&self) -> bool {
         self.is_write_blocked.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn take_read_paused_flag(&self) -> bool {
+        self.is_read_paused.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
@@ -113,11 +123,17 @@ impl SharedSocket {
 pub(crate) struct SocketIo {
     shared_socket: Arc<SharedSocket>,
     registered: Option<AsyncFd<OwnedFd>>,
+    /// The bytes read since the last pause.
+    bytes_in_turn: usize,
 }
 
 impl SocketIo {
     pub(crate) fn new(shared_socket: Arc<SharedSocket>) -> io::Result<Self> {
-        Ok(SocketIo { registered: Some(shared_socket.register()?), shared_socket })
+        Ok(SocketIo {
+            registered: Some(shared_socket.register()?),
+            shared_socket,
+            bytes_in_turn: 0,
+        })
     }
 
     /// Returns the registered socket, or `None` once the connection's readers watch it.
@@ -137,6 +153,14 @@ impl AsyncRead for SocketIo {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let shared_socket = this.shared_socket.clone();
+        if this.bytes_in_turn >= MAX_BYTES_PER_TURN {
+            this.bytes_in_turn = 0;
+            if this.registered_fd().is_some() {
+                ready!(pin!(tokio::task::yield_now()).poll(cx));
+            } else if shared_socket.is_readable.swap(false, Ordering::Relaxed) {
+                shared_socket.is_read_paused.store(true, Ordering::Relaxed);
+            }
+        }
         let capacity = buffer.remaining().min(MAX_READ_BYTES);
         loop {
             let registered = this.registered_fd();
@@ -151,6 +175,7 @@ impl AsyncRead for SocketIo {
                         shared_socket.is_readable.store(false, Ordering::Relaxed);
                     }
                     buffer.advance(count);
+                    this.bytes_in_turn += count;
                     return Poll::Ready(Ok(()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
