@@ -113,6 +113,8 @@ mod tests {
         let clock = QuorumClock::new(1);
         clock.record(0, Sample::new(0, at(0), at(0)));
         let ticket = clock.time_at(at(DAY)).unwrap();
+        clock.record(0, Sample::new(ticket + 150_000, at(DAY), at(DAY + 200)));
+        assert_eq!(clock.time_at(at(DAY)), Some(ticket + 50_000));
         assert!(clock.is_ticket_of(ticket, at(DAY)));
         clock.record(0, Sample::new(ticket + 60_000_000, at(DAY), at(DAY + 200)));
         assert!(!clock.is_ticket_of(ticket, at(DAY)));
