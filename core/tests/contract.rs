@@ -2,6 +2,7 @@
 //!
 //! A test gets a `Fixture` and can create any number of clients on it. `on_each_backend!` runs the
 //! test on each backend, and `between_processes!` on each except `memory:`.
+//! `unless_simulated!` leaves one Redis and the quorum to the simulator.
 
 // A test that can't continue has failed. The lint's own exception covers only #[test] functions.
 #![allow(clippy::unwrap_used)]

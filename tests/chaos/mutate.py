@@ -73,6 +73,9 @@ REDIS_SELECTIONS = [
 # The simulator must catch the mutants with this prefix, within this many seeds.
 SIMULATED = "simulated: "
 MAX_SEEDS = 20_000
+# Other mutants get this many seeds if no test catches them, unless they have one of these prefixes.
+LAST_RESORT_SEEDS = 2_000
+UNSIMULATED = ("mongodb:", "zookeeper:", "transaction:")
 
 
 @dataclass
@@ -85,6 +88,12 @@ class Mutant:
         if self.name.startswith(SIMULATED):
             return []
         return SELECTIONS.get(self.name.split(":")[0], REDIS_SELECTIONS)
+
+    def seeds(self) -> int:
+        """Returns the number of seeds to simulate after the selections have passed."""
+        if self.name.startswith(SIMULATED):
+            return MAX_SEEDS
+        return 0 if self.name.startswith(UNSIMULATED) else LAST_RESORT_SEEDS
 
     def mutated_files(self, root: Path) -> dict[Path, str]:
         """Returns the new text of each file. Raises LookupError if an edit doesn't apply."""
@@ -173,10 +182,10 @@ def first_failure(selection: list[str], timeout: float) -> str | None:
             timer.cancel()
 
 
-def first_failing_seed() -> str | None:
+def first_failing_seed(seeds: int) -> str | None:
     """Simulates the seeds from 0 until one fails, and returns its message."""
     words = ["cargo", "run", "--profile", "simulation", "-p", "fencelock-sim"]
-    environment = ENVIRONMENT | {"SEED": "", "FROM": "0", "SEEDS": str(MAX_SEEDS)}
+    environment = ENVIRONMENT | {"SEED": "", "FROM": "0", "SEEDS": str(seeds)}
     run = subprocess.run(words, cwd=COPY, env=environment, capture_output=True, text=True)
     if failure := re.search(r"^SEED=.*", run.stdout, re.MULTILINE):
         return failure[0]
@@ -231,15 +240,17 @@ def check_caught(mutants: list[Mutant]) -> list[str]:
                 return [f"a test fails without any mutant: {failure}"]
             # This includes the time to build, so that the timeout also suits a busy machine.
             timeouts[tuple(selection)] = max(MIN_TIMEOUT, 2 * (time.monotonic() - start))
+    if any(m.seeds() for m in mutants) and (failure := first_failing_seed(LAST_RESORT_SEEDS)):
+        return [f"a seed fails without any mutant: {failure}"]
 
     def survival(mutant: Mutant) -> str | None:
-        if mutant.name.startswith(SIMULATED) and (failure := first_failing_seed()):
-            print(f"    caught by {failure}", flush=True)
-            return None
         for selection in mutant.selections():
             if failure := first_failure(selection, timeouts[tuple(selection)]):
                 print(f"    caught by {failure}", flush=True)
                 return None
+        if mutant.seeds() and (failure := first_failing_seed(mutant.seeds())):
+            print(f"    caught by {failure}", flush=True)
+            return None
         return "SURVIVED"
 
     return for_each(mutants, survival)

@@ -125,18 +125,7 @@ macro_rules! on_each_backend {
     ($($test:ident),* $(,)?) => {
         #[cfg(feature = "memory")]
         crate::common::on_backend!(memory, $($test),*);
-        #[cfg(feature = "file")]
-        crate::common::on_backend!(file, $($test),*);
-        #[cfg(feature = "redis")]
-        crate::common::on_backend!(redis, $($test),*);
-        #[cfg(feature = "redis")]
-        crate::common::on_backend!(cluster as cluster_slow, $($test),*);
-        #[cfg(feature = "redis")]
-        crate::common::on_backend!(quorum as quorum_slow, $($test),*);
-        #[cfg(feature = "mongodb")]
-        crate::common::on_backend!(mongodb, $($test),*);
-        #[cfg(feature = "zookeeper")]
-        crate::common::on_backend!(zookeeper, $($test),*);
+        crate::common::on_shared_backends!(all: $($test),*);
     };
 }
 pub(crate) use on_each_backend;
@@ -144,25 +133,55 @@ pub(crate) use on_each_backend;
 /// Runs each test on each backend that several processes can share: all except `memory:`.
 macro_rules! between_processes {
     ($($test:ident),* $(,)?) => {
-        #[cfg(any(feature = "file", feature = "redis", feature = "mongodb", feature = "zookeeper"))]
         mod between_processes {
             use super::{$($test),*};
-            #[cfg(feature = "file")]
-            crate::common::on_backend!(file, $($test),*);
-            #[cfg(feature = "redis")]
-            crate::common::on_backend!(redis, $($test),*);
-            #[cfg(feature = "redis")]
-            crate::common::on_backend!(cluster as cluster_slow, $($test),*);
-            #[cfg(feature = "redis")]
-            crate::common::on_backend!(quorum as quorum_slow, $($test),*);
-            #[cfg(feature = "mongodb")]
-            crate::common::on_backend!(mongodb, $($test),*);
-            #[cfg(feature = "zookeeper")]
-            crate::common::on_backend!(zookeeper, $($test),*);
+            crate::common::on_shared_backends!(all: $($test),*);
         }
     };
 }
 pub(crate) use between_processes;
+
+/// Runs timed tests on each backend except one Redis and the quorum. There, `tests/sim` checks the
+/// same on virtual time.
+macro_rules! unless_simulated {
+    (between_processes: $($test:ident),* $(,)?) => {
+        mod unsimulated_between_processes {
+            use super::{$($test),*};
+            crate::common::on_shared_backends!(unsimulated: $($test),*);
+        }
+    };
+    ($($test:ident),* $(,)?) => {
+        mod unsimulated {
+            use super::{$($test),*};
+            #[cfg(feature = "memory")]
+            crate::common::on_backend!(memory, $($test),*);
+            crate::common::on_shared_backends!(unsimulated: $($test),*);
+        }
+    };
+}
+pub(crate) use unless_simulated;
+
+/// Makes a module for each backend except `memory:`, with or without the simulated ones.
+macro_rules! on_shared_backends {
+    (all: $($test:ident),*) => {
+        #[cfg(feature = "redis")]
+        crate::common::on_backend!(redis, $($test),*);
+        #[cfg(feature = "redis")]
+        crate::common::on_backend!(quorum as quorum_slow, $($test),*);
+        crate::common::on_shared_backends!(unsimulated: $($test),*);
+    };
+    (unsimulated: $($test:ident),*) => {
+        #[cfg(feature = "file")]
+        crate::common::on_backend!(file, $($test),*);
+        #[cfg(feature = "redis")]
+        crate::common::on_backend!(cluster as cluster_slow, $($test),*);
+        #[cfg(feature = "mongodb")]
+        crate::common::on_backend!(mongodb, $($test),*);
+        #[cfg(feature = "zookeeper")]
+        crate::common::on_backend!(zookeeper, $($test),*);
+    };
+}
+pub(crate) use on_shared_backends;
 
 /// Makes a module that runs the tests on one backend.
 ///

@@ -7,7 +7,9 @@ use fencelock::{Client, ClientOptions, Lease, Lock, LockOptions};
 mod fixture;
 mod other_process;
 
-pub(crate) use fixture::{Fixture, between_processes, on_backend, on_each_backend};
+pub(crate) use fixture::{
+    Fixture, between_processes, on_backend, on_each_backend, on_shared_backends, unless_simulated,
+};
 pub(crate) use other_process::OtherProcess;
 
 /// Returns the URL of a service that all tests share, such as `MONGODB`.

@@ -4,16 +4,20 @@ use std::time::{Duration, Instant};
 
 use fencelock::LockOptions;
 
-use crate::common::{Fixture, OtherProcess, expect_soon, lock, ms, on_each_backend, wait_until};
+use crate::common::{
+    Fixture, OtherProcess, expect_soon, lock, ms, on_each_backend, unless_simulated, wait_until,
+};
 
 on_each_backend!(
     g2_the_watchdog_renews_a_lease_and_reports_its_loss,
-    g2_a_lease_is_renewed_for_as_long_as_it_is_held_slow,
     g2_a_fixed_lease_expires_one_ttl_after_its_last_renewal_slow,
-    g2_max_hold_ends_a_lease_and_frees_the_lock_slow,
     g2_remaining_never_exceeds_the_ttl_less_its_margin_slow,
     g2_lost_never_resolves_for_a_released_lease_slow,
     g2_a_frozen_process_sees_the_loss_as_soon_as_it_continues_slow,
+);
+unless_simulated!(
+    g2_a_lease_is_renewed_for_as_long_as_it_is_held_slow,
+    g2_max_hold_ends_a_lease_and_frees_the_lock_slow,
 );
 
 async fn g2_the_watchdog_renews_a_lease_and_reports_its_loss(fixture: Fixture) {

@@ -2,12 +2,12 @@
 
 use fencelock::LockOptions;
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter};
+use crate::common::{
+    Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, unless_simulated,
+};
 
-on_each_backend!(
-    g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow,
-    g3_tokens_rise_over_a_forced_release,
-);
+on_each_backend!(g3_tokens_rise_over_a_forced_release);
+unless_simulated!(g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow);
 
 async fn g3_tokens_rise_over_release_expiry_handover_and_reconnect_slow(fixture: Fixture) {
     let mut tokens = Vec::new();

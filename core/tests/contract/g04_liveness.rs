@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use crate::common::{
-    Fixture, OtherProcess, between_processes, expect_soon, lock, ms, on_each_backend, spawn_waiter,
+    Fixture, OtherProcess, between_processes, expect_soon, lock, ms, spawn_waiter, unless_simulated,
 };
 
-on_each_backend!(g4_a_release_wakes_the_next_waiter_before_its_next_poll_slow);
-between_processes!(
-    g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow,
-    g4_dead_waiters_are_skipped_slow,
+unless_simulated!(g4_a_release_wakes_the_next_waiter_before_its_next_poll_slow);
+unless_simulated!(
+    between_processes: g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow
 );
+between_processes!(g4_dead_waiters_are_skipped_slow);
 
 async fn g4_a_crashed_holder_blocks_for_its_ttl_and_a_second_at_most_slow(fixture: Fixture) {
     let ttl = ms(1_000);

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use fencelock::LockState;
 
-use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until};
+use crate::common::{
+    Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, unless_simulated, wait_until,
+};
 
 on_each_backend!(
-    g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow,
     g7_a_cancelled_waiter_is_withdrawn_at_once,
     g7_an_interrupted_waiter_has_withdrawn_when_the_call_returns,
     g7_a_timed_out_waiter_is_withdrawn_slow,
@@ -18,6 +19,7 @@ on_each_backend!(
     g7_a_cancelled_close_continues_and_a_second_one_waits_for_it_slow,
     g7_a_blocking_lease_that_is_dropped_last_is_released_slow,
 );
+unless_simulated!(g7_300_acquires_cancelled_at_random_moments_leave_nothing_slow);
 
 fn random_micros(bound: u64) -> Duration {
     static SEED: AtomicU64 = AtomicU64::new(0x9e37_79b9_7f4a_7c15);

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ClientOptions, LockOptions, LockState};
+use fencelock::{Client, ClientOptions, LockState};
 use fencelock_testkit::redis::RedisServer;
 use redis::Value;
 
@@ -33,32 +33,6 @@ fn script_calls(server: &RedisServer) -> u64 {
 
 async fn client(server: &RedisServer) -> Client {
     Client::connect(&server.url()).await.unwrap()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_frozen_server_cannot_keep_a_lease_held_slow() {
-    let server = RedisServer::start();
-    let client = client(&server).await;
-    let ttl = ms(600);
-    for _ in 0..3 {
-        let lease = lock(&client, "a", ttl).acquire().await.unwrap();
-        tokio::time::sleep(ms(300)).await;
-        let frozen = Instant::now();
-        server.freeze();
-        expect_soon("lost", lease.lost()).await;
-        let lost = frozen.elapsed();
-        // The last successful renewal was sent before the server froze.
-        assert!(lost < ttl, "lost after {lost:?}");
-        assert!(!lease.is_held());
-        assert_eq!(lease.release().await.unwrap_err().kind().code(), "LOST");
-        server.thaw();
-        expect_soon("the lock after the thaw", lock(&client, "a", ttl).acquire())
-            .await
-            .unwrap()
-            .release()
-            .await
-            .unwrap();
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -473,19 +447,5 @@ async fn locks_work_over_a_unix_socket_with_an_empty_prefix() {
     let value: String = cli(&server, "GET plain");
     assert!(value.starts_with("fl1:"), "{value}");
     assert_eq!(client.list().await.unwrap().len(), 1);
-    lease.release().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_fixed_lease_gets_its_full_ttl_after_a_handover_slow() {
-    let server = RedisServer::start();
-    let client = client(&server).await;
-    let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let fixed = client.lock_with("a", LockOptions::new().ttl(ms(8_000)).renew(false)).unwrap();
-    let waiting = spawn_waiter(&client, &fixed).await;
-    holder.release().await.unwrap();
-    let lease = expect_soon("the handover", waiting).await.unwrap();
-    // A handover grants five seconds, and the watchdog extends them to eight.
-    wait_until("the full ttl", || async { lease.remaining() > ms(7_000) }).await;
     lease.release().await.unwrap();
 }

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use fencelock::{Client, LeaseEnd, Lock, LockOptions, LockState};
 use tokio::sync::Barrier;
 
-use crate::common::{Fixture, expect_soon, ms, on_each_backend, spawn_waiter, wait_until};
+use crate::common::{
+    Fixture, expect_soon, ms, on_each_backend, spawn_waiter, unless_simulated, wait_until,
+};
 
 on_each_backend!(
     g1_readers_writers_and_semaphores_respect_the_limit_of_each_holder_slow,
@@ -17,9 +19,9 @@ on_each_backend!(
     g2_a_lease_over_several_names_is_lost_with_the_first_of_them_slow,
     g4_a_stream_of_readers_does_not_starve_a_writer,
     g4_100_readers_behind_a_writer_are_granted_together_slow,
-    g4_waiters_get_the_lock_when_each_cooldown_ends_slow,
     g5_locks_over_overlapping_names_never_deadlock_slow,
 );
+unless_simulated!(g4_waiters_get_the_lock_when_each_cooldown_ends_slow);
 
 const TTL: Duration = ms(30_000);
 

@@ -7,7 +7,7 @@ import pages
 import pytest
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)|^\[[^\]]+\]: (\S+)$", re.MULTILINE)
-TEST = re.compile(r"\bg\d+_(?:g\d+_)*[a-z]\w+")
+TEST = re.compile(r"\bg\d+_(?:g\d+_)*[a-z]\w+|\b\w+_keeps_its_promises\b")
 
 
 @pytest.mark.parametrize("page", pages.names())
@@ -30,7 +30,8 @@ def test_links_lead_somewhere(page: str) -> None:
 
 
 def test_the_tests_that_pages_name_exist() -> None:
-    command = ["git", "grep", "-hoEw", "--untracked", r"g[0-9]+_\w+", "--", ":!*.md"]
+    names = r"g[0-9]+_\w+|\w+_keeps_its_promises"
+    command = ["git", "grep", "-hoEw", "--untracked", names, "--", ":!*.md"]
     there = subprocess.run(command, cwd=pages.ROOT, check=True, capture_output=True, text=True)
     known = set(there.stdout.split())
     missing = [

@@ -59,18 +59,13 @@ async fn g1_a_handover_counts_only_after_a_poll_that_the_replicas_acknowledged()
     let client = client(&pair, 1).await;
     let lock = lock(&client, "a", LONG_TTL);
     let mut holder = lock.acquire().await.unwrap();
-    let mut delays = Vec::new();
     for _ in 0..5 {
         let waiting = spawn_waiter(&client, &lock).await;
-        let start = Instant::now();
         holder.release().await.unwrap();
         holder = expect_soon("the handover", waiting).await.unwrap();
-        delays.push(start.elapsed());
         // The lease has a full ttl at once. So it comes from a poll and not from the notification.
         assert!(holder.remaining() > ms(20_000), "{:?}", holder.remaining());
     }
-    delays.sort();
-    assert!(delays[2] < ms(1_000), "{delays:?}");
     let waiting = tokio::spawn({
         let lock = lock.clone();
         async move { lock.acquire().await }
