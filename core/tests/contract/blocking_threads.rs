@@ -105,6 +105,29 @@ fn g4_a_blocked_thread_wakes_up_for_its_turn_its_time_limit_and_a_closed_client_
     assert!(!holder.is_held());
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn idle_threads_keep_no_descriptor() {
+    const THREADS: usize = 300;
+    let eventfds = || {
+        let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let open = open.filter_map(|entry| entry.path().read_link().ok());
+        open.filter(|file| file.as_os_str() == "anon_inode:[eventfd]").count()
+    };
+    let server = RedisServer::start();
+    let client = Client::connect_with(&server.url(), long_timeouts()).unwrap();
+    let (before, all_idle) = (eventfds(), std::sync::Barrier::new(THREADS));
+    let idle_thread = || {
+        let tried = client.lock("a").unwrap().try_acquire().map(drop);
+        let after = all_idle.wait().is_leader().then(eventfds);
+        all_idle.wait();
+        tried.unwrap();
+        // Other tests of this process open a few descriptors too.
+        assert!(after < Some(before + THREADS / 2), "from {before} to {after:?}");
+    };
+    thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(idle_thread))));
+}
+
 /// Checks the speed without measuring time.
 ///
 /// The caller waits at most twice in a cycle. If another thread read the replies, that thread would

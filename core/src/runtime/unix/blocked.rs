@@ -24,6 +24,30 @@ pub(crate) trait ReadSource: Send + Sync {
     fn read(self: Arc<Self>);
 }
 
+/// The longest sleep of a reading thread that got no [`WakeupFd`], because the process has run out
+/// of file descriptors.
+const MAX_SLEEP_WITHOUT_WAKEUP: Duration = Duration::from_millis(1);
+
+/// The descriptors that no thread is using. A thread borrows one only while it sleeps in `poll(2)`,
+/// so a process needs about one for each connection, however many threads it has.
+#[derive(Default)]
+struct SpareWakeups(Mutex<Vec<Arc<WakeupFd>>>);
+
+impl SpareWakeups {
+    /// Returns a spare descriptor or a new one, or `None` if no `eventfd` is available.
+    fn take(&self) -> Option<Arc<WakeupFd>> {
+        lock(&self.0).pop().or_else(|| WakeupFd::new().map(Arc::new))
+    }
+
+    fn put(&self, wakeup: Arc<WakeupFd>) {
+        lock(&self.0).push(wakeup);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 thread_local! {
     static THREAD_STATE: PerProcess<Arc<BlockedThread>> = const { PerProcess::new() };
     /// The current thread, while it waits in [`block_on`].
@@ -63,27 +87,26 @@ const READING: u8 = 3;
 struct BlockedThread {
     thread: Thread,
     state: AtomicU8,
-    /// Interrupts the thread's `poll(2)` call. `None` if no `eventfd` is available.
-    wakeup: Option<WakeupFd>,
+    /// Interrupts the thread's `poll(2)` call. It is borrowed from `spare_wakeups` for that call.
+    wakeup: Mutex<Option<Arc<WakeupFd>>>,
+    spare_wakeups: &'static SpareWakeups,
     source: Mutex<Option<Arc<dyn ReadSource>>>,
 }
 
 impl Default for BlockedThread {
     fn default() -> Self {
+        static SPARE_WAKEUPS: PerProcess<SpareWakeups> = PerProcess::new();
         BlockedThread {
             thread: thread::current(),
             state: AtomicU8::new(AWAKE),
-            wakeup: WakeupFd::new(),
+            wakeup: Mutex::new(None),
+            spare_wakeups: SPARE_WAKEUPS.get(),
             source: Mutex::new(None),
         }
     }
 }
 
 impl BlockedThread {
-    fn source(&self) -> MutexGuard<'_, Option<Arc<dyn ReadSource>>> {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn try_begin_sleep(&self, state: u8) -> bool {
         self.state.compare_exchange(AWAKE, state, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
@@ -91,7 +114,7 @@ impl BlockedThread {
     /// Sleeps until the waker is called, the thread's connection is readable, or the timeout
     /// expires.
     fn sleep(&self, timeout: Option<Duration>) {
-        let source = self.source().clone();
+        let source = lock(&self.source).clone();
         match source {
             Some(source) => self.sleep_until_readable(source, timeout),
             None if self.try_begin_sleep(PARKED) => match timeout {
@@ -103,13 +126,31 @@ impl BlockedThread {
     }
 
     fn sleep_until_readable(&self, source: Arc<dyn ReadSource>, timeout: Option<Duration>) {
-        use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        let Some(wakeup) = &self.wakeup else { return };
-        if !self.try_begin_sleep(READING) {
-            return;
+        let wakeup = self.spare_wakeups.take();
+        lock(&self.wakeup).clone_from(&wakeup);
+        let is_readable =
+            self.try_begin_sleep(READING) && self.poll(source.socket(), wakeup.as_deref(), timeout);
+        if let Some(wakeup) = lock(&self.wakeup).take() {
+            self.spare_wakeups.put(wakeup);
         }
+        if is_readable {
+            source.read();
+        }
+    }
+
+    /// Sleeps in `poll(2)`. Returns true if the socket is readable.
+    fn poll(
+        &self,
+        socket: BorrowedFd<'_>,
+        wakeup: Option<&WakeupFd>,
+        timeout: Option<Duration>,
+    ) -> bool {
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        let (wakeup_fd, timeout) = match wakeup {
+            Some(wakeup) => (wakeup.as_fd(), timeout),
+            None => (socket, Some(MAX_SLEEP_WITHOUT_WAKEUP)),
+        };
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
-        let (socket, wakeup_fd) = (source.socket(), wakeup.as_fd());
         let mut ready =
             [PollFd::new(&socket, PollFlags::IN), PollFd::new(&wakeup_fd, PollFlags::IN)];
         // Treat a signal or an error as a spurious wake-up. The caller polls its future again.
@@ -118,12 +159,10 @@ impl BlockedThread {
         // the wake-up system call if the state is `AWAKE`.
         self.state.store(AWAKE, Ordering::SeqCst);
         let [is_readable, is_woken] = ready.map(|fd| !fd.revents().is_empty());
-        if is_woken {
+        if let Some(wakeup) = wakeup.filter(|_| is_woken) {
             wakeup.reset();
         }
-        if is_readable {
-            source.read();
-        }
+        is_readable
     }
 }
 
@@ -136,7 +175,7 @@ impl Wake for BlockedThread {
         match self.state.swap(WOKEN, Ordering::SeqCst) {
             PARKED => self.thread.unpark(),
             READING => {
-                if let Some(wakeup) = &self.wakeup {
+                if let Some(wakeup) = &*lock(&self.wakeup) {
                     wakeup.wake();
                 }
             }
@@ -177,15 +216,15 @@ impl DirectReadGuard {
     /// Returns `None` if the thread isn't in a blocking call or already reads another source.
     pub(crate) fn try_start(source: impl FnOnce() -> Arc<dyn ReadSource>) -> Option<Self> {
         let thread = BLOCKED_THREAD.with_borrow(Option::clone)?;
-        if thread.wakeup.is_some() {
-            let mut reads = thread.source();
-            if reads.is_none() {
-                *reads = Some(source());
-                drop(reads);
-                return Some(DirectReadGuard(thread));
-            }
+        // Without an `eventfd`, as on macOS, the engine reads the replies.
+        thread.spare_wakeups.put(thread.spare_wakeups.take()?);
+        let mut reads = lock(&thread.source);
+        if reads.is_some() {
+            return None;
         }
-        None
+        *reads = Some(source());
+        drop(reads);
+        Some(DirectReadGuard(thread))
     }
 
     /// Returns true if called from a blocking call on the thread that created this guard.
@@ -197,6 +236,6 @@ impl DirectReadGuard {
 
 impl Drop for DirectReadGuard {
     fn drop(&mut self) {
-        let _source = self.0.source().take();
+        let _source = lock(&self.0.source).take();
     }
 }
