@@ -78,7 +78,7 @@ async fn connect_once(
         #[cfg(feature = "memory")]
         BackendKind::Memory => Ok(Arc::new(memory::MemoryBackend::open(url, &events)?)),
         #[cfg(feature = "file")]
-        BackendKind::File => Ok(Arc::new(file::FileBackend::open(url, events).await?)),
+        BackendKind::File => Ok(Arc::new(file::FileBackend::open(url, events)?)),
         #[cfg(feature = "redis")]
         BackendKind::Redis => {
             Ok(Arc::new(Box::pin(redis::Redis::connect(url, settings, events)).await?))

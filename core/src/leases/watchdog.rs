@@ -1,5 +1,6 @@
 //! Renews all leases of a client from one task, in batches, and cleans up after lost ones.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -95,17 +96,15 @@ fn batches_by_shard(
     backend: &dyn Backend,
     due: Vec<(Renewal, RenewalId)>,
 ) -> Vec<Vec<(Renewal, RenewalId)>> {
-    let mut shards: Vec<(usize, Vec<(Renewal, RenewalId)>)> = Vec::new();
+    let mut shards: BTreeMap<usize, Vec<Vec<_>>> = BTreeMap::new();
     for renewal in due {
-        let shard = backend.shard(&renewal.0.waiter.name);
-        let has_room =
-            |(index, batch): &&mut (usize, Vec<_>)| *index == shard && batch.len() < MAX_BATCH_SIZE;
-        match shards.iter_mut().find(has_room) {
-            Some((_, batch)) => batch.push(renewal),
-            None => shards.push((shard, vec![renewal])),
+        let batches = shards.entry(backend.shard(&renewal.0.waiter.name)).or_default();
+        match batches.last_mut() {
+            Some(batch) if batch.len() < MAX_BATCH_SIZE => batch.push(renewal),
+            _ => batches.push(vec![renewal]),
         }
     }
-    shards.into_iter().map(|(_, batch)| batch).collect()
+    shards.into_values().flatten().collect()
 }
 
 fn send_renewals(

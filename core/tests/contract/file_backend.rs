@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use fencelock::Client;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
+use rustix::fs::{AtFlags, CWD, FlockOperation, Timespec, Timestamps, flock, utimensat};
 
 use crate::common::{Fixture, expect_soon, lock, ms, spawn_waiter, wait_until};
 
@@ -85,7 +85,8 @@ async fn g7_nothing_but_the_last_token_stays_in_the_directory() {
     client.close().await;
     drop(client);
     let left = names(&directory);
-    assert_eq!(left, ["token"]);
+    assert_eq!(left, ["last-token"]);
+    assert_eq!(names(&directory.join("last-token")).len(), 1);
 }
 
 #[tokio::test]
@@ -100,6 +101,42 @@ async fn g3_tokens_rise_over_restarts_of_everything() {
         lease.release().await.unwrap();
         client.close().await;
     }
+}
+
+#[tokio::test]
+async fn g3_tokens_rise_after_the_clock_was_set_back() {
+    let fixture = Fixture::file();
+    let lock = fixture.lock("a", ms(30_000)).await;
+    let mut last = 8_000_000_000_000_000;
+    std::fs::create_dir(fixture.directory().join("last-token")).unwrap();
+    std::fs::write(fixture.directory().join(format!("last-token/{last}")), "").unwrap();
+    for _ in 0..3 {
+        let lease = lock.acquire().await.unwrap();
+        last += 1;
+        assert_eq!(lease.token().get(), last);
+        lease.release().await.unwrap();
+    }
+}
+
+/// The test keeps the name's file locked, like a stopped process. It also locks the directory,
+/// which no client may wait for.
+#[tokio::test]
+async fn g4_a_process_that_is_stopped_during_an_update_blocks_only_that_name() {
+    let fixture = Fixture::file();
+    let (client, directory) = (fixture.client().await, fixture.directory());
+    let lease = lock(&client, "a", ms(60_000)).acquire().await.unwrap();
+    let file = names(&directory).into_iter().find(|name| name.len() == 32).unwrap();
+    let stopped = [directory.join(file), directory].map(|path| std::fs::File::open(path).unwrap());
+    stopped.iter().for_each(|file| flock(file, FlockOperation::LockExclusive).unwrap());
+
+    let mut release = Box::pin(lease.release());
+    assert!(futures_util::poll!(release.as_mut()).is_pending());
+    let other = fixture.lock("b", ms(60_000)).await.acquire().await.unwrap();
+    assert_eq!(client.list().await.unwrap().len(), 2);
+    assert_eq!(client.inspect("a").await.unwrap().token, Some(lease.token()));
+    other.release().await.unwrap();
+    drop(stopped);
+    expect_soon("the release", release).await.unwrap();
 }
 
 /// The file of a name outgrows one page, so it is written in another way.

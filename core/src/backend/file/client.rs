@@ -3,10 +3,13 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, openat, utimensat};
+use rustix::fs::{
+    AtFlags, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, openat, renameat, utimensat,
+};
 use rustix::io::Errno;
 use tokio::net::unix::pipe;
 use tokio::task::AbortHandle;
@@ -46,14 +49,20 @@ impl ClientPipe {
         let now = Timestamps { last_access: now, last_modification: now };
         match utimensat(files.directory(), &file, &now, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(()) => return Ok(()),
-            Err(Errno::NOENT) => make_pipe(files.directory(), &file, PRIVATE_FILE_MODE)?,
+            Err(Errno::NOENT) => {}
             Err(error) => return Err(error.into()),
         }
+        // The pipe gets its name only after it has a reader. Otherwise, another client could remove
+        // it as dead.
+        let draft = format!("{file}.draft");
+        files.remove(&draft)?;
+        make_pipe(files.directory(), &draft, PRIVATE_FILE_MODE)?;
         // Open the pipe for writing too. Otherwise the reader would get EOF as soon as the last
         // writer closes it.
         let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let pipe = openat(files.directory(), &file, flags, Mode::empty())?;
+        let pipe = openat(files.directory(), &draft, flags, Mode::empty())?;
         let pipe = pipe::Receiver::from_file_unchecked(File::from(pipe))?;
+        renameat(files.directory(), &draft, files.directory(), &file)?;
         let reader = tokio::spawn(read_notifications(pipe, self.events.clone())).abort_handle();
         self.replace_reader(Some(reader));
         Ok(())
@@ -79,9 +88,13 @@ impl ClientPipe {
 /// A forked child keeps its parent's pipe open. If that parent dies, it still looks alive, and its
 /// locks stay until their ttl expires.
 pub(super) fn is_alive(files: &DirectoryFiles, id: ClientId) -> bool {
+    !matches!(open_for_writing(files, id), Err(Errno::NXIO | Errno::NOENT))
+}
+
+/// Opens a client's pipe. Fails with `ENXIO` if the pipe has no reader.
+fn open_for_writing(files: &DirectoryFiles, id: ClientId) -> rustix::io::Result<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let pipe = openat(files.directory(), pipe_name(id), flags, Mode::empty());
-    !matches!(pipe, Err(Errno::NXIO | Errno::NOENT))
+    openat(files.directory(), pipe_name(id), flags, Mode::empty())
 }
 
 /// Removes the pipes of dead clients.
@@ -90,7 +103,8 @@ pub(super) fn remove_dead_pipes(files: &DirectoryFiles) -> io::Result<()> {
         let Some(id) = name.strip_prefix(PIPE_PREFIX).and_then(|id| id.parse().ok()) else {
             continue;
         };
-        if !is_alive(files, id) {
+        // Leave a missing pipe alone, because its client may be creating it again.
+        if matches!(open_for_writing(files, id), Err(Errno::NXIO)) {
             files.remove(&name)?;
         }
     }

@@ -2,12 +2,12 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `token` | the last token issued for any lock |
+//! | `last-token/<token>` | nothing; the name is the last token issued for any lock |
 //! | `wake-<id>` | a named pipe through which one client gets notifications |
 //! | `<hash>` | the state of one name, in the layout of [`text`] |
 //!
-//! Each operation locks the directory with `flock`, reads the lock's file, updates its
-//! [`LockRecord`] and writes the file back.
+//! Each update opens the lock's file, locks it with `flock`, changes its [`LockRecord`] and writes
+//! the file back. Nothing else is ever locked, so a stopped process blocks one name at most.
 //!
 //! When a process dies, its clients' pipes lose their reader. Other clients detect that and treat
 //! its locks as released.
@@ -16,16 +16,19 @@
 //! them. A reboot resets that clock; see [`stamp`].
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use hmac_sha256::Hash;
 use percent_encoding::percent_decode_str;
 
 use self::client::ClientPipe;
-use self::directory::{Directory, DirectoryFiles};
+use self::directory::{Directory, DirectoryFiles, LockedFile};
 use self::stamp::{BootClock, Timestamp};
 use self::text::FileContent;
 use super::{Backend, ReplyFuture};
@@ -45,10 +48,9 @@ use crate::token::Token;
 
 mod client;
 mod directory;
+mod last_token;
 mod stamp;
 mod text;
-
-const TOKEN_FILE: &str = "token";
 
 /// The `file:` backend: one client of a lock directory.
 pub(super) struct FileBackend {
@@ -62,16 +64,17 @@ struct FileBackendInner {
 }
 
 impl FileBackend {
-    pub(super) async fn open(url: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
-        let directory = Directory::open(&directory_from_url(url)?)?;
-        let inner = Arc::new(FileBackendInner {
-            directory,
+    pub(super) fn open(url: &BackendUrl, events: Arc<dyn EventSink>) -> Result<Self> {
+        let inner = FileBackendInner {
+            directory: Directory::open(&directory_from_url(url)?)?,
             pipe: ClientPipe::new(events),
             clock: BootClock::detect(),
-        });
-        let locks = FileBackend { inner };
-        locks.run_locked(|locked| client::remove_dead_pipes(locked.files)).await?;
-        Ok(locks)
+        };
+        inner.directory.with_files(|files| {
+            inner.pipe.ensure_exists(files)?;
+            client::remove_dead_pipes(files)
+        })?;
+        Ok(FileBackend { inner: Arc::new(inner) })
     }
 
     /// Releases a lease or withdraws a waiter. No tombstone is needed, because a cancelled file
@@ -82,28 +85,23 @@ impl FileBackend {
         token: Option<Token>,
         cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
-        let waiter = waiter.clone();
-        self.run_locked(move |locked| {
-            locked.update_record(&waiter.name, |record, env| {
-                record.release(waiter.owner, token, cooldown, env)
-            })
-        })
+        let owner = waiter.owner;
+        self.update(&waiter.name, move |record, env| record.release(owner, token, cooldown, env))
     }
 
-    fn run_locked<T, F>(&self, operation: F) -> ReplyFuture<T>
+    /// Locks the file of a name, and runs one operation on its record.
+    fn update<T, F>(&self, name: &Name, operation: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
-        F: FnOnce(&mut LockedDirectory<'_>) -> io::Result<T> + Send + 'static,
+        F: Fn(&mut LockRecord, &mut FileContext<'_>) -> T + Send + Sync + 'static,
     {
-        let inner = self.inner.clone();
+        let (inner, name) = (self.inner.clone(), name.clone());
         Box::pin(async move {
-            let FileBackendInner { directory, pipe, clock } = &*inner;
-            directory
-                .with_lock(|files| {
-                    pipe.ensure_exists(files)?;
-                    operation(&mut LockedDirectory { files, pipe, clock: *clock })
-                })
-                .await
+            let update = |files: &DirectoryFiles, file: &LockedFile<'_>| {
+                inner.pipe.ensure_exists(files)?;
+                update_record(files, file, &name, inner.clock, &operation)
+            };
+            inner.directory.with_locked_file(&lock_file_name(&name), update).await
         })
     }
 }
@@ -140,11 +138,8 @@ fn directory_from_url(url: &BackendUrl) -> Result<String> {
 
 impl Backend for FileBackend {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let waiter = waiter.clone();
-        self.run_locked(move |locked| {
-            let owner = Owner::new(&waiter, locked.pipe.id());
-            locked.update_record(&waiter.name, |record, env| record.acquire(owner, mode, env))
-        })
+        let owner = Owner::new(waiter, self.inner.pipe.id());
+        self.update(&waiter.name, move |record, env| record.acquire(owner.clone(), mode, env))
     }
 
     fn release(
@@ -167,49 +162,56 @@ impl Backend for FileBackend {
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
-        let inner = self.inner.clone();
-        self.run_locked(move |locked| {
-            let renewed = leases.iter().map(|Renewal { waiter, ttl, .. }| {
-                locked
-                    .update_record(&waiter.name, |record, env| {
-                        record.renew(waiter.owner, *ttl, env)
-                    })
-                    .map_err(|error| inner.directory.to_error(error))
-            });
-            Ok(renewed.collect())
-        })
+        let renewals = leases.into_iter().map(|Renewal { waiter, ttl, .. }| {
+            let owner = waiter.owner;
+            self.update(&waiter.name, move |record, env| record.renew(owner, ttl, env))
+        });
+        Box::pin(join_all(renewals).map(Ok))
+    }
+
+    /// Makes each name a shard, so that a blocked name doesn't delay the renewals of other names.
+    fn shard(&self, name: &Name) -> usize {
+        let mut hasher = DefaultHasher::new();
+        name.hash(&mut hasher);
+        hasher.finish() as usize
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        let name = name.clone();
-        self.run_locked(move |locked| {
-            locked.update_record(&name, |record, env| record.info(&name, env))
+        let (inner, name) = (self.inner.clone(), name.clone());
+        Box::pin(async move {
+            inner.directory.with_files(|files| {
+                let line = files.read_unlocked(&lock_file_name(&name))?;
+                let now = inner.clock.now();
+                let record = parse_record(line, &name, now)?;
+                Ok(record.info(&name, &mut FileContext::new(files, now, None)))
+            })
         })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
-        self.run_locked(|locked| {
+        let inner = self.inner.clone();
+        Box::pin(async move {
             let mut infos = BTreeMap::new();
-            for file in locked.files.lock_file_names()? {
-                // Skip files that don't contain a valid lock record.
-                let Ok(Some((name, _))) = locked.read_record(&file, locked.clock.now()) else {
-                    continue;
-                };
-                let Ok(name) = Name::new(&name) else { continue };
-                let info = locked.update_record(&name, |record, env| record.info(&name, env))?;
-                if info.is_in_use() {
-                    infos.insert(info.name.clone(), info);
-                }
+            for file in inner.directory.with_files(DirectoryFiles::lock_file_names)? {
+                inner.directory.with_files(|files| {
+                    // Skip files that don't contain a valid lock record.
+                    if let Ok(Some(line)) = files.read_unlocked(&file)
+                        && let now = inner.clock.now()
+                        && let FileContent::Record(name, record) = text::parse_line(&line, now)
+                        && let Ok(name) = Name::new(&name)
+                    {
+                        let info = record.info(&name, &mut FileContext::new(files, now, None));
+                        infos.insert(info.name.clone(), info);
+                    }
+                    Ok(())
+                })?;
             }
-            Ok(infos.into_values().collect())
+            Ok(infos.into_values().filter(LockInfo::is_in_use).collect())
         })
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
-        let name = name.clone();
-        self.run_locked(move |locked| {
-            locked.update_record(&name, |record, env| record.force_release(env))
-        })
+        self.update(name, |record, env| record.force_release(env))
     }
 
     fn guarantees(&self) -> ReplyFuture<Vec<Guarantee>> {
@@ -223,68 +225,46 @@ impl Backend for FileBackend {
     }
 }
 
-/// Gives access to all lock records while this client holds the directory's `flock`.
-struct LockedDirectory<'a> {
-    files: &'a DirectoryFiles,
-    pipe: &'a ClientPipe,
+/// Reads the record of a name, runs one operation on it, and writes it back.
+fn update_record<T>(
+    files: &DirectoryFiles,
+    file: &LockedFile<'_>,
+    name: &Name,
     clock: BootClock,
+    operation: impl FnOnce(&mut LockRecord, &mut FileContext<'_>) -> T,
+) -> io::Result<T> {
+    let now = clock.now();
+    let mut record = parse_record(file.read()?, name, now)?;
+    let stored_token = last_token::read(files)?;
+    if stored_token >= Some(Token::LIMIT) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut env = FileContext::new(files, now, stored_token);
+    let result = operation(&mut record, &mut env);
+    // Store the token before the record. A crash between the two then skips a token, but never
+    // issues one twice.
+    if env.last_token > stored_token.unwrap_or(0) {
+        last_token::raise(files, stored_token, env.last_token)?;
+    }
+    if record.is_empty() {
+        file.remove()?;
+    } else {
+        file.write(&text::format_line(name.as_str(), &record, now))?;
+    }
+    for (client, notification) in env.notifications {
+        client::notify(files, client, &notification);
+    }
+    Ok(result)
 }
 
-impl LockedDirectory<'_> {
-    /// Reads the record of a name, runs one operation on it, and writes it back.
-    fn update_record<T>(
-        &mut self,
-        name: &Name,
-        operation: impl FnOnce(&mut LockRecord, &mut FileContext<'_>) -> T,
-    ) -> io::Result<T> {
-        let files = self.files;
-        let file = lock_file_name(name);
-        let now = self.clock.now();
-        let before = self.read_record(&file, now)?;
-        let existed = before.is_some();
-        let mut record = match before {
-            Some((stored_name, record)) if stored_name == name.as_str() => record,
-            Some(_) => return Err(io::Error::other("two names share one hash")),
-            None => LockRecord::default(),
-        };
-        let last_token = files.read(TOKEN_FILE)?.and_then(|text| text.parse().ok());
-        if last_token >= Some(Token::LIMIT) {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        let mut env = FileContext {
-            files,
-            now: now.uptime,
-            last_token: last_token.unwrap_or(0),
-            has_new_token: false,
-            notifications: Vec::new(),
-        };
-        let result = operation(&mut record, &mut env);
-        let FileContext { has_new_token, last_token, notifications, .. } = env;
-        // Write the token before the record. A crash between the two writes then skips a token, but
-        // never issues one twice.
-        if has_new_token {
-            files.write(TOKEN_FILE, &last_token.to_string())?;
-        }
-        if record.is_empty() {
-            if existed {
-                files.remove(&file)?;
-            }
-        } else {
-            files.write(&file, &text::format_line(name.as_str(), &record, now))?;
-        }
-        for (client, notification) in notifications {
-            client::notify(files, client, &notification);
-        }
-        Ok(result)
-    }
-
-    fn read_record(&self, file: &str, now: Timestamp) -> io::Result<Option<(String, LockRecord)>> {
-        match self.files.read(file)?.map(|line| text::parse_line(&line, now)) {
-            None => Ok(None),
-            Some(FileContent::Record(name, record)) => Ok(Some((name, record))),
-            Some(FileContent::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
-            Some(FileContent::Invalid) => Err(io::ErrorKind::InvalidData.into()),
-        }
+/// Parses the line of a name's file. Without a line, the record is empty.
+fn parse_record(line: Option<String>, name: &Name, now: Timestamp) -> io::Result<LockRecord> {
+    match line.map(|line| text::parse_line(&line, now)) {
+        None => Ok(LockRecord::default()),
+        Some(FileContent::Record(stored, record)) if stored == name.as_str() => Ok(record),
+        Some(FileContent::Record(..)) => Err(io::Error::other("two names share one hash")),
+        Some(FileContent::NewerLayout) => Err(io::ErrorKind::Unsupported.into()),
+        Some(FileContent::Invalid) => Err(io::ErrorKind::InvalidData.into()),
     }
 }
 
@@ -299,8 +279,14 @@ struct FileContext<'a> {
     files: &'a DirectoryFiles,
     now: Instant,
     last_token: u64,
-    has_new_token: bool,
     notifications: Vec<(ClientId, String)>,
+}
+
+impl<'a> FileContext<'a> {
+    fn new(files: &'a DirectoryFiles, now: Timestamp, last_token: Option<u64>) -> Self {
+        let last_token = last_token.unwrap_or(0);
+        FileContext { files, now: now.uptime, last_token, notifications: Vec::new() }
+    }
 }
 
 impl LockRecordContext for FileContext<'_> {
@@ -310,7 +296,6 @@ impl LockRecordContext for FileContext<'_> {
 
     fn next_token(&mut self) -> Token {
         self.last_token = self.min_token();
-        self.has_new_token = true;
         Token::new_clamped(self.last_token)
     }
 
