@@ -13,6 +13,7 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::reported_limit;
+use crate::protocol::timing::PollSchedule;
 use crate::token::Token;
 
 /// The length at which another program's document is truncated for display.
@@ -191,12 +192,19 @@ impl DocumentWithServerTime<'_> {
         LockInfo::new(name, vec![holder], Vec::new())
     }
 
+    /// Returns the queue without the expired entries, which stay until the next handover.
     fn waiters(&self) -> Vec<WaiterInfo> {
         let Ok(queue) = self.document.get_document("q") else {
             return Vec::new();
         };
         let waiter = |(key, entry): (&String, &Bson)| {
             let entry = entry.as_document()?;
+            let ttl = duration_from_millis(entry.get_i64("ttl").ok()?);
+            if self.elapsed_since(entry.get_datetime("s").ok())?
+                >= PollSchedule::SLOW.waiter_ttl(ttl)
+            {
+                return None;
+            }
             Some(WaiterInfo {
                 owner: key.strip_prefix('o')?.to_owned(),
                 waiting: self.elapsed_since(entry.get_datetime("e").ok())?,

@@ -16,6 +16,7 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
 use crate::protocol::messages::reported_limit;
+use crate::protocol::timing::PollSchedule;
 use crate::token::Token;
 
 /// The length at which an inspection truncates a lock's value. Only values that other software
@@ -23,6 +24,8 @@ use crate::token::Token;
 const MAX_VALUE_BYTES: usize = 1024;
 /// The maximum number of waiters, and of leases, that an inspection reads.
 const MAX_INSPECTED_ENTRIES: usize = 1000;
+/// A heartbeat's score is this number plus its expiry; see `lua/common.lua`.
+const ID_SCORE_BASE: u64 = 10_u64.pow(16);
 /// The largest database that is cheap to list. Scanning this many keys takes the server tens of
 /// milliseconds.
 const MAX_KEYS_FOR_CHEAP_LISTING: u64 = 100_000;
@@ -247,22 +250,30 @@ impl<'a> InspectReply<'a> {
         }
     }
 
+    /// Returns the queue without the expired entries, which stay until the next handover.
     fn waiters(&self) -> Vec<WaiterInfo> {
-        let waiter = |entry: &[Value]| {
-            let (value, order) = member_and_score(entry)?;
+        let entries: Vec<_> = self.queue.chunks(2).filter_map(member_and_score).collect();
+        let heartbeats: HashMap<_, _> = entries.iter().copied().collect();
+        // The heartbeats follow the entries, so a truncated reply may lack them.
+        let is_truncated = entries.len() >= MAX_INSPECTED_ENTRIES;
+        let waiter = |&(value, order): &(&[u8], u64)| {
             // Skip heartbeats and tombstones, which share the queue's sorted set but aren't owner
             // values.
-            let LockValue::Lease { owner, text, .. } = LockValue::parse(value) else {
+            let LockValue::Lease { owner, ttl, text, .. } = LockValue::parse(value) else {
                 return None;
             };
-            Some(WaiterInfo {
+            let waiting = self.elapsed_since(order);
+            let heartbeat = heartbeats.get(owner.to_string().as_bytes());
+            let is_alive = waiting < PollSchedule::FAST.waiter_ttl(Duration::from_millis(ttl))
+                || heartbeat.is_some_and(|score| score.saturating_sub(ID_SCORE_BASE) > self.now);
+            (is_alive || is_truncated).then(|| WaiterInfo {
                 owner: owner.to_string(),
-                waiting: self.elapsed_since(order),
+                waiting,
                 metadata: text.map(str::to_owned),
                 ..WaiterInfo::default()
             })
         };
-        self.queue.chunks(2).filter_map(waiter).collect()
+        entries.iter().filter_map(waiter).collect()
     }
 
     fn elapsed_since(&self, micros: u64) -> Duration {
