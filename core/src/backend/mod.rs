@@ -29,6 +29,11 @@ mod file;
 mod lazy;
 #[cfg(feature = "memory")]
 mod memory;
+#[cfg(all(
+    test,
+    any(feature = "file", feature = "redis", feature = "mongodb", feature = "zookeeper")
+))]
+mod model;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "redis")]
