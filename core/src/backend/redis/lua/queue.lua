@@ -63,10 +63,16 @@ local function load_group(min_limit)
     end
   else
     min_limit = NO_LIMIT
-    -- The lock key is gone, so any leases that are still stored were lost.
-    local newest = redis.call('ZRANGE', LEASES, -1, -1, 'WITHSCORES')[2]
-    if newest then
-      record_loss(tonumber(newest))
+    -- The lock key is gone, so the leases that are still stored were lost, unless they were
+    -- released with a cooldown.
+    local members = redis.call('ZRANGE', LEASES, 0, -1)
+    for _, owner in ipairs(members) do
+      if owner ~= cooldown_value(owner) then
+        record_loss(tonumber(redis.call('ZSCORE', LEASES, string.sub(owner, 5, 36))))
+      end
+    end
+    if members[1] then
+      token = math.max(token or 0, tonumber(redis.call('ZSCORE', LEASES, members[#members])))
       redis.call('DEL', LEASES)
     end
   end

@@ -393,6 +393,16 @@ async fn g1_no_late_request_shortens_a_lease() {
 }
 
 #[tokio::test]
+async fn g8_a_shared_lease_stays_released_after_its_cooldown() {
+    let mut fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold_limited(2).await;
+    fixture.redis.release_with_cooldown(&holder, token, false, TTL).await.unwrap();
+    fixture.expire_lock();
+    fixture.hold_limited(2).await;
+    assert_eq!(fixture.release_lease(&holder, token).await, ReleaseReply::Released);
+}
+
+#[tokio::test]
 async fn g8_a_dead_holder_fails_no_release_of_a_healthy_one() {
     let mut fixture = Fixture::new().await;
     let healthy = [fixture.hold_limited(5).await, fixture.hold_limited(5).await];
