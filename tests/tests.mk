@@ -198,7 +198,7 @@ simulate: tools-rust ## new seeds of the simulator for MINUTES=1; SEED=n prints 
 
 chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java interop) ## faults at random moments; the C tests under valgrind
 	$(MAKE) simulate MINUTES=5
-	SEEDS=$(or $(SEEDS),300) $(CORE_SERVERS) cargo test $(CRATES) --lib -- --nocapture backend::model
+	SEEDS=$(or $(SEEDS),300) $(CORE_SERVERS) cargo test $(CRATES) --lib -- --nocapture backend::tests
 	tests/chaos/run.sh
 	FUZZ_SECONDS=20 $(CORE_SERVERS) cargo test $(CRATES) --test fuzz -- --nocapture --test-threads 1 $(if $(NO_JAVA),--skip zookeeper)
 	$(WITH_POSTGRESQL),mariadb $(VENV)/python tests/e2e/transactions/chaos.py

@@ -29,11 +29,6 @@ mod file;
 mod lazy;
 #[cfg(feature = "memory")]
 mod memory;
-#[cfg(all(
-    test,
-    any(feature = "file", feature = "redis", feature = "mongodb", feature = "zookeeper")
-))]
-mod model;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "redis")]
@@ -41,6 +36,11 @@ mod redis;
 pub(crate) mod select;
 #[cfg(test)]
 pub(crate) mod testing;
+#[cfg(all(
+    test,
+    any(feature = "file", feature = "redis", feature = "mongodb", feature = "zookeeper")
+))]
+mod tests;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 

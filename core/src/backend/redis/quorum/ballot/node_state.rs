@@ -1,6 +1,6 @@
 //! A ballot's state for one node.
 //!
-//! [`Standing`] is what the node has for the waiter. These events change it:
+//! [`Standing`] is the waiter's state on the node. These events change it:
 //!
 //! | Event | From | To |
 //! |---|---|---|
@@ -37,7 +37,7 @@ pub(super) struct Vote {
     pub(super) until: Instant,
 }
 
-/// What a node has for the waiter, as far as the client knows.
+/// The waiter's state on a node, as far as the client knows.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Standing {
     Unknown,
@@ -78,7 +78,7 @@ pub(super) enum Request {
 pub(super) struct NodeState {
     pub(super) standing: Standing,
     pub(super) request: Request,
-    /// What the release must remove from this node.
+    /// The data that the release must remove from this node.
     pub(super) leftover: Leftover,
     /// The lowest token that still counts. The client has given up all votes with lower tokens.
     pub(super) min_token: u64,
