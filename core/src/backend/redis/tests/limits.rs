@@ -424,3 +424,26 @@ async fn g8_the_newest_lease_stays_lost_after_the_release_of_an_older_one() {
     fixture.release_lease(&healthy, older).await;
     assert_eq!(fixture.release_lease(&dead, newer).await, ReleaseReply::Lost);
 }
+
+#[tokio::test]
+async fn g1_a_release_that_may_not_store_its_cooldown_leaves_no_half_of_a_lease() {
+    let mut fixture = Fixture::new().await;
+    let (reader, token) = fixture.hold_limited(NO_LIMIT).await;
+    let () = fixture.command(&["ACL", "SETUSER", "default", "-zadd"]);
+    fixture.redis.release_with_cooldown(&reader, token, false, TTL).await.unwrap_err();
+    let () = fixture.command(&["ACL", "SETUSER", "default", "+zadd"]);
+    let (writer, _) = fixture.hold_limited(1).await;
+    assert_eq!(fixture.holders().await, owners(&[&writer]));
+}
+
+#[tokio::test]
+async fn g1_a_release_that_may_not_store_the_lock_announces_no_shared_lease() {
+    let mut fixture = Fixture::new().await;
+    let (writer, token) = fixture.hold_limited(1).await;
+    fixture.queue_limited(NO_LIMIT).await;
+    let () = fixture.command(&["ACL", "SETUSER", "default", "-set"]);
+    let () = fixture.command(&["CONFIG", "RESETSTAT"]);
+    fixture.redis.release(&writer, Some(token), false).await.unwrap_err();
+    let calls: String = fixture.command(&["INFO", "commandstats"]);
+    assert!(calls.contains("cmdstat_zadd") && !calls.contains("cmdstat_publish"), "{calls}");
+}

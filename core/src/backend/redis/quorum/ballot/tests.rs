@@ -334,11 +334,34 @@ fn g4_a_try_keeps_its_votes_and_asks_again_for_those_of_later_tries() {
     ballot.on_reply(0, NodeReply::Vote(7), at(1));
     ballot.on_reply(1, TAKEN_BY_EARLIER, at(200));
     ballot.on_reply(2, taken_by_later(1), at(200));
-    (0..2).for_each(|node| ballot.poll_node_now(node, at(200)));
-    assert_eq!(due(&mut ballot, 210), [(2, request(Try, Rank::Ticket, 0))]);
+    ballot.poll_node_now(0, at(200));
+    assert_eq!(due(&mut ballot, 220), [(2, request(Try, Rank::Ticket, 0))]);
     assert_eq!(ballot.state(at(410)), BallotState::Contended);
     ballot.on_reply(2, NodeReply::Vote(7), at(410));
     assert_eq!(won(&ballot, 410), Some(7));
+}
+
+#[test]
+fn g4_a_try_that_waits_for_a_silent_node_wins_if_the_earlier_try_has_given_up() {
+    let mut ballot = new_try();
+    ballot.on_reply(0, NodeReply::Vote(7), at(1));
+    ballot.on_reply(1, TAKEN_BY_EARLIER, at(400));
+    assert_eq!(due(&mut ballot, 525), [(1, request(Try, Rank::Ticket, 0))]);
+    assert_eq!(ballot.state(at(525)), BallotState::Contended, "the reply may bring the vote");
+    ballot.on_reply(1, NodeReply::Vote(7), at(526));
+    assert_eq!(won(&ballot, 526), Some(7));
+}
+
+#[test]
+fn g1_a_push_from_before_a_loss_of_data_is_no_vote() {
+    let mut ballot = new_ballot(3);
+    due(&mut ballot, 0);
+    ballot.on_vote_pushed(0, 90, at(1));
+    ballot.on_reply(0, NodeReply::OutOfService, at(1));
+    assert_eq!(due(&mut ballot, 1_000), [(0, vote(0))]);
+    ballot.on_reply(0, queued(5), at(1_001));
+    ballot.on_reply(1, NodeReply::Vote(90), at(1_001));
+    assert_eq!(won(&ballot, 1_001), None);
 }
 
 #[test]
