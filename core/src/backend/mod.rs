@@ -36,10 +36,8 @@ mod redis;
 pub(crate) mod select;
 #[cfg(test)]
 pub(crate) mod testing;
-#[cfg(all(
-    test,
-    any(feature = "file", feature = "redis", feature = "mongodb", feature = "zookeeper")
-))]
+#[cfg(test)]
+#[cfg(any(feature = "file", feature = "redis", feature = "mongodb", feature = "zookeeper"))]
 mod tests;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
