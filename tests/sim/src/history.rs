@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use fencelock::Safety;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use crate::executor::{Process, cancel_after, chance, now, pick, sleep, up_to};
 use crate::faults::{self, Fault};
@@ -144,12 +144,11 @@ impl History {
         world.clients.replace(self.programs.iter().map(|program| program.process).collect());
         let work = Work::random(world);
         let programs = join_all(self.programs.iter().map(|program| program.run(work)));
+        let patience = sleep(world.plan.ttl * 400 + 10 * MINUTE);
         tokio::select! {
             biased;
             _ = programs => {}
-            _ = async { tokio::join!(biased; faults, sleep(world.plan.ttl * 400 + 10 * MINUTE)) } => {
-                panic!("liveness: a call hangs")
-            }
+            _ = join(faults, patience) => panic!("liveness: a call hangs"),
         }
     }
 

@@ -167,7 +167,8 @@ impl Phase<'_> {
     }
 
     fn has_crashed(&self, call: &Call) -> bool {
-        matches!(self.mishap, Mishap::ClientCrashed(process, crash) if process == call.process && crash <= call.ended)
+        let Mishap::ClientCrashed(process, crash) = self.mishap else { return false };
+        process == call.process && crash <= call.ended
     }
 
     /// Returns the other calls that have a name in common with `call`.

@@ -213,7 +213,8 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let process = Process::current();
     trace!(
         world,
-        "#{id} of {process:?} begins: {kind:?} {names:?}, ttl {ttl:?}, limit {limit}, min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}"
+        "#{id} of {process:?} begins: {kind:?} {names:?}, ttl {ttl:?}, limit {limit}, \
+         min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}"
     );
     let lock = client.lock_all_with(&names, options).expect("the options are valid");
     world.calls.borrow_mut().push(Call {

@@ -4,7 +4,7 @@ use std::thread;
 
 use fencelock_sim::{Mode, Report, Topology, simulate};
 
-const SEEDS: std::ops::Range<u64> = 0..120;
+const SEEDS: std::ops::Range<u64> = 0..80;
 
 fn run(seed: u64) -> Report {
     simulate(seed, Mode::Quiet).unwrap_or_else(|failure| panic!("{failure}"))

@@ -32,7 +32,7 @@ end
 ";
 
 thread_local! {
-    static INTERPRETER: RefCell<Interpreter> = RefCell::new(Interpreter::new().expect("Lua starts"));
+    static INTERPRETER: RefCell<Interpreter> = Interpreter::new().expect("Lua starts").into();
 }
 
 /// Scripts keep no state in the interpreter, so all servers and histories of a thread share one.

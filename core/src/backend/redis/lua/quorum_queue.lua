@@ -35,8 +35,11 @@ end
 -- the text is empty, the process still has every vote that it gave since it started.
 local function data_losses()
   local commands = redis.pcall('INFO', 'commandstats')
-  local losses = type(commands) == 'string' and '' or 'unknown'
-  for name, calls in string.gmatch(losses == '' and commands or '', 'cmdstat_([^:]+):calls=(%d+)') do
+  if type(commands) ~= 'string' then
+    return 'unknown'
+  end
+  local losses = ''
+  for name, calls in string.gmatch(commands, 'cmdstat_([^:]+):calls=(%d+)') do
     for _, cause in ipairs({'flush', 'swapdb', 'replicaof', 'slaveof', 'config|resetstat'}) do
       losses = string.find(name, cause, 1, true) and losses .. name .. calls or losses
     end

@@ -173,7 +173,7 @@ impl SubscriptionInner {
         let address = self.endpoint.address().await?;
         let mut connection = Subscriber::new(self.connector.open(&address).await?);
         connection.log_in(self.connector.settings()).await?;
-        connection.request(cmd("SUBSCRIBE").arg(&self.channel)).await?;
+        connection.subscribe(&self.channel).await?;
         Ok((connection, address))
     }
 
@@ -199,9 +199,10 @@ impl SubscriptionInner {
                 biased;
                 value = connection.receive() => value?,
                 () = self.check_requested.notified() => {
-                    let check = async { connection.request(cmd("SUBSCRIBE").arg(&self.channel)).await };
-                    let Ok(value) = timeout(CONFIRMATION_TIMEOUT, check).await else { return Ok(()) };
-                    value?
+                    match timeout(CONFIRMATION_TIMEOUT, connection.subscribe(&self.channel)).await {
+                        Ok(value) => value?,
+                        Err(_) => return Ok(()),
+                    }
                 }
             };
             if let Some(message) = Msg::from_owned_value(value) {
@@ -237,6 +238,10 @@ impl Subscriber {
             }
             reply => reply.map(drop),
         }
+    }
+
+    async fn subscribe(&mut self, channel: &str) -> RedisResult<Value> {
+        self.request(cmd("SUBSCRIBE").arg(channel)).await
     }
 
     /// Sends a command, and returns the next value, which is its reply or a message.

@@ -410,7 +410,7 @@ impl Ballot {
             && (self.count(NodeState::has_failed) > 0 || self.count(may_return) == 0)
     }
 
-    /// Returns true if the nodes that gave no useful reply for two poll intervals leave no majority.
+    /// Returns true if no majority has given a useful reply within two poll intervals.
     fn is_cut_off(&self, now: Instant) -> bool {
         let limit = self.timing.poll_interval() * 2;
         let is_away =
