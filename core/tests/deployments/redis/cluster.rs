@@ -139,6 +139,11 @@ async fn g1_g4_a_slot_moves_while_it_is_held_and_waited_for() {
     let holder = lock(&holding, &name, ttl).acquire().await.unwrap();
     let first = spawn_waiter(&waiting, &lock(&waiting, &name, ttl)).await;
     let second = spawn_waiter(&waiting, &lock(&waiting, &name, ttl)).await;
+    let queue = async || {
+        let info = waiting.inspect(&name).await.unwrap();
+        Vec::from_iter(info.queue.into_iter().map(|waiter| waiter.owner))
+    };
+    let queue_before = queue().await;
     begin_migration(&cluster, slot, 0, 1);
     let start = Instant::now();
     while start.elapsed() < ttl + ms(500) {
@@ -149,9 +154,8 @@ async fn g1_g4_a_slot_moves_while_it_is_held_and_waited_for() {
     finish_migration(&cluster, slot, 1);
     // From now on, the old node replies MOVED.
     holder.renew().await.unwrap();
-    assert_eq!(waiting.inspect(&name).await.unwrap().queue.len(), 2);
-    // The move took longer than the waiter ttl. If the lock were released before their next
-    // poll, the waiters would be skipped.
+    // The move took longer than the waiter ttl. Until their next poll, `inspect` hides the waiters,
+    // and a release would skip them.
     wait_until("heartbeats after the move", || {
         let queues: Vec<String> = cluster.query(1, &["KEYS", "*~fl1:q:*"]);
         let (seconds, _): (u64, u64) = cluster.query(1, &["TIME"]);
@@ -162,6 +166,7 @@ async fn g1_g4_a_slot_moves_while_it_is_held_and_waited_for() {
         std::future::ready(alive == 2)
     })
     .await;
+    assert_eq!((queue().await, queue_before.len()), (queue_before, 2));
     holder.release().await.unwrap();
     let first = expect_soon("the first turn", first).await.unwrap();
     assert!(first.token() > holder.token() && !second.is_finished());
