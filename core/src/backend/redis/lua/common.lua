@@ -61,6 +61,14 @@ local function first_waiter()
   end
 end
 
+-- Tells a waiter to poll this server.
+local function wake(owner)
+  local client = owner and parse_owner(owner)
+  if client then
+    redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. owner)
+  end
+end
+
 -- Removes a waiter's queue entry and heartbeat, but never a tombstone.
 local function dequeue(owner)
   if redis.call('ZREM', QUEUE, owner) == 1 then

@@ -145,14 +145,6 @@ local function grant(owner, ttl, limit)
   return token
 end
 
--- Tells a waiter to poll.
-local function wake(owner)
-  local client = owner and parse_owner(owner)
-  if client then
-    redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. owner)
-  end
-end
-
 -- Grants the lock to the first live waiter, and to the next ones while there is room. The lock
 -- must be free, held by `group`, or `in_cooldown` after an exclusive lease. This also removes the
 -- dead waiters before them, at most 100 in one call.

@@ -17,14 +17,6 @@ local function parse_ticket(owner)
   return tonumber(string.sub(owner, 5, 17), 16)
 end
 
--- Tells a waiter to poll this server.
-local function wake(owner)
-  local client = owner and parse_owner(owner)
-  if client then
-    redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. owner)
-  end
-end
-
 local function info_field(section, field)
   local text = redis.pcall('INFO', section)
   local start = type(text) == 'string' and string.find(text, field, 1, true)
