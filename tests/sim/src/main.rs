@@ -29,16 +29,17 @@ fn main() -> ExitCode {
     // `simulate` returns the message of each panic.
     std::panic::set_hook(Box::new(|_| {}));
     if let Some(seed) = setting("SEED") {
-        return finish(Vec::from_iter(simulate(seed, Mode::Trace).err()));
+        let result = simulate(seed, Mode::Trace).inspect_err(|failure| println!("{failure}"));
+        return finish(result.is_err().into());
     }
     let first = setting("FROM").unwrap_or_else(|| fastrand::u64(..1_000_000) * 100_000_000);
     let end = setting("SEEDS").map_or(u64::MAX, |count| first + count);
     let minutes = setting("MINUTES").unwrap_or(if end == u64::MAX { 1 } else { 1_000_000 });
-    let max_failures = setting("FAILURES").unwrap_or(1) as usize;
+    let max_failures = setting("FAILURES").unwrap_or(1);
     let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
     let threads = setting("THREADS").unwrap_or(cores);
     let (start, next) = (Instant::now(), AtomicU64::new(first));
-    let results = Mutex::new((BTreeMap::<Topology, Totals>::new(), BTreeMap::new()));
+    let results = Mutex::new((BTreeMap::<Topology, Totals>::new(), 0));
     let run_seeds = || {
         while start.elapsed().as_secs() < minutes * 60
             && let seed = next.fetch_add(1, Relaxed)
@@ -55,9 +56,12 @@ fn main() -> ExitCode {
                     totals.grants += report.grants;
                     totals.commits += report.commits;
                 }
-                Err(failure) => drop(failures.insert(seed, failure)),
+                Err(failure) => {
+                    println!("{failure}");
+                    *failures += 1;
+                }
             }
-            if failures.len() >= max_failures {
+            if *failures >= max_failures {
                 return;
             }
         }
@@ -72,14 +76,12 @@ fn main() -> ExitCode {
         let years = time.as_secs_f64() / SECONDS_PER_YEAR;
         println!("| {topology:?} | {seeds} | {years:.0} | {requests} | {grants} | {commits} |");
     }
-    finish(failures.into_values().collect())
+    finish(failures)
 }
 
-fn finish(failures: Vec<String>) -> ExitCode {
-    println!();
-    failures.iter().for_each(|failure| println!("{failure}"));
-    println!("{} broken promises", failures.len());
-    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+fn finish(failures: u64) -> ExitCode {
+    println!("\n{failures} broken promises");
+    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Reads a number from the environment.
