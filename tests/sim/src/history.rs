@@ -111,8 +111,9 @@ impl History {
     async fn stay_idle(&self) -> bool {
         let world = &self.world;
         let has = |fault| world.plan.faults.contains(&fault);
-        if has(Fault::StepClockBack) && chance(0.5) {
-            // The step would prolong each queue and lock, so let them expire first.
+        if has(Fault::StepClockBack) && chance(0.5) && !has(Fault::DenyCommand) {
+            // The step would prolong each queue and lock, so let them expire first. A queue never
+            // expires if its script was denied that command.
             sleep(2 * MINUTE).await;
             world.servers().nodes.iter_mut().for_each(|node| node.snapshots.clear());
             // Redis forgets the last token of a name after ten idle minutes.

@@ -58,7 +58,9 @@ impl Phase<'_> {
         }
         let ttl = (!call.has_watchdog).then_some(self.world.plan.ttl);
         let due = ttl.into_iter().chain(call.max_hold).min().map(|due| due.mul_f64(0.98));
-        let lasted = call.ended - call.returned;
+        // A try is one request, and the deadline counts from before that request (G2).
+        let start = if call.kind == CallKind::Try { call.began } else { call.returned };
+        let lasted = call.ended - start;
         assert!(
             !call.was_lost || due.is_some_and(|due| lasted + self.prompt >= due),
             "liveness: #{} lost its lease after {lasted:?}",
