@@ -293,7 +293,10 @@ impl QuorumInner {
         };
         let release = |(node, tombstone): (usize, bool)| {
             let (quorum, waiter) = (self.clone(), waiter.clone());
-            async move { quorum.nodes[node].release(&waiter, token, tombstone, cooldown).await }
+            async move {
+                let reply = quorum.nodes[node].release(&waiter, token, tombstone, cooldown).await;
+                reply.inspect(|_| quorum.end_silence(node))
+            }
         };
         nodes_to_release.into_iter().map(release).collect()
     }
@@ -382,6 +385,9 @@ impl QuorumInner {
     ) -> Vec<Option<(bool, Option<Instant>)>> {
         let sent = Instant::now();
         let results = self.nodes[node].renew(leases).await;
+        if results.iter().any(Result::is_ok) {
+            self.end_silence(node);
+        }
         let to_reply = |(lease, result): (&Renewal, Result<bool>)| {
             let has_vote = result.ok()?;
             let renewed =
@@ -417,12 +423,20 @@ impl QuorumInner {
             node.set_silent(true);
             reply = with_timeout(limit.saturating_sub(silence_limit), in_flight).await;
         }
-        if reply.is_some() && node.set_silent(false) {
-            self.update_all_ballots(|ballot, now| ballot.poll_node_now(index, now));
+        if reply.is_some() {
+            self.end_silence(index);
         }
         let reply = reply.unwrap_or_else(|| Err(node.no_reply_error()));
         node.log_reachability(&reply);
         reply
+    }
+
+    /// Lets all ballots use a node again after any reply. The node's one vote request per poll
+    /// interval isn't enough, because that request ends with its ballot.
+    fn end_silence(self: &Arc<Self>, index: usize) {
+        if self.nodes[index].set_silent(false) {
+            self.update_all_ballots(|ballot, now| ballot.poll_node_now(index, now));
+        }
     }
 
     /// Records a server's run id and clock. Fails if another address leads to the same server,
