@@ -88,13 +88,16 @@ impl Phase<'_> {
         if self.has_server_failed_between(call.began, call.returned + self.prompt) {
             return;
         }
-        // While a server is away, a try can also give way to one that a later try then beats.
+        // In a quorum, a try can also give way to one that a later try then beats. That takes a
+        // moment, or longer while a server is away.
+        let is_quorum = self.world.plan.topology == Topology::Quorum;
+        let decided = call.returned + self.prompt * is_quorum.into();
         let is_away = matches!(self.mishap, Mishap::ServerFailed(time) if time < call.returned);
         let is_cause = |other: &Call| {
             let (_, end) = self.occupation(other);
             let is_plain_loser = other.outcome == Outcome::Busy && other.names.len() == 1;
             !is_plain_loser
-                && (is_away || other.began <= call.returned)
+                && (is_away || other.began <= decided)
                 && call.began <= end + self.prompt
         };
         assert!(self.rivals(call).any(is_cause), "liveness: #{} found a free lock busy", call.id);

@@ -285,10 +285,14 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
     let patience =
         if world.plan.uses(Feature::Cancel, 0.3) { random_duration(world) } else { FOREVER };
     if chance(0.8) {
-        let is_at_deadline = lease.remaining() < world.plan.prompt();
+        let (granted, prompt) = (world.call(id).returned, world.plan.prompt());
+        // A lease needs a moment to collect the votes beyond its majority.
+        let was_too_young = |failure| (granted..granted + prompt).contains(&failure);
+        let may_be_lost =
+            lease.remaining() < prompt || world.spare_failed_at.get().is_some_and(was_too_young);
         match cancel_after(patience, lease.release()).await {
             Some(Ok(())) => world.call(id).outcome = Outcome::Released,
-            Some(Err(error)) if error.kind() == ErrorKind::Lost && is_at_deadline => {}
+            Some(Err(error)) if error.kind() == ErrorKind::Lost && may_be_lost => {}
             Some(Err(error)) => check_error(world, &format!("the release of #{id}"), &error),
             None => {}
         }

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio::sync::Notify;
 
 use crate::database::Database;
-use crate::executor::{Process, now};
+use crate::executor::{Process, Time, now};
 use crate::plan::Plan;
 use crate::redis::{Frame, Redis};
 use crate::safety::{self, Safety};
@@ -46,6 +46,8 @@ pub(crate) struct World {
     pub(crate) safety: RefCell<Safety>,
     /// True while fencelock has to work without errors and delays.
     pub(crate) is_calm: Cell<bool>,
+    /// The last time at which a spare server failed in a calm phase.
+    pub(crate) spare_failed_at: Cell<Option<Time>>,
     /// Signals each request, so that a fault can hit in the middle of an exchange.
     pub(crate) request_served: Notify,
     /// A hash of the time and the reply of each request.
@@ -64,6 +66,7 @@ impl World {
             calls: RefCell::default(),
             safety: RefCell::default(),
             is_calm: Cell::new(true),
+            spare_failed_at: Cell::new(None),
             request_served: Notify::new(),
             fingerprint: RefCell::default(),
             recording: RefCell::default(),
