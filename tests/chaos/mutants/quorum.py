@@ -80,5 +80,5 @@ MUTANTS = [
      ".map(NodeState::leftover_if_unanswered)", ".map(|node| node.leftover)"),
     ("quorum: a failed acquire lives on", QUORUM + "mod.rs", "Err(error) => !error.is_transient(),", "Err(_) => false,"),
     ("quorum: a vote has no cooldown", RELEASE, "if is_holder and cooldown > 0 then", "if false then"),
-    ("quorum: a cooldown wakes no waiter", RELEASE, "when to poll.\n  wake(first_waiter())", "when to poll."),
+    ("quorum: a cooldown wakes no waiter", RELEASE, "when to poll.\n  wake(first_live_waiter())", "when to poll."),
 ]

@@ -28,7 +28,7 @@ MUTANTS = [
     ("simulated: a cooldown wakes no waiter", LUA + "release.lua",
            "  hand_over(nil, nil, true)\n", ""),
     ("simulated: a quorum's cooldown wakes no waiter", LUA + "quorum_release.lua",
-           "when to poll.\n  wake(first_waiter())\n", "when to poll.\n"),
+           "when to poll.\n  wake(first_live_waiter())\n", "when to poll.\n"),
     ("simulated: a server's status expires after 30 days", LUA + "quorum_queue.lua",
            "new_state, time, run_id))", "new_state, time, run_id), 'PX', 2592000000)",
            QUORUM + "ballot/mod.rs", "self.nodes.iter().all(NodeState::has_replied)", "false"),

@@ -86,6 +86,6 @@ end
 if rank == 'first' or mode == 'enqueue' and is_holder_later then
   wake(holder)
 end
-local is_first = first_waiter() == caller or not holder
+local is_first = not holder or first_live_waiter(caller) == caller
 return reply('queued', redis.call('PTTL', LOCK), (token or now() - SECOND) + 1,
   is_first and 1 or 0, foreign and 1 or 0)

@@ -107,28 +107,39 @@ local function grant(owner, ttl, min_token, is_try)
   write_record(ttl)
 end
 
--- Gives the free vote to the first live waiter, and removes the dead ones before it. Unlike in
--- queue.lua, an entry's score can't serve as a heartbeat, because tickets don't use this server's
--- clock.
-local function hand_over(caller, caller_ttl, min_token)
+-- Returns the first live waiter, and removes the dead ones before it. `caller` counts as alive.
+-- Unlike in queue.lua, an entry's score can't serve as a heartbeat, because tickets don't use this
+-- server's clock.
+local function first_live_waiter(caller)
   for _ = 1, MAX_HANDOVER_STEPS do
     local owner = first_waiter()
-    if not owner or not is_in_service() then
-      return nil
+    if not owner or owner == caller then
+      return owner
     end
     local id = string.sub(owner, 5, 36)
     local alive_until = redis.call('ZSCORE', QUEUE, id)
-    redis.call('ZREM', QUEUE, owner, id)
-    if owner == caller then
-      grant(caller, caller_ttl, min_token)
-      return caller
-    end
-    local client, ttl = parse_owner(owner)
-    if client and alive_until and tonumber(alive_until) > ID_SCORE_BASE + now() then
-      grant(owner, math.min(ttl, CLAIM_WINDOW))
-      redis.call('PUBLISH', ARGV[2] .. client, string.format('%s %.0f', owner, token))
+    if parse_owner(owner) and alive_until and tonumber(alive_until) > ID_SCORE_BASE + now() then
       return owner
     end
+    redis.call('ZREM', QUEUE, owner, id)
   end
+  -- The next waiter's poll continues the search.
   wake(first_waiter())
+end
+
+-- Gives the free vote to the first live waiter, and returns that waiter.
+local function hand_over(caller, caller_ttl, min_token)
+  local owner = first_live_waiter(caller)
+  if not owner or not is_in_service() then
+    return nil
+  end
+  redis.call('ZREM', QUEUE, owner, string.sub(owner, 5, 36))
+  if owner == caller then
+    grant(caller, caller_ttl, min_token)
+  else
+    local client, ttl = parse_owner(owner)
+    grant(owner, math.min(ttl, CLAIM_WINDOW))
+    redis.call('PUBLISH', ARGV[2] .. client, string.format('%s %.0f', owner, token))
+  end
+  return owner
 end

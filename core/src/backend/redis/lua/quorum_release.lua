@@ -11,7 +11,7 @@ if is_holder and cooldown > 0 then
   redis.call('PEXPIRE', LOCK, cooldown)
   redis.call('SET', LOCK, cooldown_value(caller), 'PX', cooldown)
   -- No script runs when the cooldown ends, so the first waiter must find out when to poll.
-  wake(first_waiter())
+  wake(first_live_waiter())
 elseif is_holder then
   redis.call('DEL', LOCK)
 else
@@ -19,7 +19,7 @@ else
   dequeue(caller)
   if was_first and holder then
     -- Only the first waiter polls when a cooldown or the vote of a crashed holder expires.
-    wake(first_waiter())
+    wake(first_live_waiter())
   end
 end
 

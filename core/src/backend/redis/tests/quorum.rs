@@ -198,6 +198,24 @@ fn g4_a_release_with_a_cooldown_wakes_the_first_waiter() {
     assert_eq!(message, format!("poll {waiter}"));
 }
 
+#[test]
+fn g4_the_first_live_waiter_counts_as_first() {
+    let mut server = QuorumNode::start();
+    let [holder, dead, also_dead, waiter] = [1, 2, 3, 4].map(|ticket| server.owner_value(ticket));
+    let token = server.vote(&holder, 0);
+    let add_dead_waiter = |server: &mut QuorumNode, owner: &str| {
+        server.queue(owner, "enqueue", 0);
+        // This score ends the waiter's heartbeat in 1970.
+        server.run::<()>(&["ZADD", &keys("n").queue, "1.0000001e16", &owner[4..36]]);
+    };
+    add_dead_waiter(&mut server, &dead);
+    let reply = server.request_vote(&waiter, "enqueue", 0);
+    assert_eq!((&*reply[0], &*reply[3]), ("queued", "1"), "{reply:?}");
+    add_dead_waiter(&mut server, &also_dead);
+    let message = server.first_message(|server| server.release(&holder, token, HOUR));
+    assert_eq!(message, format!("poll {waiter}"));
+}
+
 /// All servers have the same order, even if the requests arrive in another order.
 #[test]
 fn g5_the_queue_is_ordered_by_ticket() {
