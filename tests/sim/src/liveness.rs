@@ -14,6 +14,8 @@ const AFTER_TTL: Duration = Duration::from_secs(1);
 const DEAD_WAITERS: Duration = Duration::from_secs(13);
 /// The time for which a try waits for a silent server of a quorum, if that server can decide.
 const SILENT_SERVER: Duration = Duration::from_millis(500);
+/// The time for which a server that fails in the middle of a vote can delay that vote.
+const LOST_REQUEST: Duration = Duration::from_secs(2);
 
 /// A fault that fencelock must absorb in a calm phase, and its time.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +110,11 @@ impl Phase<'_> {
         let mut occupations: Vec<_> =
             self.rivals(call).map(|other| self.occupation(other)).collect();
         occupations.push((call.returned, call.returned));
+        if let (Mishap::ServerFailed(time), Topology::Quorum) =
+            (self.mishap, self.world.plan.topology)
+        {
+            occupations.push((time, time + LOST_REQUEST));
+        }
         occupations.sort_unstable();
         let mut free_since = call.began;
         for (start, end) in occupations.into_iter().filter(|(start, _)| *start <= call.returned) {
