@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use pin_project_lite::pin_project;
 use tokio::runtime::{Builder, EnterGuard, Handle, Id, Runtime};
 use tokio::task::unconstrained;
 
@@ -138,9 +139,9 @@ impl Engine {
     ///
     /// The timers, connections and tasks that `work` creates belong to the engine, not to the
     /// caller's runtime.
-    pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
-        let work = pin!(Some(work));
-        RuntimeScopedFuture { runtime: self.runtime.as_ref(), work }.await
+    pub(crate) fn call<F: Future>(&self, work: F) -> impl Future<Output = F::Output> {
+        // An `async fn` would store `work` twice, and thousands of callers may be waiting.
+        RuntimeScopedFuture { runtime: self.runtime.as_ref(), work: Some(work) }
     }
 
     /// Runs a synchronous closure inside the engine's runtime. For futures, use
@@ -239,26 +240,29 @@ impl Drop for RuntimeGuard<'_> {
     }
 }
 
-/// A future that is polled and dropped inside the engine's runtime.
-struct RuntimeScopedFuture<'a, F> {
-    runtime: Option<&'a Runtime>,
-    work: Pin<&'a mut Option<F>>,
+pin_project! {
+    /// A future that is polled and dropped inside the engine's runtime.
+    struct RuntimeScopedFuture<'a, F> {
+        runtime: Option<&'a Runtime>,
+        #[pin]
+        work: Option<F>,
+    }
+
+    impl<F> PinnedDrop for RuntimeScopedFuture<'_, F> {
+        fn drop(this: Pin<&mut Self>) {
+            let _entered = this.runtime.map(RuntimeGuard::new);
+            this.project().work.set(None);
+        }
+    }
 }
 
 impl<F: Future> Future for RuntimeScopedFuture<'_, F> {
     type Output = F::Output;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let _entered = self.runtime.map(RuntimeGuard::new);
         let _cached_pid = PidCacheGuard::enter();
-        let work = self.work.as_mut().as_pin_mut().expect("work is only dropped at the end");
+        let work = self.project().work.as_pin_mut().expect("work is only dropped at the end");
         work.poll(cx)
-    }
-}
-
-impl<F> Drop for RuntimeScopedFuture<'_, F> {
-    fn drop(&mut self) {
-        let _entered = self.runtime.map(RuntimeGuard::new);
-        self.work.set(None);
     }
 }
