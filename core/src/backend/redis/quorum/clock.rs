@@ -15,6 +15,7 @@ pub(super) type Micros = u64;
 pub(super) struct QuorumClock {
     /// The most exact sample of each node.
     samples: Mutex<Vec<Option<Sample>>>,
+    last_ticket: Mutex<Micros>,
 }
 
 /// A reading of one server's clock.
@@ -48,7 +49,7 @@ impl Sample {
 
 impl QuorumClock {
     pub(super) fn new(nodes: usize) -> Self {
-        QuorumClock { samples: Mutex::new(vec![None; nodes]) }
+        QuorumClock { samples: Mutex::new(vec![None; nodes]), last_ticket: Mutex::new(0) }
     }
 
     /// Records a node's sample, unless the previous one is still more exact and agrees with it.
@@ -72,6 +73,15 @@ impl QuorumClock {
         let median = offsets.get(offsets.len().checked_sub(1)? / 2)?;
         // A ticket has 52 bits.
         Some((median + micros(instant)).clamp(0, (1 << 52) - 1) as Micros)
+    }
+
+    /// Returns the ticket for a new waiter. A small correction of the clock doesn't lower it, so the
+    /// waiters of one client keep their order.
+    pub(super) fn next_ticket(&self, now: Instant) -> Option<Micros> {
+        let time = self.time_at(now)?;
+        let mut last = self.last_ticket.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = if self.is_ticket_of(*last + 1, now) { time.max(*last + 1) } else { time };
+        Some(*last)
     }
 
     /// Returns true if `ticket` is close to the quorum clock's time at this instant.
@@ -120,6 +130,17 @@ mod tests {
         assert!(!clock.is_ticket_of(ticket, at(DAY)));
         clock.record(0, Sample::new(ticket, at(DAY), at(DAY + 400)));
         assert!(clock.is_ticket_of(ticket, at(DAY)), "the clock jumped back");
+    }
+
+    #[test]
+    fn g5_tickets_only_fall_if_the_clock_is_set_back_by_more_than_a_second() {
+        let clock = QuorumClock::new(1);
+        for (time, ticket) in
+            [(9_000_000, 9_000_000), (8_500_000, 9_000_001), (7_000_000, 7_000_000)]
+        {
+            clock.record(0, Sample::new(time, at(0), at(0)));
+            assert_eq!(clock.next_ticket(at(0)), Some(ticket));
+        }
     }
 
     #[test]

@@ -147,7 +147,10 @@ impl Backend for Quorum {
     /// Creates an owner id that begins with the current quorum time (the ticket), so that all
     /// servers queue the waiters in the same order.
     fn new_owner_id(&self) -> OwnerId {
-        self.inner.clock.time_at(Instant::now()).map_or_else(OwnerId::random, OwnerId::with_ticket)
+        self.inner
+            .clock
+            .next_ticket(Instant::now())
+            .map_or_else(OwnerId::random, OwnerId::with_ticket)
     }
 
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
