@@ -124,9 +124,10 @@ impl Client {
     /// errors are those of [`Lock::acquire`].
     pub async fn inspect(&self, name: &str) -> Result<LockInfo> {
         let name = Name::new(name)?;
-        self.send_admin_request(|backend| backend.inspect(&name))
-            .await
-            .map_err(|e| e.for_lock(&name))
+        let info = self.send_admin_request(|backend| backend.inspect(&name)).await;
+        let mut info = info.map_err(|e| e.for_lock(&name))?;
+        self.handle.inner()?.local_queues.add_waiters_to(&mut info);
+        Ok(info)
     }
 
     /// Returns all locks under this client's prefix that have a holder or a waiter. Cancel-safe.
@@ -140,7 +141,7 @@ impl Client {
     pub async fn list(&self) -> Result<Vec<LockInfo>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        inner.call(async { inner.backend.list().await }).await
+        inner.call(inner.local_queues.list(&*inner.backend)).await
     }
 
     /// Finds deadlocks: threads or tasks that wait for each other. Cancel-safe.
@@ -153,7 +154,7 @@ impl Client {
     pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        inner.call(find_deadlocks(&*inner.backend)).await
+        inner.call(find_deadlocks(&*inner.backend, &inner.local_queues)).await
     }
 
     /// Reports whether locks in this deployment survive events such as a restart, a failover or

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::diagnostics::describe::{HumanDuration, describe_blockers, waiters_ahead};
+use crate::diagnostics::describe::{HumanDuration, describe_blockers};
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::name::Name;
 
@@ -159,6 +159,8 @@ impl Error {
     }
 
     /// Returns the number of waiters that were ahead in the queue at the time of the timeout.
+    ///
+    /// The local waiters of other clients don't count, because the backend doesn't have them.
     pub fn ahead(&self) -> Option<usize> {
         self.blockers.as_ref().map(|blockers| blockers.ahead)
     }
@@ -170,15 +172,7 @@ impl Error {
     }
 
     /// Adds the lock's holders and the number of waiters ahead to a timeout error.
-    ///
-    /// `owner` is the id of the waiter that timed out, and `waited` is the duration of its wait.
-    pub(crate) fn with_lock_info(
-        mut self,
-        info: Arc<LockInfo>,
-        owner: Option<&str>,
-        waited: Duration,
-    ) -> Self {
-        let ahead = waiters_ahead(&info, owner, waited);
+    pub(crate) fn with_lock_info(mut self, info: Arc<LockInfo>, ahead: usize) -> Self {
         self.message += &describe_blockers(&info, ahead);
         self.blockers = Some(Box::new(TimeoutDetails { info, ahead }));
         self

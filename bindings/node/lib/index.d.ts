@@ -443,7 +443,7 @@ export interface LockInfo {
   metadata: string | null
   /** All leases of the name, the oldest first. */
   holders: HolderInfo[]
-  /** The waiters, in the order of service. */
+  /** The server's waiters in the order of service, and then this client's local waiters. */
   queue: WaiterInfo[]
 }
 

@@ -103,15 +103,15 @@ def test_waiters_get_the_lock_in_order_and_with_their_own_timeout(
             order.append(number)
             assert server.ttl("a") > 900
 
-    with fencelock.connect(own_redis.url, prefix="") as client, ThreadPoolExecutor(3) as pool:
+    with fencelock.connect(own_redis.url, prefix="") as client, ThreadPoolExecutor(2) as pool:
         waiters = []
         with lock:
-            for number in range(3):
+            for number in range(2):
                 waiters.append(pool.submit(work, number))
                 wait_until(lambda: len(client.inspect("a").queue) == len(waiters))
         for waiter in waiters:
             waiter.result()
-    assert order == [0, 1, 2]
+    assert order == [0, 1]
 
 
 def test_a_release_hands_the_lock_to_a_waiter_that_cannot_poll(own_redis: RedisServer) -> None:

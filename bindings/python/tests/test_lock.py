@@ -123,13 +123,30 @@ def test_g5_waiters_are_served_in_order(client: Client, other: Client, name: str
         with (client, other)[number % 2].lock(name):
             order.append(number)
 
-    with ThreadPoolExecutor(6) as pool:
+    # The server sees two waiters of each client.
+    with ThreadPoolExecutor(4) as pool:
         first = client.lock(name).acquire()
-        for number in range(6):
+        for number in range(4):
             pool.submit(work, number)
             wait_until(functools.partial(has_queue, client, name, number + 1))
         first.release()
-    assert order == list(range(6))
+    assert order == list(range(4))
+
+
+def test_g5_a_crowd_waits_in_its_client_in_order(client: Client, other: Client, name: str) -> None:
+    def work() -> int:
+        with client.lock(name) as lease:
+            return lease.token
+
+    with ThreadPoolExecutor(20) as pool:
+        first, waiters = other.lock(name).acquire(), []
+        for number in range(20):
+            waiters.append(pool.submit(work))
+            wait_until(functools.partial(has_queue, client, name, number + 1))
+        assert has_queue(other, name, 2)
+        first.release()
+    tokens = [waiter.result() for waiter in waiters]
+    assert tokens == sorted(tokens)
 
 
 def test_g5_try_and_timeout_0_succeed_on_a_free_lock(client: Client, name: str) -> None:

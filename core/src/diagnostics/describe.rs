@@ -111,7 +111,8 @@ mod tests {
             let info = LockInfo::new("a", holders.to_vec(), queue);
             let error =
                 Error::timeout(&Name::new("product/123").unwrap(), Duration::from_millis(5001));
-            let error = error.with_lock_info(Arc::new(info), owner, Duration::ZERO);
+            assert_eq!(waiters_ahead(&info, owner, Duration::ZERO), ahead);
+            let error = error.with_lock_info(Arc::new(info), ahead);
             assert_eq!(error.ahead(), Some(ahead));
             assert_eq!(error.holder(), holders.first());
             error.to_string()

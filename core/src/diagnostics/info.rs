@@ -58,7 +58,8 @@ pub struct LockInfo {
     pub metadata: Option<String>,
     /// All holders of the lock, oldest first.
     pub holders: Vec<HolderInfo>,
-    /// The waiters, in the order in which they get the lock.
+    /// The backend's waiters, in the order in which they get the lock, and then this client's local
+    /// waiters. The backend has only the first few waiters of each client.
     pub queue: Vec<WaiterInfo>,
 }
 

@@ -12,8 +12,9 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::counters::GroupCounters;
 use super::held_lease::HeldLease;
+use super::local_queues::LocalQueues;
 use super::registry::{Registry, RenewPolicy};
-use super::single_flight::SingleFlight;
+use super::single_flight::{SharedReply, SingleFlight};
 use super::{release, watchdog};
 use crate::backend::{self, Backend, ReplyFuture};
 use crate::config::settings::Settings;
@@ -24,7 +25,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::ReleaseReply;
-use crate::runtime::clock::{Alarm, timeout, with_timeout};
+use crate::runtime::clock::{Alarm, timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 
@@ -40,6 +41,7 @@ pub(crate) struct ClientInner {
     /// The default metadata, for locks without a `metadata` option.
     pub(crate) metadata: Arc<str>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) local_queues: Arc<LocalQueues>,
     /// The statistics counters, by lock group.
     pub(crate) group_counters: GroupCounters,
     pub(super) inspections: SingleFlight<Name, LockInfo>,
@@ -107,6 +109,7 @@ impl ClientInner {
             settings: settings.clone(),
             metadata: settings.default_metadata(),
             registry,
+            local_queues: Arc::new(LocalQueues::new()),
             group_counters: GroupCounters::default(),
             inspections: SingleFlight::default(),
             deadlock_searches: SingleFlight::default(),
@@ -143,17 +146,13 @@ impl ClientInner {
     }
 
     /// Awaits `work` in the caller's task, with the engine's timers and I/O; see [`Engine::call`].
-    pub(crate) async fn call<F: Future>(&self, work: F) -> F::Output {
-        self.engine.call(work).await
+    pub(crate) fn call<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        self.engine.call(work)
     }
 
-    /// Fetches a lock's state, so that a timeout error can name the holder. Returns `None` if the
-    /// request fails or exceeds [`WITHDRAWAL_TIMEOUT`](release::WITHDRAWAL_TIMEOUT).
-    ///
-    /// Concurrent calls for the same name share one request.
-    pub(crate) async fn fetch_info_for_timeout_error(&self, name: &Name) -> Option<Arc<LockInfo>> {
-        let reply = self.inspections.join_or_send(name.clone(), || self.backend.inspect(name));
-        with_timeout(release::WITHDRAWAL_TIMEOUT, reply).await.flatten()
+    /// Inspects a lock on the backend. Concurrent calls for the same name share one request.
+    pub(super) fn shared_inspection(&self, name: &Name) -> SharedReply<LockInfo> {
+        self.inspections.join_or_send(name.clone(), || self.backend.inspect(name))
     }
 
     /// Registers a lease with the watchdog.
@@ -225,6 +224,7 @@ impl ClientInner {
     }
 
     async fn shut_down(self: &Arc<Self>) {
+        self.local_queues.close();
         self.registry.wake_waiters();
         for held in self.registry.leases() {
             release::release_in_background(self, &held);

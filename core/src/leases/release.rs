@@ -2,17 +2,18 @@
 //! stops waiting.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseState};
+use super::local_queues::QueueEntry;
 use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
-use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::runtime::clock::{self, Instant, sleep, with_timeout};
 
 /// The delay before the first retry of a release. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -21,6 +22,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// An acquire must return within 50 ms of its timeout. The remaining 15 ms cover timer rounding and
 /// waking the caller's thread.
 pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
+/// The maximum time for which a withdrawal keeps the next local waiter from the backend. Without
+/// this wait, a crowd that leaves would send two requests for each of its waiters.
+pub(super) const MAX_LEAVING_TIME: Duration = Duration::from_millis(250);
 
 /// Releases a lease and waits up to `timeout` for the reply.
 ///
@@ -101,6 +105,8 @@ pub(crate) struct Withdrawal {
     /// a tombstone, so that it rejects that request.
     pub(crate) tombstone: bool,
     pub(crate) request_timeout: Duration,
+    /// The waiter's entry in its local queue, unless the waiter continues with a new owner id.
+    pub(crate) entry: Option<QueueEntry>,
 }
 
 impl Withdrawal {
@@ -122,8 +128,8 @@ impl Withdrawal {
         let client = ClientRef::new(client.clone());
         let until = Instant::now()
             .plus(client.settings.backend_kind.poll_schedule().waiter_ttl(self.waiter.ttl));
-        async move {
-            let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout } = self;
+        let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entry } = self;
+        let withdraw = async move {
             let has_reply = match in_flight {
                 Some(in_flight) => matches!(with_timeout(timeout, in_flight).await, Some(Ok(_))),
                 None => true,
@@ -134,6 +140,15 @@ impl Withdrawal {
             let reply = release_loop.run(&client, &LastError::default()).await;
             client.registry.unregister(waiter.owner);
             reply
+        };
+        async move {
+            let mut withdraw = pin!(withdraw);
+            let early_reply = clock::timeout(MAX_LEAVING_TIME, withdraw.as_mut()).await;
+            drop(entry);
+            match early_reply {
+                Ok(reply) => reply,
+                Err(_) => withdraw.await,
+            }
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::client_inner::ClientInner;
+use super::local_queues::LocalQueues;
 use crate::backend::Backend;
 use crate::diagnostics::deadlock::Deadlock;
 use crate::error::Result;
@@ -46,6 +47,11 @@ impl WaitDiagnostics {
         WaitDiagnostics { next_search: now.plus(delay), delay, deadlock: None, holder_trace: None }
     }
 
+    /// Starts the delay before the next deadlock search again, because the queue has moved.
+    pub(crate) fn postpone_search(&mut self, now: Instant) {
+        self.next_search = now.plus(self.delay);
+    }
+
     /// Returns the deadlock that this waiter is part of, if one was found.
     pub(crate) fn deadlock(&self) -> Option<&Deadlock> {
         self.deadlock.as_ref()?.get()
@@ -64,8 +70,7 @@ impl WaitDiagnostics {
         }
         let slot = Arc::<OnceLock<String>>::default();
         self.holder_trace = Some(slot.clone());
-        let name = &waiter.name;
-        let reply = client.inspections.join_or_send(name.clone(), || client.backend.inspect(name));
+        let reply = client.shared_inspection(&waiter.name);
         client.engine.spawn(async move {
             let info = with_timeout(TRACE_FETCH_TIMEOUT, reply).await.flatten();
             let holder = info.as_ref().and_then(|info| info.holders.first());
@@ -90,10 +95,14 @@ impl WaitDiagnostics {
             return;
         }
         let reply = client.deadlock_searches.join_or_send((), || {
-            let backend = client.backend.clone();
+            let (backend, local_queues) = (client.backend.clone(), client.local_queues.clone());
             Box::pin(async move {
                 let can_list = backend.is_listing_cheap().await?;
-                if can_list { find_deadlocks(&*backend).await } else { Ok(Vec::new()) }
+                if can_list {
+                    find_deadlocks(&*backend, &local_queues).await
+                } else {
+                    Ok(Vec::new())
+                }
             })
         });
         let slot = self.deadlock.get_or_insert_default().clone();
@@ -111,10 +120,13 @@ impl WaitDiagnostics {
 }
 
 /// Returns the deadlocks among all locks of a backend.
-pub(crate) async fn find_deadlocks(backend: &dyn Backend) -> Result<Vec<Deadlock>> {
-    let candidates = Deadlock::find_cycles(&backend.list().await?);
+pub(crate) async fn find_deadlocks(
+    backend: &dyn Backend,
+    local_queues: &LocalQueues,
+) -> Result<Vec<Deadlock>> {
+    let candidates = Deadlock::find_cycles(&local_queues.list(backend).await?);
     if candidates.is_empty() {
         return Ok(candidates);
     }
-    Ok(Deadlock::retain_confirmed_deadlocks(candidates, &backend.list().await?))
+    Ok(Deadlock::retain_confirmed_deadlocks(candidates, &local_queues.list(backend).await?))
 }

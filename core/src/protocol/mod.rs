@@ -1,6 +1,7 @@
 //! The locking rules as pure logic, without I/O, clocks or tokio.
 
 pub(crate) mod instant;
+pub(crate) mod local_queue;
 pub(crate) mod messages;
 pub(crate) mod owner;
 pub(crate) mod table;

@@ -3,6 +3,7 @@
 //! This code implements the guarantees for exclusion, deadlines and order (G1, G2, G5). It does no
 //! I/O and reads no clock, so its tests are deterministic.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
@@ -121,6 +122,32 @@ pub(crate) struct Grant {
     pub(crate) handed_over: bool,
 }
 
+/// The backend's health, as the waiters for one name have seen it. Local waiters send nothing, so
+/// they rely on it to tell a busy lock from an outage.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contact {
+    last_reply: Option<Instant>,
+    /// The last transient error, unless a reply has followed it.
+    pub(crate) failure: Option<Failure>,
+}
+
+/// A copy of a transient error, for other waiters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    message: Arc<str>,
+    is_recovering: bool,
+}
+
+impl Failure {
+    pub(crate) fn new(error: &Error) -> Self {
+        Failure { message: error.to_string().into(), is_recovering: error.is_recovering() }
+    }
+
+    pub(crate) fn to_error(&self) -> Error {
+        Error::unavailable(&*self.message)
+    }
+}
+
 /// The state machine for one acquire. It keeps running if the waiter restarts with a new owner id.
 pub(crate) struct WaitMachine {
     config: WaitConfig,
@@ -143,6 +170,8 @@ pub(crate) struct WaitMachine {
     /// True if the servers have announced that they will recover from this outage.
     is_recovering: bool,
     last_error: Option<Error>,
+    /// The time of a reply, or a failure, that [`report_to`](Self::report_to) hasn't passed on yet.
+    unreported: Option<Result<Instant, Failure>>,
     owner: RequestState,
 }
 
@@ -158,6 +187,8 @@ struct RequestState {
     backoff: Duration,
     /// The last `Queued` reply, and the instant before its request was sent.
     queued: Option<(Instant, Queued)>,
+    /// True if the backend has had no room for this waiter in its queue.
+    was_queue_full: bool,
     /// The highest token received in a grant notification, or 0 if there was none.
     pushed_token: u64,
     foreign_poll_interval: Duration,
@@ -190,6 +221,7 @@ impl RequestState {
             jitter,
             backoff: INITIAL_BACKOFF,
             queued: None,
+            was_queue_full: false,
             pushed_token: 0,
             foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
             wake_at: Instant::NEVER,
@@ -211,6 +243,7 @@ impl WaitMachine {
             outage_start: None,
             is_recovering: false,
             last_error: None,
+            unreported: None,
             owner: RequestState::new(Duration::ZERO),
         }
     }
@@ -220,14 +253,55 @@ impl WaitMachine {
         self.request_timeout
     }
 
-    /// Returns how long the wait has lasted.
-    pub(crate) fn waited(&self, now: Instant) -> Duration {
-        self.started.until(now)
+    /// Returns the instant at which the wait began.
+    pub(crate) fn started(&self) -> Instant {
+        self.started
     }
 
     /// Returns the data that the backend may still store under the waiter's current owner id.
     pub(crate) fn leftover(&self) -> Leftover {
         self.owner.leftover
+    }
+
+    /// Returns true if the backend has told the waiter's current owner id to wait.
+    pub(crate) fn is_queued(&self) -> bool {
+        self.owner.queued.is_some() || self.owner.was_queue_full
+    }
+
+    /// Passes the outcome of the last request on to the local waiters.
+    pub(crate) fn report_to(&mut self, contact: &mut Contact) {
+        match self.unreported.take() {
+            Some(Ok(time)) => *contact = Contact { last_reply: Some(time), failure: None },
+            Some(Err(failure)) => contact.failure = Some(failure),
+            None => {}
+        }
+    }
+
+    /// Applies the timeouts to a local waiter, as if it had seen the replies and errors in `contact`
+    /// itself. Returns the instant of the next check, which is `latest` or earlier.
+    pub(crate) fn check_local_wait(
+        &mut self,
+        contact: &Contact,
+        latest: Instant,
+        now: Instant,
+    ) -> Result<Instant> {
+        self.allow_for_stall(now);
+        let since = self.outage_start.unwrap_or(self.started);
+        // An earlier reply counts too, until the reply to a queued waiter's next poll is overdue.
+        let max_age = self.config.schedule.poll_interval(Duration::MAX) * 11 / 10
+            + self.config.request_timeout;
+        let is_current = |time: Instant| contact.failure.is_none() && time.until(now) < max_age;
+        if contact.last_reply.is_some_and(|time| time >= since || is_current(time)) {
+            self.record_reply();
+        }
+        if let Some(failure) = &contact.failure {
+            self.record_failure(failure.to_error(), failure.is_recovering, now);
+        }
+        if let Some(error) = self.timeout_error(now) {
+            return Err(error);
+        }
+        self.owner.wake_at = latest.min(self.acquire_deadline()).min(self.outage_deadline());
+        Ok(self.owner.wake_at)
     }
 
     /// Processes an event and returns the next action.
@@ -269,12 +343,23 @@ impl WaitMachine {
         }
     }
 
-    fn on_reply(&mut self, reply: AcquireReply, now: Instant) -> Option<Action> {
-        let (_, sent) = self.owner.in_flight.take()?;
+    fn record_reply(&mut self) {
         self.has_reply = true;
         self.outage_start = None;
         self.is_recovering = false;
         self.last_error = None;
+    }
+
+    fn record_failure(&mut self, error: Error, is_recovering: bool, now: Instant) {
+        self.outage_start.get_or_insert(now);
+        self.is_recovering |= is_recovering;
+        self.last_error = Some(error);
+    }
+
+    fn on_reply(&mut self, reply: AcquireReply, now: Instant) -> Option<Action> {
+        let (_, sent) = self.owner.in_flight.take()?;
+        self.record_reply();
+        self.unreported = Some(Ok(now));
         self.owner.backoff = INITIAL_BACKOFF;
         if matches!(reply, AcquireReply::Busy | AcquireReply::Gone)
             && self.owner.leftover == Leftover::Entry
@@ -301,6 +386,7 @@ impl WaitMachine {
             AcquireReply::Busy => Some(Action::Busy),
             AcquireReply::Gone => Some(Action::Restart),
             AcquireReply::Full => {
+                self.owner.was_queue_full = true;
                 self.owner.next_attempt = now.plus(FULL_QUEUE_RETRY_DELAY + self.owner.jitter);
                 None
             }
@@ -333,13 +419,13 @@ impl WaitMachine {
         if mode != AcquireMode::Poll {
             self.owner.leftover = Leftover::Unanswered;
         }
+        self.unreported = Some(Err(Failure::new(&error)));
         // After a stall, the error may come from a driver's own timeout, so even a try is repeated.
         if mode == AcquireMode::Try && now >= self.owner.grace_until {
             return Some(Action::Fail(error.for_lock(&self.config.name)));
         }
-        self.outage_start.get_or_insert(now);
-        self.is_recovering |= error.is_recovering();
-        self.last_error = Some(error);
+        let is_recovering = error.is_recovering();
+        self.record_failure(error, is_recovering, now);
         self.owner.next_attempt = now.plus(delay);
         self.owner.backoff =
             (self.owner.backoff * 2).min(self.poll_interval().max(INITIAL_BACKOFF));
@@ -410,7 +496,7 @@ impl WaitMachine {
         Action::Wait(to_send, self.owner.wake_at)
     }
 
-    fn acquire_deadline(&self) -> Instant {
+    pub(crate) fn acquire_deadline(&self) -> Instant {
         self.config.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
     }
 

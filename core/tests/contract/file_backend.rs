@@ -147,6 +147,8 @@ async fn g5_a_queue_longer_than_a_page_is_served_in_order_slow() {
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
     let mut waiting = Vec::new();
     for _ in 0..60 {
+        // One client would keep most of the waiters in its local queue.
+        let client = fixture.client().await;
         waiting.push(spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await);
     }
     holder.release().await.unwrap();
@@ -183,7 +185,7 @@ fn idle_waiters_do_not_spin_slow() {
         let client = fixture.client().await;
         let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
         for _ in 0..40 {
-            let lock = lock(&client, "a", ms(30_000));
+            let lock = fixture.lock("a", ms(30_000)).await;
             tokio::spawn(async move { drop(lock.acquire().await) });
         }
         wait_until("all of them in the queue", || async {

@@ -31,10 +31,8 @@ async fn g4_dead_waiters_are_skipped_slow(fixture: Fixture) {
     let ttl = ms(600);
     let client = fixture.client().await;
     let holder = lock(&client, "a", ms(30_000)).acquire().await.unwrap();
-    let mut others = OtherProcess::start(&fixture.url);
-    for _ in 0..5 {
-        others.enqueue("a", ttl);
-    }
+    let mut others = [(); 5].map(|()| OtherProcess::start(&fixture.url));
+    others.iter_mut().for_each(|other| other.enqueue("a", ttl));
     drop(others);
     let waiting = spawn_waiter(&client, &lock(&client, "a", ms(30_000))).await;
     tokio::time::sleep(fixture.max_block_after_crash(ttl) - ms(1_000)).await;

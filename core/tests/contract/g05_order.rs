@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::join_all;
+
 use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter};
 
 on_each_backend!(
@@ -11,12 +13,13 @@ on_each_backend!(
 );
 
 async fn g5_waiters_are_served_in_order_across_clients_slow(fixture: Fixture) {
-    let clients = [fixture.client().await, fixture.client().await, fixture.client().await];
+    // Each client has two waiters, so the backend sees them all.
+    let clients = join_all([(); 6].map(|()| fixture.client())).await;
     let holder = lock(&clients[0], "a", ms(30_000)).acquire().await.unwrap();
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
     for position in 0..12 {
-        let client = &clients[position % 3];
+        let client = &clients[position % 6];
         let waiting = spawn_waiter(client, &lock(client, "a", ms(30_000))).await;
         let served = served.clone();
         tasks.push(tokio::spawn(async move {

@@ -351,7 +351,7 @@ async fn a_cycle_takes_two_commands_with_or_without_contention_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_waiters_send_at_most_half_a_command_a_second_slow() {
+async fn the_idle_waiters_of_a_client_send_one_command_a_second_slow() {
     const WAITERS: u64 = 50;
     let server = RedisServer::start();
     let client = client(&server).await;
@@ -371,8 +371,9 @@ async fn idle_waiters_send_at_most_half_a_command_a_second_slow() {
     let before = script_calls(&server);
     let start = Instant::now();
     tokio::time::sleep(ms(6_000)).await;
-    let rate = (script_calls(&server) - before) as f64 / start.elapsed().as_secs_f64();
-    assert!(rate / WAITERS as f64 <= 0.52, "{rate} commands a second");
+    let (calls, seconds) = (script_calls(&server) - before, start.elapsed().as_secs_f64());
+    // The server has two of the waiters, and each polls every 2 s.
+    assert!(calls as f64 <= 2.0 * (seconds / 2.0).ceil(), "{calls} commands in {seconds} s");
     drop(holder);
     for task in tasks {
         task.abort();

@@ -133,8 +133,10 @@ async fn g4_100_readers_behind_a_writer_are_granted_together_slow(fixture: Fixtu
             lease.release().await.unwrap();
         }));
     }
+    // A client sees its own 50 waiters, and the nine that the other client has sent.
     wait_until("100 waiters", || async {
-        clients[0].inspect("a").await.unwrap().queue.len() == 100
+        let sees_all = async |client: &Client| client.inspect("a").await.unwrap().queue.len() == 59;
+        sees_all(&clients[0]).await && sees_all(&clients[1]).await
     })
     .await;
     writer.release().await.unwrap();

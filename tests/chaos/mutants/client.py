@@ -1,6 +1,7 @@
 """Of the client's side, which all backends share. Each is a name, then file, old text, new text, and so on."""
 
 CORE = "core/src/"
+QUEUE = CORE + "protocol/local_queue.rs"
 
 MUTANTS = [
     # The client's side.
@@ -69,5 +70,15 @@ MUTANTS = [
     ("client: only a grant below half the ttl is renewed early", "core/src/protocol/waiter.rs",
      "deadline < Validity::FullTtl.deadline(sent, self.config.ttl)", "deadline < Validity::FullTtl.deadline(sent, self.config.ttl / 2)"),
     ("client: servers that recover get only the connect timeout", "core/src/protocol/waiter.rs",
-     "self.is_recovering |= error.is_recovering();", ""),
+     "self.is_recovering |= is_recovering;", ""),
+    ("client: a request overtakes that of an earlier waiter", QUEUE,
+     "_ => unanswered == 0 && waiting", "_ => unanswered + waiting"),
+    ("client: an old reply fails a new try", QUEUE, "=> (last_try, call.limit)", "=> (last_try + 9, call.limit)"),
+    ("client: a silent waiter keeps its room", QUEUE, " && now < sent.due.plus(SILENCE)", ""),
+    ("client: a pause makes all local waiters silent", QUEUE,
+     "self.awake_at[0] < local.due", "now < local.due"),
+    ("client: waiters that are sent out of turn starve the others", QUEUE,
+     "!sent.is_out_of_turn && ", ""),
+    ("client: a local waiter takes an outage for a busy lock", "core/src/protocol/waiter.rs",
+     "contact.failure.is_none() && ", ""),
 ]

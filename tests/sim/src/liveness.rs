@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::executor::{Process, Time};
 use crate::faults::Fault;
 use crate::plan::{Drift, Topology};
-use crate::workload::{Call, CallKind, Outcome};
+use crate::workload::{Call, CallKind, FOREVER, Outcome};
 use crate::world::World;
 
 /// The time for which a crashed holder may block others after its ttl (G4).
@@ -137,7 +137,16 @@ impl Phase<'_> {
             let is_stale = plan.drift != Drift::None || plan.faults.iter().any(steps);
             lead += self.world.servers().clock_skew() + Duration::from_secs(2) * is_stale.into();
         }
-        for other in self.rivals(call).filter(|other| !other.tokens.is_empty()) {
+        // Other clients can pass a local waiter. Its own client can in its last second.
+        let may_be_local = self.may_wait_locally(call);
+        let last_second = call.timeout.map_or(FOREVER, |timeout| {
+            (call.began + timeout).saturating_sub(Duration::from_millis(1_020))
+        });
+        let may_pass = |other: &Call| {
+            may_be_local && (other.process != call.process || other.returned >= last_second)
+        };
+        for other in self.rivals(call).filter(|other| !other.tokens.is_empty() && !may_pass(other))
+        {
             assert!(
                 other.began <= call.began + lead || call.returned <= other.returned + self.prompt,
                 "order: #{} overtook #{} on {name:?}",
@@ -145,6 +154,17 @@ impl Phase<'_> {
                 call.id
             );
         }
+    }
+
+    /// Returns true if earlier calls of the same client may have kept a call from the servers.
+    fn may_wait_locally(&self, call: &Call) -> bool {
+        let is_ahead = |other: &&Call| {
+            other.process == call.process
+                && other.id < call.id
+                && other.kind != CallKind::Try
+                && call.began <= other.returned + self.prompt
+        };
+        self.rivals(call).filter(is_ahead).count() >= 2
     }
 
     /// Returns the time in which a call may keep others from its locks.
@@ -165,7 +185,7 @@ impl Phase<'_> {
                 )
             }
             Mishap::ServerFailed(_) if call.kind == CallKind::Try && call.tokens.is_empty() => {
-                (call.began, call.began + SILENT_SERVER * call.names.len() as u32)
+                (call.began, call.ended.max(call.began + SILENT_SERVER * call.names.len() as u32))
             }
             _ if call.tokens.is_empty() && call.kind != CallKind::Transaction => {
                 (start, call.ended)

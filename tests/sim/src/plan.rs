@@ -41,6 +41,8 @@ pub(crate) enum Feature {
     ManualRenewal,
     LazyConnect,
     Transaction,
+    /// Some programs have more threads than their clients send to the servers.
+    Crowd,
 }
 
 /// The clocks whose speeds differ. They stay within the 1 % that fencelock allows.
@@ -87,6 +89,7 @@ impl Plan {
             ManualRenewal,
             LazyConnect,
             Transaction,
+            Crowd,
         ];
         features
             .retain(|feature| chance(0.4) && (*feature, topology) != (Limits, Topology::Quorum));

@@ -6,10 +6,10 @@ use std::time::Duration;
 use fencelock::Lease;
 
 use crate::executor::{Time, now};
-use crate::plan::Topology;
+use crate::plan::{Feature, Topology};
 use crate::redis::Data;
 use crate::servers::Node;
-use crate::workload::{Call, Outcome};
+use crate::workload::{Call, CallKind, FOREVER, Outcome};
 use crate::world::{World, trace};
 
 /// The error of converting between clocks.
@@ -189,7 +189,7 @@ fn stored_expiry(data: &Data, name: &str, tag: &str) -> Option<i64> {
     Some(lock.expiry?.min(*expiry as i64))
 }
 
-/// Counts a request of a call, and fails if the call is in a busy loop.
+/// Counts a request of a call. Fails if the call is in a busy loop, or if it should wait locally.
 pub(crate) fn on_request(world: &World, request: &[String]) {
     let owner = request.iter().find(|word| word.starts_with("fl1:"));
     let Some(Ok(id)) = owner.and_then(|owner| Some(owner.rsplit_once('#')?.1.parse())) else {
@@ -199,4 +199,16 @@ pub(crate) fn on_request(world: &World, request: &[String]) {
     call.requests += 1;
     let limit = (100.0 + 60.0 * (now() - call.began).as_secs_f64()) * world.plan.servers as f64;
     assert!(f64::from(call.requests) < limit, "liveness: #{id} is in a busy loop");
+    let (process, names) = (call.process, call.names.clone());
+    drop(call);
+    if world.is_calm.get() && names.len() == 1 && !world.plan.features.contains(&Feature::Limits) {
+        let is_sent = |call: &&Call| {
+            (call.process, &call.names) == (process, &names)
+                && (call.kind, call.returned) == (CallKind::Acquire, FOREVER)
+                && call.requests > 0
+                && call.timeout.is_none_or(|timeout| now() < call.began + timeout.mul_f64(0.99))
+        };
+        let sent = world.calls.borrow().iter().filter(is_sent).count();
+        assert!(sent <= 2, "crowd: {process:?} has sent {sent} waiters for {names:?}");
+    }
 }

@@ -27,6 +27,7 @@ pub(crate) struct Call {
     pub(crate) min_hold: Duration,
     pub(crate) max_hold: Option<Duration>,
     pub(crate) has_watchdog: bool,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) began: Time,
     pub(crate) outcome: Outcome,
     /// The time at which the acquire returned or was cancelled.
@@ -98,7 +99,9 @@ impl Program {
                 }
                 let Some(client) = &client else { continue };
                 let thread = |_| process.spawn(run_thread(world.clone(), client.clone(), work));
-                join_all((0..pick(&[1, 1, 2, 3])).map(thread)).await;
+                let is_crowd = world.plan.uses(Feature::Crowd, 0.4);
+                let threads: &[usize] = if is_crowd { &[4, 6, 12] } else { &[1, 1, 2, 3] };
+                join_all((0..pick(threads)).map(thread)).await;
             }
             if let Some(client) = client {
                 client.close().await;
@@ -176,7 +179,7 @@ async fn run_thread(world: Rc<World>, client: Client, work: Work) {
     }
 }
 
-const FOREVER: Duration = Duration::from_secs(1_000_000_000);
+pub(crate) const FOREVER: Duration = Duration::from_secs(1_000_000_000);
 
 /// Returns a time on the scale of a round trip, of a claim or of a ttl.
 pub(crate) fn random_duration(world: &World) -> Duration {
@@ -227,6 +230,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         min_hold,
         max_hold,
         has_watchdog,
+        timeout,
         began: now(),
         outcome: Outcome::Pending,
         returned: FOREVER,

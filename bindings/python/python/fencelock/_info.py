@@ -71,7 +71,7 @@ class LockInfo:
     metadata: str | None
     """The ``metadata`` of the holder's lock."""
     queue: tuple[WaiterInfo, ...]
-    """The waiters, in the order of service."""
+    """The server's waiters in the order of service, and then this client's local waiters."""
     holders: tuple[HolderInfo, ...] = ()
     """All leases of the name, the oldest first."""
 

@@ -339,3 +339,54 @@ fn a_try_is_repeated_only_right_after_a_stall() {
     assert_waits(wait.handle(Event::Timer, at(7_020)), Some(AcquireMode::Try), 9_020);
     assert_fails(wait.handle(transient_error(), at(9_000)), ErrorKind::Unavailable);
 }
+
+/// Returns what a waiter on the backend reports after these events, one each millisecond.
+fn contact_after(events: impl IntoIterator<Item = Event>) -> Contact {
+    let (mut wait, mut contact) = (waiting(), Contact::default());
+    for (time, event) in (1..).zip(events) {
+        wait.handle(event, at(time));
+        wait.report_to(&mut contact);
+    }
+    contact
+}
+
+/// Checks a local waiter at each instant that it asks for, and returns its error and the time.
+fn local_failure(timeout: Option<Duration>, first: &Contact, later: &Contact) -> (ErrorKind, u64) {
+    let mut wait = WaitMachine::new(config(timeout), AcquireMode::Enqueue, at(10));
+    let (mut now, mut contact) = (at(10), first);
+    loop {
+        match wait.check_local_wait(contact, now.plus(ms(3_000)), now) {
+            Ok(next) => (now, contact) = (next, later),
+            Err(error) => return (error.kind(), at(10).until(now).as_millis() as u64),
+        }
+    }
+}
+
+#[test]
+fn a_local_waiter_tells_a_busy_lock_from_an_outage() {
+    let (silent, busy) = (Contact::default(), contact_after([queued(5)]));
+    let poll = Event::Notification(Notification::Changed);
+    let down = contact_after([queued(5), poll, transient_error()]);
+    for (timeout, first, later, expected) in [
+        (Some(ms(60_000)), &busy, &busy, (ErrorKind::Timeout, 60_000)),
+        (Some(ms(60_000)), &down, &busy, (ErrorKind::Timeout, 60_000)),
+        (Some(ms(1_000)), &busy, &down, (ErrorKind::Timeout, 1_000)),
+        (Some(ms(1_000)), &silent, &silent, (ErrorKind::Unavailable, 1_000)),
+        (Some(ms(1_000)), &down, &down, (ErrorKind::Unavailable, 1_000)),
+        (None, &silent, &silent, (ErrorKind::Unavailable, 5_000)),
+        (None, &down, &down, (ErrorKind::Unavailable, 5_000)),
+        (None, &busy, &down, (ErrorKind::Unavailable, 33_000)),
+    ] {
+        assert_eq!(local_failure(timeout, first, later), expected, "{first:?}, then {later:?}");
+    }
+}
+
+#[test]
+fn an_old_reply_does_not_hide_a_frozen_backend_from_a_local_waiter() {
+    let contact = contact_after([queued(5)]);
+    for (start, expected) in [(4_000, ErrorKind::Timeout), (4_300, ErrorKind::Unavailable)] {
+        let mut wait = WaitMachine::new(config(Some(ms(1_000))), AcquireMode::Enqueue, at(start));
+        let end = wait.check_local_wait(&contact, Instant::NEVER, at(start)).unwrap();
+        assert_eq!(wait.check_local_wait(&contact, end, end).unwrap_err().kind(), expected);
+    }
+}

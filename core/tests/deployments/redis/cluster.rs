@@ -453,10 +453,8 @@ async fn g4_g7_dead_waiters_are_skipped_and_no_helper_key_stays() {
     let name = name_on(&cluster, 1);
     let ttl = ms(1_500);
     let holder = lock(&client, &name, ttl).acquire().await.unwrap();
-    let mut dying = OtherProcess::start(&cluster.url());
-    for _ in 0..5 {
-        dying.enqueue(&name, ttl);
-    }
+    let mut dying = [(); 5].map(|()| OtherProcess::start(&cluster.url()));
+    dying.iter_mut().for_each(|other| other.enqueue(&name, ttl));
     drop(dying);
     let mut living = Vec::new();
     for _ in 0..5 {

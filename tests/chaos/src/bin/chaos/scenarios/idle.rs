@@ -36,7 +36,7 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
         let lock = client.lock_with("idle", LockOptions::new().ttl(TTL))?;
         tasks.spawn(async move { lock.acquire().await });
     }
-    wait_for_queue_length(&holder, "idle", waiters).await?;
+    wait_for_queue_length(&client, "idle", waiters).await?;
     // Skips the work that only happens once, such as opening a change stream.
     tokio::time::sleep(ms(2_000)).await;
 
@@ -48,8 +48,8 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
         // Only the two sessions write, however many waiters they have. Each sends a heartbeat every
         // quarter of its timeout, and one more may fall on the edge of the measurement.
         Backend::Zookeeper => 2.0 * (seconds / (TTL.as_secs_f64() / 4.0) + 1.0),
-        // Each poll is a write, and a waiter may poll once in 10 s on average.
-        _ => 0.1 * seconds * waiters as f64,
+        // Each poll is a write. The server has two of the waiters, and each may poll once in 10 s.
+        _ => 0.1 * seconds * waiters.min(2) as f64,
     };
     let mut outcome = Outcome::default();
     outcome.report("waiters, seconds", format!("{waiters}, {seconds:.1}"));

@@ -18,24 +18,23 @@ use crate::scenarios::wait_for_queue_length;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    #[arg(long, default_value_t = 8)]
+    #[arg(long, default_value_t = 32)]
     processes: u32,
-    /// Waiters in each process
-    #[arg(long, default_value_t = 8)]
-    tasks: u32,
     /// Milliseconds during which all waiters contend
     #[arg(long, default_value_t = 4000)]
     contention_ms: u64,
 }
 
 const NAME: &str = "handover";
+/// The waiters in each process. A client would keep any further ones from the server.
+const TASKS: u32 = 2;
 
 pub(crate) async fn run(options: Options) -> Result<Outcome> {
     let server = RedisServer::start();
     let mut connection = server.connection().await?;
-    let mut pool = WaiterPool::start(&server.url(), NAME, options.processes, options.tasks).await?;
+    let mut pool = WaiterPool::start(&server.url(), NAME, options.processes, TASKS).await?;
     let mut outcome = Outcome::default();
-    let waiters = options.processes * options.tasks;
+    let waiters = options.processes * TASKS;
     outcome.report("waiters", format!("{waiters} in {} processes", options.processes));
 
     check_queue_order(&server, &mut pool, &options, &mut outcome).await?;
@@ -59,7 +58,7 @@ async fn check_queue_order(
         // process before it are in the queue.
         for process in 0..options.processes as usize {
             pool.start_tasks(process, Duration::ZERO).await?;
-            let waiting = (process + 1) * options.tasks as usize;
+            let waiting = (process + 1) * TASKS as usize;
             wait_for_queue_length(&client, NAME, waiting).await?;
         }
         let queue: Vec<String> =

@@ -101,7 +101,7 @@ public final class LockInfo extends Value {
         return holders;
     }
 
-    /** {@return the waiters in the order of service} */
+    /** {@return the server's waiters in the order of service, then this client's local ones} */
     public List<Waiter> queue() {
         return queue;
     }

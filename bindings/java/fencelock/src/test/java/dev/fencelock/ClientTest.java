@@ -181,7 +181,7 @@ class ClientTest {
             for (int i = 0; i < 3; i++) {
                 threads.start(() -> assertThrows(ClosedException.class, lock::lock));
             }
-            Support.awaitQueued(other, "a", 3);
+            Support.awaitQueued(client, "a", 3);
             long start = System.nanoTime();
             client.close();
             Support.assertWithin(Duration.ofMillis(500), Support.since(start));

@@ -454,7 +454,7 @@ class LockTest {
                 ignored -> {
                     throw new IllegalStateException("a callback that throws");
                 });
-        Support.awaitQueued(other, "a", 3);
+        Support.awaitQueued(client, "a", 3);
         assertTrue(cancelled.cancel(true));
         timed.orTimeout(1, TimeUnit.MILLISECONDS);
         Support.awaitQueued(other, "a", 1);

@@ -1,0 +1,216 @@
+//! Keeps a client's [`LocalQueue`] for each name, and wakes the calls that wait there.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::backend::Backend;
+use crate::diagnostics::info::{LockInfo, WaiterInfo};
+use crate::error::Result;
+use crate::name::Name;
+use crate::protocol::local_queue::{Call, CallNumber, Ending, LocalQueue, Stage, Turn, Turns};
+use crate::protocol::owner::{OwnerId, OwnerMetadata};
+use crate::protocol::waiter::{Contact, WaitMachine};
+use crate::runtime::clock::Instant;
+use crate::runtime::fork;
+
+/// The time for which one inspection explains the timeouts of local waiters.
+const INSPECTION_LIFETIME: Duration = Duration::from_millis(250);
+
+/// The local queues of one client. A name has one only while a call wants that name.
+pub(crate) struct LocalQueues {
+    by_name: Mutex<BTreeMap<Name, NameState>>,
+    next_number: AtomicU64,
+    pid: u32,
+}
+
+struct NameState {
+    queue: LocalQueue<LocalCall>,
+    /// The last inspection for a timeout, and the instant at which it was requested.
+    inspection: Option<(Instant, Arc<LockInfo>)>,
+}
+
+struct LocalCall {
+    /// Only `inspect` shows this id. The waiter gets another one on the backend.
+    owner: OwnerId,
+    metadata: OwnerMetadata,
+    turn: oneshot::Sender<Turn>,
+}
+
+/// A call's entry in its local queue. Dropping it removes the entry, and lets the next call go.
+pub(crate) struct QueueEntry {
+    /// `None` once the entry is removed.
+    queues: Option<Arc<LocalQueues>>,
+    name: Name,
+    number: CallNumber,
+}
+
+impl LocalQueues {
+    pub(super) fn new() -> Self {
+        LocalQueues { by_name: Mutex::default(), next_number: AtomicU64::new(0), pid: fork::id() }
+    }
+
+    pub(super) fn next_number(&self) -> CallNumber {
+        self.next_number.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Adds a call. Also returns the receiver of its turn, unless the call may be sent at once.
+    pub(super) fn join(
+        self: &Arc<Self>,
+        name: &Name,
+        call: Call,
+        metadata: &OwnerMetadata,
+    ) -> (QueueEntry, Option<oneshot::Receiver<Turn>>) {
+        let mut receiver = None;
+        let wait = || {
+            let (sender, turn) = oneshot::channel();
+            receiver = Some(turn);
+            LocalCall { owner: OwnerId::random(), metadata: metadata.clone(), turn: sender }
+        };
+        let new = || NameState { queue: LocalQueue::new(call.started), inspection: None };
+        let mut by_name = self.by_name();
+        by_name.entry(name.clone()).or_insert_with(new).queue.join(call, wait, call.started);
+        drop(by_name);
+        let entry =
+            QueueEntry { queues: Some(self.clone()), name: name.clone(), number: call.number };
+        (entry, receiver)
+    }
+
+    /// Returns the number of local waiters for a name.
+    pub(super) fn waiter_count(&self, name: &Name) -> usize {
+        self.by_name().get(name).map_or(0, |state| state.queue.waiters().len())
+    }
+
+    /// Returns a recent inspection from the time after `started`, to explain a timeout.
+    pub(super) fn recent_inspection(&self, name: &Name, started: Instant) -> Option<Arc<LockInfo>> {
+        let (sent, info) = self.by_name().get(name)?.inspection.clone()?;
+        (started <= sent && sent.until(Instant::now()) < INSPECTION_LIFETIME).then_some(info)
+    }
+
+    pub(super) fn store_inspection(&self, name: &Name, sent: Instant, info: &Arc<LockInfo>) {
+        if let Some(state) = self.by_name().get_mut(name) {
+            state.inspection = Some((sent, info.clone()));
+        }
+    }
+
+    /// Appends the local waiters to the backend's waiters.
+    pub(crate) fn add_waiters_to(&self, info: &mut LockInfo) {
+        let (by_name, now) = (self.by_name(), Instant::now());
+        let Some(state) = by_name.get(info.name.as_str()) else { return };
+        info.queue.extend(state.queue.waiters().map(|(call, local)| WaiterInfo {
+            owner: local.owner.to_string(),
+            waiting: call.started.until(now),
+            metadata: Some(local.metadata.text.to_string()),
+            task_id: local.metadata.task_id.map(|id| id.to_string()),
+            trace: local.metadata.trace.as_deref().map(str::to_owned),
+        }));
+    }
+
+    /// Lists the locks on the backend, with their local waiters.
+    pub(crate) async fn list(&self, backend: &dyn Backend) -> Result<Vec<LockInfo>> {
+        let mut locks = backend.list().await?;
+        locks.iter_mut().for_each(|info| self.add_waiters_to(info));
+        Ok(locks)
+    }
+
+    /// Wakes all local calls, so that they see that the client is closed.
+    pub(super) fn close(&self) {
+        let _dropped_after_unlocking = std::mem::take(&mut *self.by_name());
+    }
+
+    fn by_name(&self) -> MutexGuard<'_, BTreeMap<Name, NameState>> {
+        // No user code runs while this mutex is locked.
+        self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl QueueEntry {
+    /// Records that the local call is alive, and returns what the sent calls know of the backend.
+    pub(super) fn heartbeat(&self, now: Instant) -> Contact {
+        let mut contact = Contact::default();
+        self.change(now, |queue| {
+            queue.heartbeat(self.number, now);
+            contact = queue.contact.clone();
+            Vec::new()
+        });
+        contact
+    }
+
+    /// Sends this waiter to the backend if no call of the client has got the lock `since`, and if
+    /// `holds_lease` returns true.
+    pub(super) fn send_if_stuck(&self, since: Instant, holds_lease: impl FnOnce() -> bool) {
+        if self.read(|queue| queue.is_stuck(since)) == Some(true) && holds_lease() {
+            let now = Instant::now();
+            self.change(now, |queue| queue.send_out_of_turn(self.number, now));
+        }
+    }
+
+    /// Records the progress of the sent call, whose timer fires at `due`.
+    pub(super) fn update(&self, wait: &mut WaitMachine, due: Instant, now: Instant) {
+        let stage = if wait.is_queued() { Stage::Queued } else { Stage::Unanswered };
+        self.change(now, |queue| {
+            wait.report_to(&mut queue.contact);
+            queue.update(self.number, stage, due)
+        });
+    }
+
+    /// Moves the entry to the call's withdrawal, which must drop it by `due`.
+    pub(super) fn start_leaving(&mut self, wait: &mut WaitMachine, due: Instant) -> QueueEntry {
+        self.change(Instant::now(), |queue| {
+            wait.report_to(&mut queue.contact);
+            queue.update(self.number, Stage::Leaving, due)
+        });
+        QueueEntry { queues: self.queues.take(), name: self.name.clone(), number: self.number }
+    }
+
+    /// Removes the entry of a call that has its result.
+    pub(super) fn finish(&mut self, wait: &mut WaitMachine, ending: Ending, now: Instant) {
+        self.change(now, |queue| {
+            wait.report_to(&mut queue.contact);
+            queue.leave(self.number, ending, now)
+        });
+        self.queues = None;
+    }
+
+    /// Returns the number of local waiters ahead of this call.
+    pub(super) fn waiters_ahead(&self) -> usize {
+        self.read(|queue| queue.waiters_before(self.number)).unwrap_or(0)
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&LocalQueue<LocalCall>) -> T) -> Option<T> {
+        self.queues.as_ref()?.by_name().get(&self.name).map(|state| read(&state.queue))
+    }
+
+    /// Changes the queue, and then wakes the calls whose local wait is over.
+    fn change(
+        &self,
+        now: Instant,
+        change: impl FnOnce(&mut LocalQueue<LocalCall>) -> Turns<LocalCall>,
+    ) {
+        // In a forked child, a thread of the parent may have left the mutex locked (G9).
+        let Some(queues) = self.queues.as_ref().filter(|queues| queues.pid == fork::id()) else {
+            return;
+        };
+        let mut by_name = queues.by_name();
+        let Some(NameState { queue, .. }) = by_name.get_mut(&self.name) else { return };
+        let mut turns = change(queue);
+        turns.append(&mut queue.advance(now));
+        let _dropped_after_unlocking = queue.is_empty().then(|| by_name.remove(&self.name));
+        drop(by_name);
+        for (local, turn) in turns {
+            let _ = local.turn.send(turn);
+        }
+    }
+}
+
+impl Drop for QueueEntry {
+    fn drop(&mut self) {
+        if self.queues.is_some() {
+            let now = Instant::now();
+            self.change(now, |queue| queue.leave(self.number, Ending::GaveUp, now));
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! Waits for one name: first in the local queue, and then on the backend. The [`WaitMachine`]
+//! decides, and this module sends the requests and runs the timers.
+
+use std::future::{Future, pending};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use tokio::sync::oneshot;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::client_inner::ClientInner;
+use super::counters::Counters;
+use super::guard::LeaseGuard;
+use super::held_lease::HeldLease;
+use super::local_queues::QueueEntry;
+use super::registry::Inbox;
+use super::release::{MAX_LEAVING_TIME, WITHDRAWAL_TIMEOUT, Withdrawal};
+use super::single_flight::SharedReply;
+use super::wait_diagnostics::WaitDiagnostics;
+use crate::backend::ReplyFuture;
+use crate::diagnostics::describe::waiters_ahead;
+use crate::diagnostics::info::LockInfo;
+use crate::error::{Error, ErrorKind, Result};
+use crate::name::Name;
+use crate::options::LockOptions;
+use crate::protocol::local_queue::{Call, Ending, HEARTBEAT, Turn};
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
+use crate::protocol::owner::OwnerMetadata;
+use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
+use crate::runtime::caller::Caller;
+use crate::runtime::clock::{Instant, sleep, with_timeout};
+
+/// The arguments for acquiring one name.
+pub(super) struct AcquireArgs<'a> {
+    pub(super) name: &'a Name,
+    pub(super) options: &'a LockOptions,
+    pub(super) caller: &'a Caller,
+    pub(super) mode: AcquireMode,
+    pub(super) timeout: Option<Duration>,
+}
+
+/// The state of an acquire of one name.
+pub(super) struct Acquire<'a> {
+    client: &'a Arc<ClientInner>,
+    name: &'a Name,
+    options: &'a LockOptions,
+    counters: &'a Arc<Counters>,
+    metadata: OwnerMetadata,
+    wait: WaitMachine,
+    diagnostics: WaitDiagnostics,
+    entry: QueueEntry,
+    /// Ends the local wait. `None` if the call needn't wait locally.
+    turn: Option<oneshot::Receiver<Turn>>,
+    /// Makes `Client::close` wait until this acquire has finished or has started to leave the
+    /// queue.
+    _close_blocker: TaskTrackerToken,
+}
+
+impl<'a> Acquire<'a> {
+    /// Adds a call to the local queue of its name.
+    pub(super) fn new(
+        client: &'a Arc<ClientInner>,
+        args: &AcquireArgs<'a>,
+        counters: &'a Arc<Counters>,
+        now: Instant,
+    ) -> Self {
+        let &AcquireArgs { name, options, caller, mode, timeout } = args;
+        let config = WaitConfig {
+            name: name.clone(),
+            ttl: options.ttl,
+            schedule: client.settings.backend_kind.poll_schedule(),
+            timeout,
+            connect_timeout: client.settings.connect_timeout,
+            request_timeout: client.settings.request_timeout,
+        };
+        let wait = WaitMachine::new(config, mode, now);
+        let call = Call {
+            number: client.local_queues.next_number(),
+            limit: options.holder_limit(),
+            is_try: mode == AcquireMode::Try,
+            started: now,
+            deadline: wait.acquire_deadline(),
+        };
+        let metadata =
+            caller.metadata(options.metadata.as_ref().unwrap_or(&client.metadata).clone());
+        let (entry, turn) = client.local_queues.join(name, call, &metadata);
+        Acquire {
+            client,
+            name,
+            options,
+            counters,
+            metadata,
+            wait,
+            diagnostics: WaitDiagnostics::new(timeout, now),
+            entry,
+            turn,
+            _close_blocker: client.block_close(),
+        }
+    }
+
+    /// Waits for the call's turn, and then for the lock. Returns `None` if a try fails.
+    pub(super) async fn run(
+        &mut self,
+        mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
+    ) -> Result<Option<LeaseGuard>> {
+        if let Some(turn) = self.turn.take() {
+            match self.wait_locally(turn, cancelled.as_mut()).await {
+                Ok(Turn::Send | Turn::SendOutOfTurn) => {}
+                Ok(Turn::Busy) => return Ok(None),
+                Ok(Turn::Fail(failure)) => return Err(failure.to_error().for_lock(self.name)),
+                // The boxes keep the future of a local waiter small.
+                Err(error) => return Err(Box::pin(self.explain_local_failure(error)).await),
+            }
+        }
+        loop {
+            self.client.check_usable()?;
+            match Box::pin(Waiter::new(self).run(cancelled.as_mut())).await? {
+                Outcome::Held(lease) => return Ok(Some(lease)),
+                Outcome::Busy => return Ok(None),
+                Outcome::Restart => {}
+            }
+        }
+    }
+
+    async fn wait_locally(
+        &mut self,
+        mut turn: oneshot::Receiver<Turn>,
+        mut cancelled: Pin<&mut impl Future<Output = ()>>,
+    ) -> Result<Turn> {
+        let (mut last_check, mut result) = (Instant::now(), None);
+        loop {
+            self.client.check_usable()?;
+            let now = Instant::now();
+            let mut latest = now.plus(HEARTBEAT);
+            if now < self.diagnostics.next_search {
+                latest = latest.min(self.diagnostics.next_search);
+            }
+            let until = self.wait.check_local_wait(&self.entry.heartbeat(now), latest, now)?;
+            if let Some(turn) = result {
+                if turn == Turn::Send {
+                    self.diagnostics.postpone_search(now);
+                }
+                return Ok(turn);
+            }
+            if let Some(task) = self.metadata.task_id
+                && now >= self.diagnostics.next_search
+            {
+                // This waiter may be part of a deadlock, which other clients can only see if the
+                // backend has the waiter.
+                let holds_lease = || self.client.registry.has_lease_for_task(task);
+                self.entry.send_if_stuck(last_check, holds_lease);
+            }
+            last_check = now;
+            tokio::select! {
+                biased;
+                () = cancelled.as_mut() => return Err(Error::cancelled(self.name)),
+                turn = &mut turn => result = Some(turn.map_err(|_| Error::closed())?),
+                () = sleep(now.until(until)) => {}
+            }
+        }
+    }
+
+    /// Leaves the local queue. Adds the lock's holder to the message of a timeout.
+    async fn explain_local_failure(&mut self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Timeout {
+            return error;
+        }
+        let (ahead, now) = (self.entry.waiters_ahead(), Instant::now());
+        self.entry.finish(&mut self.wait, Ending::GaveUp, now);
+        let queues = &self.client.local_queues;
+        let mut info = queues.recent_inspection(self.name, self.wait.started());
+        if info.is_none() {
+            info = info_for_timeout(self.client.shared_inspection(self.name)).await;
+            info.iter().for_each(|info| queues.store_inspection(self.name, now, info));
+        }
+        match info {
+            Some(info) => error.with_lock_info(info.clone(), info.queue.len() + ahead),
+            None => error,
+        }
+    }
+}
+
+/// Waits for a lock's state, so that a timeout error can name the holder. Returns `None` if the
+/// request fails or exceeds [`WITHDRAWAL_TIMEOUT`].
+pub(super) async fn info_for_timeout(inspection: SharedReply<LockInfo>) -> Option<Arc<LockInfo>> {
+    with_timeout(WITHDRAWAL_TIMEOUT, inspection).await.flatten()
+}
+
+/// The part of an [`Acquire`] that runs on the backend, under one owner id. If the waiter restarts
+/// with a new id, a new instance takes over.
+///
+/// Dropping it before it gets a lease removes the waiter from the backend in the background.
+struct Waiter<'a, 'b> {
+    acquire: &'a mut Acquire<'b>,
+    request: Arc<LockRequest>,
+    inbox: Arc<Inbox>,
+    /// The acquire request whose reply is pending.
+    in_flight: Option<ReplyFuture<AcquireReply>>,
+    /// True once the waiter has a lease or has started to leave the queue, so `drop` has nothing to
+    /// clean up.
+    is_settled: bool,
+}
+
+/// The result of a [`Waiter`] that didn't fail.
+enum Outcome {
+    Held(LeaseGuard),
+    Busy,
+    Restart,
+}
+
+impl<'a, 'b> Waiter<'a, 'b> {
+    fn new(acquire: &'a mut Acquire<'b>) -> Self {
+        let request = Arc::new(LockRequest {
+            owner: acquire.client.backend.new_owner_id(),
+            name: acquire.name.clone(),
+            ttl: acquire.options.ttl,
+            limit: acquire.options.holder_limit(),
+            metadata: acquire.metadata.clone(),
+        });
+        let inbox = acquire.client.registry.add_waiter(request.owner);
+        Waiter { acquire, request, inbox, in_flight: None, is_settled: false }
+    }
+
+    async fn run(
+        mut self,
+        mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
+    ) -> Result<Outcome> {
+        let client = self.acquire.client;
+        let interval = client.settings.backend_kind.poll_schedule().poll_interval(self.request.ttl);
+        let mut event = Event::Started { jitter: self.request.owner.jitter(interval / 10) };
+        loop {
+            let (Acquire { wait, entry, .. }, now) = (&mut *self.acquire, Instant::now());
+            match wait.handle(event, now) {
+                Action::Wait(to_send, until) => {
+                    client.check_usable()?;
+                    entry.update(wait, until, now);
+                    if let Some(mode) = to_send {
+                        self.in_flight = Some(client.backend.acquire(&self.request, mode));
+                    }
+                    event = self.next_event(until, cancelled.as_mut()).await;
+                }
+                Action::Hold(grant) => {
+                    entry.finish(wait, Ending::Granted, now);
+                    return self.into_lease(grant).map(Outcome::Held);
+                }
+                Action::Busy => {
+                    // A try also fails if its grant arrives too late. It must then withdraw.
+                    if wait.leftover() == Leftover::None {
+                        entry.finish(wait, Ending::Busy, now);
+                    }
+                    return Ok(Outcome::Busy);
+                }
+                Action::Restart => {
+                    if let Some(withdrawal) = self.take_withdrawal() {
+                        withdrawal.run_in_background(client);
+                    }
+                    return Ok(Outcome::Restart);
+                }
+                Action::Fail(error) => return Err(self.give_up(error).await),
+            }
+        }
+    }
+
+    /// Removes the waiter from the backend and returns `error`. If it is a timeout, adds the lock's
+    /// holder and any detected deadlock to the message.
+    async fn give_up(&mut self, error: Error) -> Error {
+        let (client, withdrawal) = (self.acquire.client, self.leave());
+        let withdrawing = async {
+            if let Some(withdrawal) = withdrawal {
+                withdrawal.run(client).await;
+            }
+        };
+        if error.kind() != ErrorKind::Timeout {
+            withdrawing.await;
+            return error;
+        }
+        // Inspect the lock before leaving the queue, so that the reply still shows this waiter's
+        // position.
+        let inspection = info_for_timeout(client.shared_inspection(&self.request.name));
+        let (info, ()) = join(inspection, withdrawing).await;
+        let owner = self.request.owner.to_string();
+        let waited = self.acquire.wait.started().until(Instant::now());
+        let error = match info {
+            Some(info) => {
+                let ahead = waiters_ahead(&info, Some(&owner), waited);
+                error.with_lock_info(info, ahead)
+            }
+            None => error,
+        };
+        match self.acquire.diagnostics.deadlock() {
+            Some(deadlock) => {
+                error.with_message_suffix(&format!("; possible deadlock: {deadlock}"))
+            }
+            None => error,
+        }
+    }
+
+    async fn next_event(
+        &mut self,
+        mut until: Instant,
+        cancelled: Pin<&mut impl Future<Output = ()>>,
+    ) -> Event {
+        let Acquire { client, wait, diagnostics, .. } = &mut *self.acquire;
+        let now = Instant::now();
+        // A search can only find this waiter once the backend has queued it.
+        if wait.is_queued() {
+            if now >= diagnostics.next_search {
+                diagnostics.start_deadlock_search(client, &self.request, now);
+            }
+            // This extra wake-up is harmless, because the state machine ignores an early timer.
+            until = until.min(diagnostics.next_search);
+        }
+        let next_reply = async {
+            match &mut self.in_flight {
+                Some(reply) => reply.await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            reply = next_reply => {
+                self.in_flight = None;
+                if matches!(reply, Ok(AcquireReply::Queued(_))) {
+                    diagnostics.fetch_holder_trace(client, &self.request);
+                }
+                Event::Reply(reply)
+            }
+            notification = self.inbox.next() => Event::Notification(notification),
+            () = cancelled => Event::Cancelled,
+            () = sleep(now.until(until)) => Event::Timer,
+        }
+    }
+
+    fn into_lease(mut self, grant: Grant) -> Result<LeaseGuard> {
+        self.is_settled = true;
+        let Acquire { client, options, counters, wait, diagnostics, .. } = &*self.acquire;
+        let held = Arc::new(HeldLease::new(
+            self.request.clone(),
+            grant,
+            options,
+            wait.request_timeout(),
+            wait.leftover() == Leftover::Unanswered,
+            Instant::now(),
+            Arc::clone(counters),
+        ));
+        client.add_lease(&held, grant.handed_over);
+        let lease = LeaseGuard::new(held, Arc::clone(client), diagnostics.holder_trace());
+        // `close` releases only the leases that it finds in the registry, so it may have missed
+        // this one. If the client is closed, dropping `lease` here releases it.
+        client.check_usable().map(|()| lease)
+    }
+
+    /// Like [`take_withdrawal`](Self::take_withdrawal), for the end of the whole acquire.
+    fn leave(&mut self) -> Option<Withdrawal> {
+        let withdrawal = self.take_withdrawal()?;
+        let Acquire { wait, entry, .. } = &mut *self.acquire;
+        let entry = entry.start_leaving(wait, Instant::now().plus(MAX_LEAVING_TIME));
+        Some(Withdrawal { entry: Some(entry), ..withdrawal })
+    }
+
+    /// Returns the request that removes this waiter from the backend. Returns `None` if no cleanup
+    /// is needed, and on every call after the first.
+    fn take_withdrawal(&mut self) -> Option<Withdrawal> {
+        if std::mem::replace(&mut self.is_settled, true) {
+            return None;
+        }
+        let Acquire { client, wait, .. } = &*self.acquire;
+        if wait.leftover() == Leftover::None {
+            client.registry.unregister(self.request.owner);
+            return None;
+        }
+        Some(Withdrawal {
+            waiter: self.request.clone(),
+            in_flight: self.in_flight.take(),
+            tombstone: wait.leftover() == Leftover::Unanswered,
+            request_timeout: wait.request_timeout(),
+            entry: None,
+        })
+    }
+}
+
+impl Drop for Waiter<'_, '_> {
+    fn drop(&mut self) {
+        if !self.acquire.client.is_forked()
+            && let Some(withdrawal) = self.leave()
+        {
+            withdrawal.run_in_background(self.acquire.client);
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Decides which of a client's waiters for one name may go to the backend.
+//!
+//! The backend only needs the next few waiters, so that it can hand the lock over without a round
+//! trip. The others wait here, in order, and cost no request. These rules decide:
+//!
+//! - **The window.** The backend has one waiter more than the lock has room for, up to nine.
+//! - **Order.** A request waits for the reply to the one before, because requests can overtake each
+//!   other. Readers and permits go together until the backend queues one of them.
+//! - **Timeouts.** A waiter whose time is almost up lets later waiters pass. Otherwise, under
+//!   overload, the backend would only get waiters that are about to give up.
+//! - **Tries** share their replies, and fail without a request behind a local waiter.
+//! - **Silence.** A waiter doesn't count while its caller fails to poll it.
+//!
+//! No rule here grants a lock, so a mistake can delay a caller but can't break exclusion.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::protocol::instant::Instant;
+use crate::protocol::messages::NO_LIMIT;
+use crate::protocol::waiter::{Contact, Failure};
+
+/// The longest time between two checks of a local waiter.
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(3);
+/// A waiter counts as silent if it is this late.
+const SILENCE: Duration = Duration::from_secs(1);
+/// The most waiters that the backend has queued for readers or permits, besides the spare one.
+const MAX_WINDOW: usize = 8;
+/// The most readers or permits whose first requests are in flight together.
+const MAX_BURST: usize = 64;
+/// The most waiters that are sent out of turn, for the search for deadlocks.
+const MAX_OUT_OF_TURN: usize = 16;
+/// A waiter with this much time left never lets a later one pass.
+const MAX_TIME_NEEDED: Duration = Duration::from_secs(1);
+
+/// Identifies a call, and orders the calls by their arrival.
+pub(crate) type CallNumber = u64;
+
+/// The calls of one client that want one name. `T` is the means to wake a local call.
+pub(crate) struct LocalQueue<T> {
+    /// The calls that may have a request in flight, or an entry on the backend.
+    sent: Vec<Sent>,
+    waiters: BTreeMap<CallNumber, Local<T>>,
+    tries: BTreeMap<CallNumber, Local<T>>,
+    /// The backend's health, as the sent calls have seen it.
+    pub(crate) contact: Contact,
+    /// A moving average of the time for which a waiter stays on the backend.
+    stay: Duration,
+    last_grant: Instant,
+    /// The last two instants, at least [`SILENCE`] apart, at which this process was running.
+    awake_at: [Instant; 2],
+}
+
+/// The properties of a call that decide its turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call {
+    pub(crate) number: CallNumber,
+    pub(crate) limit: u32,
+    pub(crate) is_try: bool,
+    pub(crate) started: Instant,
+    /// The end of the call's timeout.
+    pub(crate) deadline: Instant,
+}
+
+struct Local<T> {
+    call: Call,
+    /// The instant of the call's next heartbeat.
+    due: Instant,
+    data: T,
+}
+
+struct Sent {
+    call: Call,
+    stage: Stage,
+    since: Instant,
+    /// The instant at which the call's timer fires.
+    due: Instant,
+    is_out_of_turn: bool,
+    /// The tries up to this number began before the request, so its reply holds for them too.
+    last_try: Option<CallNumber>,
+}
+
+/// The progress of a call that was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The backend hasn't replied to the first request yet.
+    Unanswered,
+    /// The backend has replied that the call must wait.
+    Queued,
+    /// The call has given up, and its withdrawal is in flight.
+    Leaving,
+}
+
+/// The way in which a call ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Granted,
+    Busy,
+    GaveUp,
+}
+
+/// The end of a local wait.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// The call goes to the backend now.
+    Send,
+    /// The waiter goes to the backend early, because it may be part of a deadlock.
+    SendOutOfTurn,
+    /// The try fails, because the lock isn't free.
+    Busy,
+    /// The try fails, because the backend does.
+    Fail(Failure),
+}
+
+/// The local calls to wake.
+pub(crate) type Turns<T> = Vec<(T, Turn)>;
+
+impl<T> LocalQueue<T> {
+    pub(crate) fn new(now: Instant) -> Self {
+        LocalQueue {
+            sent: Vec::new(),
+            waiters: BTreeMap::new(),
+            tries: BTreeMap::new(),
+            contact: Contact::default(),
+            stay: Duration::ZERO,
+            last_grant: Instant::default(),
+            awake_at: [now; 2],
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sent.is_empty() && self.waiters.is_empty() && self.tries.is_empty()
+    }
+
+    /// Returns the local waiters, in order.
+    pub(crate) fn waiters(&self) -> impl ExactSizeIterator<Item = (&Call, &T)> {
+        self.waiters.values().map(|local| (&local.call, &local.data))
+    }
+
+    pub(crate) fn waiters_before(&self, number: CallNumber) -> usize {
+        self.waiters.range(..number).count()
+    }
+
+    /// Adds a call. If it must wait, calls `data` for the means to wake it.
+    pub(crate) fn join(&mut self, call: Call, data: impl FnOnce() -> T, now: Instant) {
+        if self.waiters.is_empty() && self.tries.is_empty() && self.has_room(&call, now) {
+            return self.send(call, false, now);
+        }
+        let calls = if call.is_try { &mut self.tries } else { &mut self.waiters };
+        calls.insert(call.number, Local { call, due: now.plus(HEARTBEAT), data: data() });
+    }
+
+    /// Records that a local call is alive.
+    pub(crate) fn heartbeat(&mut self, number: CallNumber, now: Instant) {
+        if let Some(local) = self.waiters.get_mut(&number).or(self.tries.get_mut(&number)) {
+            local.due = now.plus(HEARTBEAT);
+        }
+    }
+
+    /// Records the progress of a sent call, which will report again by `due`. Returns the tries
+    /// that fail with it.
+    pub(crate) fn update(&mut self, number: CallNumber, stage: Stage, due: Instant) -> Turns<T> {
+        let Some(sent) = self.sent.iter_mut().find(|sent| sent.call.number == number) else {
+            return Vec::new();
+        };
+        (sent.stage, sent.due) = (stage, due);
+        match &self.contact.failure {
+            Some(failure) if sent.call.is_try && stage == Stage::Leaving => {
+                let tries = std::mem::take(&mut self.tries).into_values();
+                tries.map(|local| (local.data, Turn::Fail(failure.clone()))).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns true if a waiter may be sent out of turn, because no call has got the lock `since`.
+    pub(crate) fn is_stuck(&self, since: Instant) -> bool {
+        self.last_grant < since
+            && self.sent.iter().filter(|sent| sent.is_out_of_turn).count() < MAX_OUT_OF_TURN
+    }
+
+    /// Sends a local waiter now. It takes no room from the others, so none of them starves.
+    pub(crate) fn send_out_of_turn(&mut self, number: CallNumber, now: Instant) -> Turns<T> {
+        let Some(Local { call, data, .. }) = self.waiters.remove(&number) else {
+            return Vec::new();
+        };
+        self.send(call, true, now);
+        vec![(data, Turn::SendOutOfTurn)]
+    }
+
+    /// Removes a call. Returns the tries that its result decides.
+    pub(crate) fn leave(&mut self, number: CallNumber, ending: Ending, now: Instant) -> Turns<T> {
+        let Some(index) = self.sent.iter().position(|sent| sent.call.number == number) else {
+            self.waiters.remove(&number);
+            self.tries.remove(&number);
+            return Vec::new();
+        };
+        let Sent { call, since, last_try, .. } = self.sent.swap_remove(index);
+        if !call.is_try {
+            self.stay = (self.stay * 3 + since.until(now).min(MAX_TIME_NEEDED)) / 4;
+        }
+        if ending == Ending::Granted {
+            self.last_grant = now;
+        }
+        let (last_number, highest_limit) = match (ending, last_try) {
+            (Ending::Granted, _) if call.limit == 1 => (CallNumber::MAX, NO_LIMIT),
+            (Ending::Busy, Some(last_try)) => (last_try, call.limit),
+            _ => return Vec::new(),
+        };
+        let is_busy = |_: &_, local: &mut Local<T>| local.call.limit <= highest_limit;
+        let busy = self.tries.extract_if(..=last_number, is_busy);
+        busy.map(|(_, local)| (local.data, Turn::Busy)).collect()
+    }
+
+    /// Returns the calls whose local wait is over. Call it after each change.
+    pub(crate) fn advance(&mut self, now: Instant) -> Turns<T> {
+        if now >= self.awake_at[1].plus(SILENCE) {
+            self.awake_at = [self.awake_at[1], now];
+        }
+        let mut turns = Vec::new();
+        while let Some((call, turn)) = self.next_waiter(now).or_else(|| self.next_try(now)) {
+            let calls = if call.is_try { &mut self.tries } else { &mut self.waiters };
+            let Some(local) = calls.remove(&call.number) else { break };
+            if turn == Turn::Send {
+                self.send(call, false, now);
+            }
+            turns.push((local.data, turn));
+        }
+        turns
+    }
+
+    fn next_waiter(&self, now: Instant) -> Option<(Call, Turn)> {
+        let first = self.alive(&self.waiters).next().filter(|call| self.has_room(call, now))?;
+        let has_time = |call: &Call| {
+            let timeout = call.started.until(call.deadline);
+            now.until(call.deadline) >= (self.stay * 2).min(timeout / 2).min(MAX_TIME_NEEDED)
+        };
+        let best = self.alive(&self.waiters).find(has_time);
+        Some((best.filter(|call| self.has_room(call, now)).unwrap_or(first), Turn::Send))
+    }
+
+    fn next_try(&self, now: Instant) -> Option<(Call, Turn)> {
+        let call = self.alive(&self.tries).next()?;
+        // Readers and permits may only wait here for a moment, on their way to a lock with room.
+        let would_overtake = self.alive(&self.waiters).next().is_some_and(|waiter| {
+            call.limit.min(waiter.limit) == 1
+                || self.active(false, now).any(|sent| sent.stage == Stage::Queued)
+        });
+        if would_overtake && self.contact.failure.is_none() {
+            return Some((call, Turn::Busy));
+        }
+        self.has_room(&call, now).then_some((call, Turn::Send))
+    }
+
+    fn send(&mut self, call: Call, is_out_of_turn: bool, now: Instant) {
+        let last_try = self.tries.last_key_value().map(|(number, _)| *number);
+        let stage = Stage::Unanswered;
+        self.sent.push(Sent { call, stage, since: now, due: now, is_out_of_turn, last_try });
+    }
+
+    /// Returns true if the call may be sent now. Waiters and tries take no room from each other.
+    fn has_room(&self, call: &Call, now: Instant) -> bool {
+        let limit = call.limit as usize;
+        let (mut unanswered, mut waiting, mut burst) = (0, 0, MAX_BURST.min(limit));
+        for sent in self.active(call.is_try, now) {
+            if sent.stage == Stage::Unanswered {
+                unanswered += 1;
+                burst = burst.min(sent.call.limit as usize);
+            } else if !call.is_try || self.contact.failure.is_none() {
+                // In an outage, tries must fail quickly, and their withdrawals take long.
+                waiting += 1;
+            }
+        }
+        match waiting {
+            0 => unanswered < burst,
+            _ => unanswered == 0 && waiting <= MAX_WINDOW.min(limit),
+        }
+    }
+
+    /// Returns the sent tries, or the sent waiters, that take up room.
+    fn active(&self, is_try: bool, now: Instant) -> impl Iterator<Item = &Sent> {
+        self.sent.iter().filter(move |sent| {
+            sent.call.is_try == is_try && !sent.is_out_of_turn && now < sent.due.plus(SILENCE)
+        })
+    }
+
+    /// Returns the local calls that aren't silent.
+    ///
+    /// After a pause of the whole process, every call is late. So a call is only silent if it was
+    /// already late a while ago, at an instant when the process was running.
+    fn alive(&self, calls: &BTreeMap<CallNumber, Local<T>>) -> impl Iterator<Item = Call> {
+        let is_alive = |local: &&Local<T>| self.awake_at[0] < local.due.plus(SILENCE);
+        calls.values().filter(is_alive).map(|local| local.call)
+    }
+}
+
+#[cfg(test)]
+mod tests;

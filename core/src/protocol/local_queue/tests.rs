@@ -1,0 +1,258 @@
+//! Tests of the local queue's decisions, with plain numbers as instants.
+
+use super::*;
+use crate::error::Error;
+
+fn at(millis: u64) -> Instant {
+    Instant::default().plus(Duration::from_millis(1_000_000 + millis))
+}
+
+/// A queue whose calls are numbered from 0, and a clock.
+struct Crowd {
+    queue: LocalQueue<CallNumber>,
+    next_number: CallNumber,
+    now: u64,
+}
+
+impl Crowd {
+    fn new() -> Self {
+        Crowd { queue: LocalQueue::new(at(0)), next_number: 0, now: 0 }
+    }
+
+    /// Returns a crowd whose first two waiters are queued on the backend.
+    fn with_full_window() -> Self {
+        let mut crowd = Crowd::new();
+        for number in 0..2 {
+            assert_eq!(crowd.wait(1, 1), [number]);
+            crowd.reach(number, Stage::Queued);
+        }
+        crowd
+    }
+
+    /// Adds calls. Returns those that were sent at once.
+    fn join(&mut self, count: u64, limit: u32, is_try: bool, deadline: Instant) -> Vec<u64> {
+        let (first, started) = (self.next_number, at(self.now));
+        self.next_number += count;
+        let is_sent = |&number: &u64| {
+            let mut is_sent = true;
+            let data = || {
+                is_sent = false;
+                number
+            };
+            self.queue.join(Call { number, limit, is_try, started, deadline }, data, started);
+            is_sent
+        };
+        (first..first + count).filter(is_sent).collect()
+    }
+
+    fn wait(&mut self, count: u64, limit: u32) -> Vec<u64> {
+        self.join(count, limit, false, Instant::NEVER)
+    }
+
+    fn try_once(&mut self, count: u64, limit: u32) -> Vec<u64> {
+        self.join(count, limit, true, Instant::NEVER)
+    }
+
+    fn reach(&mut self, number: CallNumber, stage: Stage) -> Turns<u64> {
+        let mut turns = self.queue.update(number, stage, at(self.now + 2_000));
+        turns.append(&mut self.queue.advance(at(self.now)));
+        turns
+    }
+
+    fn end(&mut self, number: CallNumber, ending: Ending) -> Turns<u64> {
+        let mut turns = self.queue.leave(number, ending, at(self.now));
+        turns.append(&mut self.queue.advance(at(self.now)));
+        turns
+    }
+
+    fn heartbeat(&mut self, number: CallNumber, now: u64) -> Turns<u64> {
+        self.now = now;
+        self.queue.heartbeat(number, at(now));
+        self.queue.advance(at(now))
+    }
+}
+
+fn sent(numbers: impl IntoIterator<Item = u64>) -> Turns<u64> {
+    numbers.into_iter().map(|number| (number, Turn::Send)).collect()
+}
+
+fn busy(numbers: impl IntoIterator<Item = u64>) -> Turns<u64> {
+    numbers.into_iter().map(|number| (number, Turn::Busy)).collect()
+}
+
+#[test]
+fn g5_the_backend_gets_two_waiters_and_one_request_at_a_time() {
+    let mut crowd = Crowd::new();
+    assert_eq!(crowd.wait(10_000, 1), [0]);
+    assert_eq!(crowd.reach(0, Stage::Queued), sent([1]));
+    assert_eq!(crowd.reach(1, Stage::Queued), []);
+    assert_eq!(crowd.end(0, Ending::Granted), sent([2]));
+    assert_eq!(crowd.end(1, Ending::Granted), [], "3 could overtake 2 on the way");
+    assert_eq!(crowd.reach(2, Stage::Queued), sent([3]));
+}
+
+#[test]
+fn g7_a_withdrawal_keeps_its_room_and_a_local_waiter_just_leaves() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.wait(2, 1);
+    assert_eq!(crowd.reach(0, Stage::Leaving), []);
+    assert_eq!(crowd.end(2, Ending::GaveUp), []);
+    assert_eq!(crowd.end(0, Ending::GaveUp), sent([3]));
+    crowd.end(1, Ending::GaveUp);
+    crowd.end(3, Ending::Granted);
+    assert!(crowd.queue.is_empty());
+}
+
+#[test]
+fn readers_and_permits_go_together_while_the_lock_has_room() {
+    for (limit, burst) in [(3, 3), (50, 50), (1_000, 64), (NO_LIMIT, 64)] {
+        let mut crowd = Crowd::new();
+        assert_eq!(crowd.wait(200, limit), Vec::from_iter(0..burst));
+        assert_eq!(crowd.end(0, Ending::Granted), sent([burst]));
+        assert_eq!(crowd.reach(1, Stage::Queued), []);
+    }
+}
+
+#[test]
+fn the_backend_queues_one_permit_more_than_the_limit_up_to_nine() {
+    for (limit, window) in [(2, 3), (8, 9), (NO_LIMIT, 9)] {
+        let mut crowd = Crowd::new();
+        crowd.wait(1, limit);
+        crowd.reach(0, Stage::Queued);
+        assert_eq!(crowd.wait(100, limit), [1]);
+        for number in 2..window {
+            assert_eq!(crowd.reach(number - 1, Stage::Queued), sent([number]));
+        }
+        assert_eq!(crowd.reach(window - 1, Stage::Queued), []);
+    }
+}
+
+#[test]
+fn g5_readers_and_writers_keep_their_order() {
+    let mut crowd = Crowd::new();
+    assert_eq!(crowd.wait(2, NO_LIMIT), [0, 1]);
+    assert!(crowd.wait(1, 1).is_empty() && crowd.wait(2, NO_LIMIT).is_empty());
+    assert_eq!(crowd.end(0, Ending::Granted), []);
+    assert_eq!(crowd.end(1, Ending::Granted), sent([2]));
+    assert_eq!(crowd.end(2, Ending::Granted), sent([3, 4]));
+}
+
+#[test]
+fn a_waiter_whose_time_is_almost_up_lets_later_ones_pass_but_is_not_forgotten() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.join(2, 1, false, at(1_000));
+    crowd.join(1, 1, false, at(2_000));
+    crowd.now = 900;
+    assert_eq!(crowd.end(0, Ending::Granted), sent([4]));
+    crowd.reach(4, Stage::Queued);
+    assert_eq!(crowd.end(1, Ending::Granted), sent([2]));
+}
+
+#[test]
+fn g5_a_waiter_keeps_its_place_with_a_second_or_half_its_timeout_left() {
+    for (timeout, now) in [(1_000, 500), (3_000, 2_000)] {
+        let mut crowd = Crowd::with_full_window();
+        crowd.queue.stay = MAX_TIME_NEEDED;
+        crowd.join(1, 1, false, at(timeout));
+        crowd.wait(1, 1);
+        crowd.now = now;
+        assert_eq!(crowd.end(0, Ending::Granted), sent([2]));
+    }
+}
+
+#[test]
+fn g5_a_waiter_keeps_its_place_to_the_end_in_a_fast_queue() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.join(1, 1, false, at(10));
+    crowd.wait(1, 1);
+    crowd.now = 6;
+    assert_eq!(crowd.end(0, Ending::Granted), sent([2]));
+}
+
+#[test]
+fn one_reply_answers_the_tries_that_began_before_its_request() {
+    let mut crowd = Crowd::new();
+    assert_eq!(crowd.try_once(3, 1), [0]);
+    assert_eq!(crowd.end(0, Ending::Busy), sent([1]), "the lock may have become free since");
+    crowd.try_once(1, 1);
+    assert_eq!(crowd.end(1, Ending::Busy), [(2, Turn::Busy), (3, Turn::Send)]);
+    crowd.try_once(2, NO_LIMIT);
+    assert_eq!(crowd.end(3, Ending::Granted), busy([4, 5]));
+}
+
+#[test]
+fn a_try_with_a_higher_limit_gets_its_own_reply() {
+    let mut crowd = Crowd::new();
+    crowd.try_once(2, 1);
+    crowd.try_once(1, 2);
+    assert_eq!(crowd.end(0, Ending::GaveUp), sent([1]));
+    assert_eq!(crowd.end(1, Ending::Busy), sent([2]));
+    crowd.try_once(1, 1);
+    assert_eq!(crowd.end(2, Ending::Granted), sent([3]), "the permit may be released at once");
+}
+
+#[test]
+fn g5_a_try_never_overtakes_a_local_waiter() {
+    for (waiters, stage, try_limit, expected) in [
+        (1, Stage::Unanswered, NO_LIMIT, Turn::Busy),
+        (NO_LIMIT, Stage::Unanswered, 1, Turn::Busy),
+        (NO_LIMIT, Stage::Queued, NO_LIMIT, Turn::Busy),
+        (NO_LIMIT, Stage::Unanswered, NO_LIMIT, Turn::Send),
+    ] {
+        let mut crowd = Crowd::new();
+        crowd.wait(100, waiters);
+        crowd.reach(0, stage);
+        assert!(crowd.try_once(1, try_limit).is_empty());
+        assert_eq!(crowd.heartbeat(100, 0), [(100, expected)]);
+    }
+}
+
+#[test]
+fn a_try_asks_the_backend_if_that_has_all_waiters() {
+    assert_eq!(Crowd::with_full_window().try_once(1, 1), [2]);
+}
+
+#[test]
+fn in_an_outage_one_try_at_a_time_finds_out_if_it_is_over() {
+    let mut crowd = Crowd::new();
+    crowd.wait(2, 1);
+    let failure = Failure::new(&Error::unavailable("connection reset"));
+    crowd.queue.contact.failure = Some(failure.clone());
+    for first in [2, 4, 6] {
+        crowd.try_once(2, 1);
+        assert_eq!(crowd.heartbeat(first, 0), sent([first]));
+        assert_eq!(crowd.reach(first, Stage::Leaving), [(first + 1, Turn::Fail(failure.clone()))]);
+    }
+}
+
+#[test]
+fn g4_any_number_of_silent_waiters_cost_13_s_together() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.wait(5_001, 1);
+    let last = crowd.next_number - 1;
+    let is_sent = |now: &u64| crowd.heartbeat(last, *now).contains(&(last, Turn::Send));
+    assert_eq!((0..20_000).step_by(3_000).find(is_sent), Some(9_000));
+}
+
+#[test]
+fn g5_a_pause_of_the_process_keeps_the_order_and_sends_no_crowd() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.wait(1_000, 1);
+    let turns = (2..1_002).rev().flat_map(|number| crowd.heartbeat(number, 60_000));
+    assert_eq!(Vec::from_iter(turns), sent([2]));
+}
+
+#[test]
+fn g5_few_waiters_are_sent_out_of_turn_and_they_take_no_room() {
+    let mut crowd = Crowd::with_full_window();
+    crowd.wait(100, 1);
+    for number in 50..66 {
+        assert!(crowd.queue.is_stuck(at(0)));
+        assert_eq!(crowd.queue.send_out_of_turn(number, at(0)), [(number, Turn::SendOutOfTurn)]);
+    }
+    assert!(!crowd.queue.is_stuck(at(0)));
+    crowd.now = 5;
+    assert_eq!(crowd.end(0, Ending::Granted), sent([2]));
+    crowd.end(50, Ending::GaveUp);
+    assert!(!crowd.queue.is_stuck(at(5)) && crowd.queue.is_stuck(at(6)));
+}

@@ -1,0 +1,193 @@
+//! A crowd on one name: only a few of a client's waiters reach the backend.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use tokio::task::JoinHandle;
+
+use crate::common::{Fixture, expect_soon, lock, ms, on_each_backend, spawn_waiter, wait_until};
+
+on_each_backend!(
+    g7_a_crowd_has_two_entries_on_the_backend_and_leaves_nothing,
+    g5_a_crowd_is_served_in_the_order_of_its_calls,
+    g5_a_lone_caller_gets_its_turn_next_to_a_crowd,
+    g5_one_of_a_crowd_of_tries_wins,
+    readers_and_permits_fill_the_lock,
+    a_timeout_counts_the_local_waiters_ahead,
+    g7_close_ends_local_waits,
+    a_deadlock_behind_two_crowds_is_found_slow,
+    g4_waiters_that_are_never_polled_block_no_other_slow,
+);
+
+/// Starts acquires in this order. Each runs in its own task.
+fn crowd(lock: &Lock, size: usize) -> Vec<JoinHandle<fencelock::Result<Lease>>> {
+    let start = |number| {
+        let lock = lock.called_by(fencelock::Caller::task(1 << 40 | number as u64));
+        let mut acquire = Box::pin(async move { lock.acquire().await });
+        match acquire.as_mut().now_or_never() {
+            Some(result) => tokio::spawn(async { result }),
+            None => tokio::spawn(acquire),
+        }
+    };
+    (0..size).map(start).collect()
+}
+
+async fn await_waiters(client: &Client, name: &str, count: usize) {
+    wait_until("the waiters", || async {
+        client.inspect(name).await.unwrap().queue.len() == count
+    })
+    .await;
+}
+
+/// Releases each lease at once, and returns the tokens in the order of the calls.
+async fn serve(crowd: Vec<JoinHandle<fencelock::Result<Lease>>>) -> Vec<u64> {
+    let turn = async |task: JoinHandle<fencelock::Result<Lease>>| {
+        let lease = task.await.unwrap().unwrap();
+        lease.release().await.unwrap();
+        lease.token().get()
+    };
+    expect_soon("all turns", join_all(crowd.into_iter().map(turn))).await
+}
+
+async fn g7_a_crowd_has_two_entries_on_the_backend_and_leaves_nothing(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
+    let crowd = crowd(&lock(&client, "a", ms(30_000)), 2_000);
+    await_waiters(&client, "a", 2_000).await;
+    assert_eq!(other.inspect("a").await.unwrap().queue.len(), 2);
+    assert_eq!(client.list().await.unwrap()[0].queue.len(), 2_000);
+    assert_eq!(client.stats()[0].waiting, 2_000);
+    crowd.iter().for_each(JoinHandle::abort);
+    expect_soon("the withdrawals", client.settled()).await;
+    assert!(client.inspect("a").await.unwrap().queue.is_empty());
+    holder.release().await.unwrap();
+    let _lease = expect_soon("the lock", client.lock("a").unwrap().acquire()).await.unwrap();
+}
+
+async fn g5_a_crowd_is_served_in_the_order_of_its_calls(fixture: Fixture) {
+    let tokens = serve(crowd(&fixture.lock("a", ms(30_000)).await, 50)).await;
+    assert!(tokens.is_sorted(), "{tokens:?}");
+}
+
+async fn g5_a_lone_caller_gets_its_turn_next_to_a_crowd(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
+    let mut crowd = crowd(&lock(&client, "a", ms(30_000)), 5_000);
+    await_waiters(&other, "a", 2).await;
+    let lone = spawn_waiter(&other, &lock(&other, "a", ms(30_000))).await;
+    holder.release().await.unwrap();
+    serve(crowd.drain(..2).collect()).await;
+    let _lease = expect_soon("the third turn", lone).await.unwrap();
+    client.close().await;
+}
+
+async fn g5_one_of_a_crowd_of_tries_wins(fixture: Fixture) {
+    let lock = fixture.lock("a", ms(30_000)).await;
+    let tries = || join_all((0..2_000).map(|_| async { lock.try_acquire().await.unwrap() }));
+    let leases = Vec::from_iter(expect_soon("the tries", tries()).await.into_iter().flatten());
+    assert_eq!(leases.len(), 1);
+    assert!(expect_soon("more tries", tries()).await.iter().all(Option::is_none));
+}
+
+async fn readers_and_permits_fill_the_lock(fixture: Fixture) {
+    let client = fixture.client().await;
+    for (options, callers, holders) in
+        [(LockOptions::new().shared(), 30, 30), (LockOptions::new().limit(20), 40, 20)]
+    {
+        let name = format!("a{holders}");
+        let Ok(lock) = client.lock_with(&name, options) else {
+            return assert!(fixture.url.starts_with("redis-quorum:"));
+        };
+        let writer = client.lock(&name).unwrap().acquire().await.unwrap();
+        let crowd = crowd(&lock, callers);
+        await_waiters(&client, &name, callers).await;
+        writer.release().await.unwrap();
+        let granted = || crowd.iter().filter(|task| task.is_finished()).count();
+        wait_until("all holders at once", || async { granted() == holders }).await;
+        await_waiters(&client, &name, callers - holders).await;
+        serve(crowd).await;
+    }
+}
+
+async fn a_timeout_counts_the_local_waiters_ahead(fixture: Fixture) {
+    let client = fixture.client().await;
+    let lock = lock(&client, "a", ms(30_000));
+    let holder = fixture.lock("a", ms(30_000)).await.acquire().await.unwrap();
+    let mut crowd = crowd(&lock, 100);
+    await_waiters(&client, "a", 100).await;
+    for timeout in [ms(0), ms(20)] {
+        // A slow machine may not reply in the moment after a timeout.
+        wait_until("an error that names the holder", || async {
+            let error = lock.acquire_timeout(timeout).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Timeout);
+            let Some(found) = error.holder() else { return false };
+            assert_eq!((&found.owner, error.ahead()), (&holder.owner(), Some(100)));
+            true
+        })
+        .await;
+    }
+    holder.release().await.unwrap();
+    let holder = expect_soon("the handover", crowd.remove(0)).await.unwrap().unwrap();
+    wait_until("an error that names the next holder", || async {
+        let error = lock.acquire_timeout(ms(20)).await.unwrap_err();
+        error.holder().is_some_and(|found| found.owner == holder.owner())
+    })
+    .await;
+    client.close().await;
+}
+
+async fn g7_close_ends_local_waits(fixture: Fixture) {
+    let client = fixture.client().await;
+    let _holder = fixture.lock("a", ms(30_000)).await.acquire().await.unwrap();
+    let crowd = crowd(&lock(&client, "a", ms(30_000)), 100);
+    client.close().await;
+    for result in expect_soon("the end of all waits", join_all(crowd)).await {
+        assert_eq!(result.unwrap().unwrap_err().kind(), ErrorKind::Closed);
+    }
+}
+
+async fn a_deadlock_behind_two_crowds_is_found_slow(fixture: Fixture) {
+    let clients = [fixture.client().await, fixture.client().await];
+    let (is_crowded, mut crowds) = (Arc::new(AtomicBool::new(false)), Vec::new());
+    for (client, [own, wanted]) in clients.iter().zip([["a", "b"], ["b", "a"]]) {
+        let (client, is_crowded) = (client.clone(), is_crowded.clone());
+        tokio::spawn(async move {
+            let _lease = client.lock(own).unwrap().acquire().await.unwrap();
+            wait_until("the crowds", || async { is_crowded.load(Ordering::Relaxed) }).await;
+            client.lock(wanted).unwrap().acquire().await
+        });
+    }
+    for (client, wanted) in clients.iter().zip(["b", "a"]) {
+        wait_until("a holder", || async { client.inspect(wanted).await.unwrap().owner.is_some() })
+            .await;
+        crowds.push(crowd(&client.lock(wanted).unwrap(), 100));
+    }
+    is_crowded.store(true, Ordering::Relaxed);
+    let observer = fixture.client().await;
+    wait_until("the deadlock", || async { observer.deadlocks().await.unwrap().len() == 1 }).await;
+    join_all(clients.iter().map(Client::close)).await;
+}
+
+async fn g4_waiters_that_are_never_polled_block_no_other_slow(fixture: Fixture) {
+    let lock = fixture.lock("a", ms(6_000)).await;
+    let holder = lock.acquire().await.unwrap();
+    // Only the local waiters stop. The backend's rules for silent waiters have their own tests.
+    let ahead = crowd(&lock, 2);
+    let mut forgotten = Vec::from_iter((0..500).map(|_| Box::pin(lock.acquire())));
+    assert!(forgotten.iter_mut().all(|acquire| acquire.now_or_never().is_none()));
+    let behind = crowd(&lock, 1);
+    holder.release().await.unwrap();
+    serve(ahead.into_iter().chain(behind).collect()).await;
+}
+
+#[cfg(feature = "memory")]
+#[tokio::test]
+async fn the_future_of_a_local_waiter_is_small() {
+    let lock = Fixture::memory().lock("a", ms(30_000)).await;
+    // The entry in the local queue and its channel need about 400 bytes more.
+    let size = size_of_val(&lock.acquire());
+    assert!(size <= 1_600, "{size} bytes");
+}
