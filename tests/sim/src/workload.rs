@@ -282,6 +282,7 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
         assert!(now() <= due, "deadline: #{id} heard of its loss {:?} late", now() - due);
         return;
     }
+    safety::check_votes(world, id);
     let patience =
         if world.plan.uses(Feature::Cancel, 0.3) { random_duration(world) } else { FOREVER };
     if chance(0.8) {
