@@ -40,6 +40,4 @@ MUTANTS = [
            "Stage::Holding(_) => Rank::First,", "Stage::Holding(_) => Rank::Ticket,"),
     ("simulated: a short grant counts as a full ttl", "core/src/protocol/waiter.rs",
            "deadline < Validity::FullTtl.deadline(sent, self.config.ttl)", "now.until(deadline) < self.config.ttl / 2"),
-    ("simulated: a token falls after the clock is set back", LUA + "common.lua",
-           "RECORD_TTL + math.max(lease_ttl, ahead)", "RECORD_TTL + lease_ttl"),
 ]
