@@ -171,7 +171,10 @@ impl Phase<'_> {
     fn occupation(&self, call: &Call) -> (Time, Time) {
         // A transaction, and a wait for several names, hold leases that the program doesn't see.
         let is_opaque = call.kind == CallKind::Transaction || call.names.len() > 1;
-        let start = if is_opaque { call.began } else { call.returned };
+        // So does a try that waits for a silent server.
+        let is_slow_try =
+            call.kind == CallKind::Try && matches!(self.mishap, Mishap::ServerFailed(_));
+        let start = if is_opaque || is_slow_try { call.began } else { call.returned };
         let end = call.ended.max(call.returned + call.min_hold.mul_f64(1.01));
         match self.mishap {
             Mishap::ClientCrashed(process, crash)
