@@ -666,7 +666,7 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  fencelock_error **err);
 
 /**
- * Acquires the lock if it is free and has no waiters. Makes one request and never queues.
+ * Acquires the lock if it is free and has no waiters. Never queues or retries.
  * Returns by the request timeout + 50 ms.
  *
  * @param lock The lock.
@@ -1033,7 +1033,7 @@ const char *fencelock_info_holder_task_id(const fencelock_info *info, size_t ind
 const char *fencelock_info_holder_trace(const fencelock_info *info, size_t index);
 
 /**
- * Returns the number of waiters for the lock.
+ * Returns the number of the server's waiters and of this client's local waiters.
  */
 size_t fencelock_info_queue_len(const fencelock_info *info);
 

@@ -143,7 +143,7 @@ impl Lock {
         }
     }
 
-    /// Takes the lock if it is free and has no waiters. It makes one request and never queues.
+    /// Takes the lock if it is free and has no waiters. It never queues or retries.
     ///
     /// The call takes at most the request timeout + 50 ms. Cancel-safe like
     /// [`acquire`](Lock::acquire).

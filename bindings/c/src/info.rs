@@ -355,7 +355,7 @@ pub extern "C" fn fencelock_info_holder_trace(
     string_field(info, |lock| lock.holders.get(index)?.trace.as_deref())
 }
 
-/// Returns the number of waiters for the lock.
+/// Returns the number of the server's waiters and of this client's local waiters.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_info_queue_len(info: *const fencelock_info) -> usize {
     field(info, |lock| Some(lock.queue.len())).unwrap_or(0)

@@ -164,7 +164,7 @@ pub unsafe extern "C" fn fencelock_acquire(
     })
 }
 
-/// Acquires the lock if it is free and has no waiters. Makes one request and never queues.
+/// Acquires the lock if it is free and has no waiters. Never queues or retries.
 /// Returns by the request timeout + 50 ms.
 ///
 /// @param lock The lock.

@@ -56,7 +56,8 @@ pub(crate) enum Command {
     /// Wait until a lock is free
     ///
     /// The command queues like every other waiter, and releases the lock as soon as it gets it.
-    /// By then, all earlier waiters are done. A later waiter may already hold the lock.
+    /// By then, all earlier waiters on the server are done. A later waiter may already hold the
+    /// lock. A program with many waiters sends only its first few to the server.
     Wait(Wait),
     /// Watch the holders and waiters of all locks
     Top(Top),

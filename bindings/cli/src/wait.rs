@@ -1,8 +1,8 @@
 //! `fencelock wait NAME`: waits in the queue, and releases the lock at once.
 //!
 //! Watching the lock instead might never end, because other programs may hold it without a
-//! gap. The result would also be out of date on arrival. "All earlier waiters are done" stays
-//! true.
+//! gap. The result would also be out of date on arrival. "All earlier waiters on the server are
+//! done" stays true.
 
 use std::time::Instant;
 

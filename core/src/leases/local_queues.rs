@@ -128,15 +128,17 @@ impl LocalQueues {
 }
 
 impl QueueEntry {
-    /// Records that the local call is alive, and returns what the sent calls know of the backend.
-    pub(super) fn heartbeat(&self, now: Instant) -> Contact {
-        let mut contact = Contact::default();
+    /// Records that the local call is alive. Returns the backend's health, and the instant of the
+    /// next heartbeat.
+    pub(super) fn heartbeat(&self, now: Instant) -> (Contact, Instant) {
         self.change(now, |queue| {
             queue.heartbeat(self.number, now);
-            contact = queue.contact.clone();
             Vec::new()
         });
-        contact
+        let state =
+            self.read(|queue| (queue.contact.clone(), queue.next_heartbeat(self.number, now)));
+        // Without a queue, the client has closed, and that wakes the call.
+        state.unwrap_or((Contact::default(), Instant::NEVER))
     }
 
     /// Sends this waiter to the backend if no call of the client has got the lock `since`, and if

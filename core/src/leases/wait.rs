@@ -25,7 +25,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::local_queue::{Call, Ending, HEARTBEAT, Turn};
+use crate::protocol::local_queue::{Call, Ending, Turn};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerMetadata;
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
@@ -133,11 +133,11 @@ impl<'a> Acquire<'a> {
         loop {
             self.client.check_usable()?;
             let now = Instant::now();
-            let mut latest = now.plus(HEARTBEAT);
+            let (contact, mut latest) = self.entry.heartbeat(now);
             if now < self.diagnostics.next_search {
                 latest = latest.min(self.diagnostics.next_search);
             }
-            let until = self.wait.check_local_wait(&self.entry.heartbeat(now), latest, now)?;
+            let until = self.wait.check_local_wait(&contact, latest, now)?;
             if let Some(turn) = result {
                 if turn == Turn::Send {
                     self.diagnostics.postpone_search(now);

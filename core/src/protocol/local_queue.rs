@@ -3,9 +3,10 @@
 //! The backend only needs the next few waiters, so that it can hand the lock over without a round
 //! trip. The others wait here, in order, and cost no request. These rules decide:
 //!
-//! - **The window.** The backend has one waiter more than the lock has room for, up to nine.
+//! - **The window.** A waiter stays here if the backend has queued more waiters of this client than
+//!   the lock's limit, or more than eight.
 //! - **Order.** A request waits for the reply to the one before, because requests can overtake each
-//!   other. Readers and permits go together until the backend queues one of them.
+//!   other. Up to 64 readers or permits go together, until the backend queues one of them.
 //! - **Timeouts.** A waiter whose time is almost up lets later waiters pass. Otherwise, under
 //!   overload, the backend would only get waiters that are about to give up.
 //! - **Tries** share their replies, and fail without a request behind a local waiter.
@@ -21,10 +22,12 @@ use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::waiter::{Contact, Failure};
 
 /// The longest time between two checks of a local waiter.
-pub(crate) const HEARTBEAT: Duration = Duration::from_secs(3);
+const HEARTBEAT: Duration = Duration::from_secs(3);
 /// A waiter counts as silent if it is this late.
 const SILENCE: Duration = Duration::from_secs(1);
-/// The most waiters that the backend has queued for readers or permits, besides the spare one.
+/// The longest time for which a sent try holds up the next one.
+const MAX_TRY_DELAY: Duration = Duration::from_millis(250);
+/// The most queued readers or permits next to which another one is sent.
 const MAX_WINDOW: usize = 8;
 /// The most readers or permits whose first requests are in flight together.
 const MAX_BURST: usize = 64;
@@ -78,6 +81,12 @@ struct Sent {
     is_out_of_turn: bool,
     /// The tries up to this number began before the request, so its reply holds for them too.
     last_try: Option<CallNumber>,
+}
+
+impl Sent {
+    fn takes_room_until(&self) -> Instant {
+        if self.call.is_try { self.since.plus(MAX_TRY_DELAY) } else { self.due.plus(SILENCE) }
+    }
 }
 
 /// The progress of a call that was sent.
@@ -155,6 +164,14 @@ impl<T> LocalQueue<T> {
         if let Some(local) = self.waiters.get_mut(&number).or(self.tries.get_mut(&number)) {
             local.due = now.plus(HEARTBEAT);
         }
+    }
+
+    /// Returns the instant of a local call's next heartbeat. That is early if the call waits for a
+    /// request whose caller may never read the reply.
+    pub(crate) fn next_heartbeat(&self, number: CallNumber, now: Instant) -> Instant {
+        let ahead = self.active(self.tries.contains_key(&number), now);
+        let unanswered = ahead.filter(|sent| sent.stage == Stage::Unanswered);
+        unanswered.map(Sent::takes_room_until).fold(now.plus(HEARTBEAT), Instant::min)
     }
 
     /// Records the progress of a sent call, which will report again by `due`. Returns the tries
@@ -280,7 +297,7 @@ impl<T> LocalQueue<T> {
     /// Returns the sent tries, or the sent waiters, that take up room.
     fn active(&self, is_try: bool, now: Instant) -> impl Iterator<Item = &Sent> {
         self.sent.iter().filter(move |sent| {
-            sent.call.is_try == is_try && !sent.is_out_of_turn && now < sent.due.plus(SILENCE)
+            sent.call.is_try == is_try && !sent.is_out_of_turn && now < sent.takes_room_until()
         })
     }
 

@@ -286,10 +286,25 @@ impl WaitMachine {
         now: Instant,
     ) -> Result<Instant> {
         self.allow_for_stall(now);
+        if self.first_mode == AcquireMode::Enqueue {
+            self.adopt(contact, now);
+        } else if self.owner.wake_at == Instant::NEVER {
+            // A try has one request timeout for its local wait and its request together.
+            let end = self.started.plus(self.config.request_timeout);
+            self.first_reply_deadline = self.first_reply_deadline.min(end);
+        }
+        if let Some(error) = self.timeout_error(now) {
+            return Err(error);
+        }
+        self.owner.wake_at = latest.min(self.acquire_deadline()).min(self.outage_deadline());
+        Ok(self.owner.wake_at)
+    }
+
+    fn adopt(&mut self, contact: &Contact, now: Instant) {
         let since = self.outage_start.unwrap_or(self.started);
         // An earlier reply counts too, until the reply to a queued waiter's next poll is overdue.
-        let max_age = self.config.schedule.poll_interval(Duration::MAX) * 11 / 10
-            + self.config.request_timeout;
+        let poll_interval = self.config.schedule.poll_interval(Duration::MAX);
+        let max_age = poll_interval * 11 / 10 + self.config.request_timeout;
         let is_current = |time: Instant| contact.failure.is_none() && time.until(now) < max_age;
         if contact.last_reply.is_some_and(|time| time >= since || is_current(time)) {
             self.record_reply();
@@ -297,11 +312,6 @@ impl WaitMachine {
         if let Some(failure) = &contact.failure {
             self.record_failure(failure.to_error(), failure.is_recovering, now);
         }
-        if let Some(error) = self.timeout_error(now) {
-            return Err(error);
-        }
-        self.owner.wake_at = latest.min(self.acquire_deadline()).min(self.outage_deadline());
-        Ok(self.owner.wake_at)
     }
 
     /// Processes an event and returns the next action.

@@ -133,9 +133,9 @@ async fn g4_100_readers_behind_a_writer_are_granted_together_slow(fixture: Fixtu
             lease.release().await.unwrap();
         }));
     }
-    // A client sees its own 50 waiters, and the nine that the other client has sent.
+    // A client sees its own 50 waiters, and at least nine of the other client.
     wait_until("100 waiters", || async {
-        let sees_all = async |client: &Client| client.inspect("a").await.unwrap().queue.len() == 59;
+        let sees_all = async |client: &Client| client.inspect("a").await.unwrap().queue.len() >= 59;
         sees_all(&clients[0]).await && sees_all(&clients[1]).await
     })
     .await;

@@ -74,7 +74,7 @@ MUTANTS = [
     ("client: a request overtakes that of an earlier waiter", QUEUE,
      "_ => unanswered == 0 && waiting", "_ => unanswered + waiting"),
     ("client: an old reply fails a new try", QUEUE, "=> (last_try, call.limit)", "=> (last_try + 9, call.limit)"),
-    ("client: a silent waiter keeps its room", QUEUE, " && now < sent.due.plus(SILENCE)", ""),
+    ("client: a silent waiter keeps its room", QUEUE, " && now < sent.takes_room_until()", ""),
     ("client: a pause makes all local waiters silent", QUEUE,
      "self.awake_at[0] < local.due", "now < local.due"),
     ("client: waiters that are sent out of turn starve the others", QUEUE,

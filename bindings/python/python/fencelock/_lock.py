@@ -98,7 +98,7 @@ class Lock(Block, Transactional):
     def try_acquire(self) -> Lease | None:
         """Acquires the lock if it is free and has no waiters, else returns None.
 
-        It makes one request and never queues. Raises the errors of ``acquire``, except LockTimeout.
+        It never queues or retries. Raises the errors of ``acquire``, except LockTimeout.
         """
         return wait_for_lease(self._try_acquire_call(), wrap_optional(Lease))
 

@@ -45,7 +45,7 @@ _deadline = ContextVar("deadline", default=0.0)
 
 
 class RedisLock(redis.lock.Lock):
-    """A ``redis.lock.Lock`` whose callers wait in fencelock's queue, and get the lock in order.
+    """A ``redis.lock.Lock`` whose callers wait in fencelock's queue instead of polling.
 
     Once acquired, it is an ordinary lock of redis-py. Its key holds the token, outlives the
     process, and isn't renewed. redis-py's scripts extend and release it, or the scripts that you

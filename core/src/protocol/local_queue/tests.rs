@@ -235,6 +235,17 @@ fn g4_any_number_of_silent_waiters_cost_13_s_together() {
 }
 
 #[test]
+fn g4_a_call_whose_reply_is_never_read_delays_the_next_one_briefly() {
+    for (is_try, delay) in [(true, 250), (false, 3_000)] {
+        let mut crowd = Crowd::new();
+        crowd.join(2, 1, is_try, Instant::NEVER);
+        crowd.reach(0, Stage::Unanswered);
+        assert_eq!(crowd.queue.next_heartbeat(1, at(100)), at(delay));
+        assert_eq!(crowd.heartbeat(1, delay), sent([1]));
+    }
+}
+
+#[test]
 fn g5_a_pause_of_the_process_keeps_the_order_and_sends_no_crowd() {
     let mut crowd = Crowd::with_full_window();
     crowd.wait(1_000, 1);

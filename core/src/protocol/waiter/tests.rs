@@ -390,3 +390,15 @@ fn an_old_reply_does_not_hide_a_frozen_backend_from_a_local_waiter() {
         assert_eq!(wait.check_local_wait(&contact, end, end).unwrap_err().kind(), expected);
     }
 }
+
+#[test]
+fn a_try_has_one_request_timeout_for_its_local_wait_and_its_request() {
+    let mut wait = WaitMachine::new(config(None), AcquireMode::Try, at(10));
+    for now in [10, 1_500] {
+        let next = wait.check_local_wait(&contact_after([queued(5)]), at(9_000), at(now));
+        assert_eq!(next.unwrap(), at(2_010));
+    }
+    let action = wait.handle(Event::Started { jitter: ms(0) }, at(1_500));
+    assert_waits(action, Some(AcquireMode::Try), 2_010);
+    assert_fails(wait.handle(Event::Timer, at(2_010)), ErrorKind::Unavailable);
+}

@@ -159,8 +159,8 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Acquires the lock if it is free and has no queue, or if this thread holds it. One request; it
-     * never waits in the queue.
+     * Acquires the lock if it is free and has no queue, or if this thread holds it. It never
+     * queues or retries.
      *
      * @return one hold, which its {@link RustLock#close} releases; or nothing
      * @throws CancelledException if the thread is interrupted
@@ -232,8 +232,8 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Acquires the lock if it is free and has no queue, or if this thread holds it. One request; it
-     * never waits in the queue.
+     * Acquires the lock if it is free and has no queue, or if this thread holds it. It never
+     * queues or retries.
      *
      * @return true if this thread holds the lock now
      * @throws LockLostException if this thread holds the lock already, and has lost it

@@ -34,7 +34,7 @@ public class Lock internal constructor(
         checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.seconds()) }))
 
     /**
-     * Acquires the lock if it is free and has no queue. Makes one request, and returns null if the
+     * Acquires the lock if it is free and has no queue. Makes one attempt, and returns null if the
      * lock is taken.
      */
     public suspend fun tryAcquire(): Lease? = awaitLease(lock.tryAcquire())

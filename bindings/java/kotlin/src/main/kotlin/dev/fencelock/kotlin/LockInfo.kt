@@ -21,8 +21,8 @@ import dev.fencelock.kotlin.ffi.LockState as FfiState
  * @property metadata the text that the holder gave; null if none
  * @property holders all leases of the name, oldest first; [owner], [token] and the like belong to
  *   the first one
- * @property queue the waiters in the order of service; only the first ones if the queue is very
- *   long
+ * @property queue the server's waiters in the order of service, and then this client's local
+ *   waiters; only the first ones if the server's queue is very long
  */
 @ConsistentCopyVisibility
 public data class LockInfo internal constructor(
