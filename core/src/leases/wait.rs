@@ -107,7 +107,7 @@ impl<'a> Acquire<'a> {
     ) -> Result<Option<LeaseGuard>> {
         if let Some(turn) = self.turn.take() {
             match self.wait_locally(turn, cancelled.as_mut()).await {
-                Ok(Turn::Send | Turn::SendOutOfTurn) => {}
+                Ok(Turn::Send | Turn::SendEarly) => {}
                 Ok(Turn::Busy) => return Ok(None),
                 Ok(Turn::Fail(failure)) => return Err(failure.to_error().for_lock(self.name)),
                 // The boxes keep the future of a local waiter small.

@@ -114,7 +114,7 @@ pub(crate) enum Turn {
     /// The call goes to the backend now.
     Send,
     /// The waiter goes to the backend early, because it may be part of a deadlock.
-    SendOutOfTurn,
+    SendEarly,
     /// The try fails, because the lock isn't free.
     Busy,
     /// The try fails, because the backend does.
@@ -202,7 +202,7 @@ impl<T> LocalQueue<T> {
             return Vec::new();
         };
         self.send(call, true, now);
-        vec![(data, Turn::SendOutOfTurn)]
+        vec![(data, Turn::SendEarly)]
     }
 
     /// Removes a call. Returns the tries that its result decides.

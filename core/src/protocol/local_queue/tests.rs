@@ -259,7 +259,7 @@ fn g5_few_waiters_are_sent_out_of_turn_and_they_take_no_room() {
     crowd.wait(100, 1);
     for number in 50..66 {
         assert!(crowd.queue.is_stuck(at(0)));
-        assert_eq!(crowd.queue.send_out_of_turn(number, at(0)), [(number, Turn::SendOutOfTurn)]);
+        assert_eq!(crowd.queue.send_out_of_turn(number, at(0)), [(number, Turn::SendEarly)]);
     }
     assert!(!crowd.queue.is_stuck(at(0)));
     crowd.now = 5;
