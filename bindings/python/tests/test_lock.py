@@ -197,7 +197,8 @@ def test_g7_a_second_acquire_does_not_disturb_the_first(client: Client, name: st
         lock.acquire(timeout=0.05)
     assert lease.held
     lease.release()
-    assert not lock.locked()
+    # On a slow server, the second acquire may still be leaving the queue.
+    wait_until(lambda: not lock.locked())
 
 
 @pytest.mark.slow
