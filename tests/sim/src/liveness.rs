@@ -137,13 +137,16 @@ impl Phase<'_> {
             let is_stale = plan.drift != Drift::None || plan.faults.iter().any(steps);
             lead += self.world.servers().clock_skew() + Duration::from_secs(2) * is_stale.into();
         }
-        // Other clients can pass a local waiter. Its own client can in its last second.
+        // Other clients can pass a local waiter. Its own client can in its last second, or if both
+        // calls may share the lock.
         let may_be_local = self.may_wait_locally(call);
         let last_second = call.timeout.map_or(FOREVER, |timeout| {
             (call.began + timeout).saturating_sub(Duration::from_millis(1_020))
         });
         let may_pass = |other: &Call| {
-            may_be_local && (other.process != call.process || other.returned >= last_second)
+            let may_share = call.limit.min(other.limit) > 1;
+            may_be_local
+                && (other.process != call.process || other.returned >= last_second || may_share)
         };
         for other in self.rivals(call).filter(|other| !other.tokens.is_empty() && !may_pass(other))
         {
