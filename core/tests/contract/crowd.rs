@@ -57,8 +57,8 @@ async fn g7_a_crowd_has_two_entries_on_the_backend_and_leaves_nothing(fixture: F
     let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
     let crowd = crowd(&lock(&client, "a", ms(30_000)), 2_000);
     await_waiters(&client, "a", 2_000).await;
-    assert_eq!(other.inspect("a").await.unwrap().queue.len(), 2);
-    assert_eq!(client.list().await.unwrap()[0].queue.len(), 2_000);
+    await_waiters(&other, "a", 2).await;
+    wait_until("the list", || async { client.list().await.unwrap()[0].queue.len() == 2_000 }).await;
     assert_eq!(client.stats()[0].waiting, 2_000);
     crowd.iter().for_each(JoinHandle::abort);
     expect_soon("the withdrawals", client.settled()).await;
@@ -119,13 +119,13 @@ async fn a_timeout_counts_the_local_waiters_ahead(fixture: Fixture) {
     let mut crowd = crowd(&lock, 100);
     await_waiters(&client, "a", 100).await;
     for timeout in [ms(0), ms(20)] {
-        // A slow machine may not reply in the moment after a timeout.
-        wait_until("an error that names the holder", || async {
+        // A slow machine may not reply in the moment after a timeout. A quorum may reply before its
+        // last server has the newest waiter.
+        wait_until("the holder and 100 ahead", || async {
             let error = lock.acquire_timeout(timeout).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Timeout);
-            let Some(found) = error.holder() else { return false };
-            assert_eq!((&found.owner, error.ahead()), (&holder.owner(), Some(100)));
-            true
+            let found = error.holder().map(|found| found.owner.clone());
+            (found, error.ahead()) == (Some(holder.owner()), Some(100))
         })
         .await;
     }
