@@ -35,6 +35,20 @@ impl BackendKind {
         if self == BackendKind::MongoDb { PollSchedule::SLOW } else { PollSchedule::FAST }
     }
 
+    /// Returns the most readers or permits of one name that a client sends together. MongoDB
+    /// repeats an update each time that another one changes the document first.
+    pub(crate) fn burst(self) -> u16 {
+        if self == BackendKind::MongoDb { 4 } else { 32 }
+    }
+
+    /// Returns the most acquires whose first requests a client has in flight, over all names.
+    /// Renewals and releases then never wait behind a long backlog.
+    ///
+    /// Only backends that write to a majority's disks need a limit.
+    pub(crate) fn request_slots(self) -> Option<u16> {
+        matches!(self, BackendKind::MongoDb | BackendKind::ZooKeeper).then_some(32)
+    }
+
     /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
     /// The watchdog doesn't renew such leases. The backend extends them through

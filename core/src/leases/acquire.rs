@@ -10,7 +10,7 @@ use super::client_inner::ClientInner;
 use super::counters::{Counters, WaitOutcome};
 use super::guard::LeaseGuard;
 use super::release::Withdrawal;
-use super::wait::{Acquire, AcquireArgs, info_for_timeout};
+use super::wait::{Acquire, AcquireArgs};
 use crate::config::settings::Settings;
 use crate::error::{Error, Result};
 use crate::name::Name;
@@ -132,8 +132,7 @@ impl LockSpec {
         let waited = Duration::ZERO;
         for name in &self.names {
             let Ok(client) = handle.inner() else { break };
-            let info =
-                client.call(async { info_for_timeout(client.shared_inspection(name)).await });
+            let info = client.call(async { client.info_for_timeout(name).await });
             if let Some(info) = info.await.filter(|info| info.is_in_use()) {
                 let ahead = info.queue.len() + client.local_queues.waiter_count(name);
                 return Error::timeout(name, waited).with_lock_info(info, ahead);
@@ -154,7 +153,8 @@ impl LockSpec {
                 metadata: "".into(),
             });
             let request_timeout = client.settings.request_timeout;
-            Withdrawal { waiter, in_flight: None, tombstone: false, request_timeout, entry: None }
+            let entries = [None, None];
+            Withdrawal { waiter, in_flight: None, tombstone: false, request_timeout, entries }
                 .run_in_background(client);
         }
         Ok(())

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::counters::GroupCounters;
 use super::held_lease::HeldLease;
-use super::local_queues::LocalQueues;
+use super::local_queues::{LocalQueues, RequestSlots};
 use super::registry::{Registry, RenewPolicy};
+use super::release::WITHDRAWAL_TIMEOUT;
 use super::single_flight::{SharedReply, SingleFlight};
 use super::{release, watchdog};
 use crate::backend::{self, Backend, ReplyFuture};
@@ -25,7 +27,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::ReleaseReply;
-use crate::runtime::clock::{Alarm, timeout};
+use crate::runtime::clock::{Alarm, timeout, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 
@@ -33,6 +35,9 @@ use crate::runtime::fork;
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(450);
 /// The maximum time that `close` waits for the backend to disconnect.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The most inspections that stay in flight after their callers have stopped waiting.
+const MAX_LATE_INSPECTIONS: usize = 8;
 
 /// The state of a client in one process, which its locks and leases share.
 pub(crate) struct ClientInner {
@@ -42,6 +47,7 @@ pub(crate) struct ClientInner {
     pub(crate) metadata: Arc<str>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) local_queues: Arc<LocalQueues>,
+    pub(super) request_slots: Option<RequestSlots>,
     /// The statistics counters, by lock group.
     pub(crate) group_counters: GroupCounters,
     pub(super) inspections: SingleFlight<Name, LockInfo>,
@@ -98,6 +104,8 @@ impl ClientInner {
         let alarm = Alarm::new().map_err(|e| {
             Error::new(ErrorKind::Internal, "the system can't make a timer").with_source(e)
         })?;
+        let request_slots =
+            settings.backend_kind.request_slots().map(RequestSlots::new).transpose()?;
         engine.spawn(watchdog::run(
             registry.clone(),
             backend.clone(),
@@ -110,6 +118,7 @@ impl ClientInner {
             metadata: settings.default_metadata(),
             registry,
             local_queues: Arc::new(LocalQueues::new()),
+            request_slots,
             group_counters: GroupCounters::default(),
             inspections: SingleFlight::default(),
             deadlock_searches: SingleFlight::default(),
@@ -152,7 +161,29 @@ impl ClientInner {
 
     /// Inspects a lock on the backend. Concurrent calls for the same name share one request.
     pub(super) fn shared_inspection(&self, name: &Name) -> SharedReply<LockInfo> {
-        self.inspections.join_or_send(name.clone(), || self.backend.inspect(name))
+        let timeout = self.settings.request_timeout;
+        let send = || Box::pin(backend::reply_within(timeout, self.backend.inspect(name))) as _;
+        self.inspections.join_or_send(name.clone(), send)
+    }
+
+    /// Requests a lock's state, so that a timeout error can name the holder. The result is `None`
+    /// if the request fails or exceeds [`WITHDRAWAL_TIMEOUT`].
+    pub(super) fn info_for_timeout(
+        &self,
+        name: &Name,
+    ) -> impl Future<Output = Option<Arc<LockInfo>>> + use<'_> {
+        let mut inspection = self.shared_inspection(name);
+        async move {
+            if let Some(info) = with_timeout(WITHDRAWAL_TIMEOUT, &mut inspection).await {
+                return info;
+            }
+            // Let later timeouts share the request. A slow server would otherwise get a new one
+            // for each, and MongoDB's driver would close a connection for each.
+            if self.inspections.count() <= MAX_LATE_INSPECTIONS {
+                self.engine.spawn(inspection.map(drop));
+            }
+            None
+        }
     }
 
     /// Registers a lease with the watchdog.
@@ -225,6 +256,7 @@ impl ClientInner {
 
     async fn shut_down(self: &Arc<Self>) {
         self.local_queues.close();
+        self.request_slots.iter().for_each(RequestSlots::close);
         self.registry.wake_waiters();
         for held in self.registry.leases() {
             release::release_in_background(self, &held);

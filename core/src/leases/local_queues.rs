@@ -11,9 +11,11 @@ use crate::backend::Backend;
 use crate::diagnostics::info::{LockInfo, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
+use crate::protocol::contact::Contact;
 use crate::protocol::local_queue::{Call, CallNumber, Ending, LocalQueue, Stage, Turn, Turns};
+use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::owner::{OwnerId, OwnerMetadata};
-use crate::protocol::waiter::{Contact, WaitMachine};
+use crate::protocol::waiter::WaitMachine;
 use crate::runtime::clock::Instant;
 use crate::runtime::fork;
 
@@ -127,6 +129,43 @@ impl LocalQueues {
     }
 }
 
+/// Limits a client's first requests in flight, over all names.
+pub(super) struct RequestSlots {
+    /// Has one queue for waiters and one for tries, which can't wait as long. All calls count as
+    /// readers there.
+    queues: Arc<LocalQueues>,
+    keys: [Name; 2],
+    count: u16,
+}
+
+impl RequestSlots {
+    pub(super) fn new(count: u16) -> Result<Self> {
+        let keys = [Name::new("waiters")?, Name::new("tries")?];
+        Ok(RequestSlots { queues: Arc::new(LocalQueues::new()), keys, count })
+    }
+
+    /// Adds a call, like [`LocalQueues::join`]. The call keeps its slot until it drops the entry.
+    pub(super) fn join(
+        &self,
+        wait: &WaitMachine,
+        metadata: &OwnerMetadata,
+    ) -> (QueueEntry, Option<oneshot::Receiver<Turn>>) {
+        let call = Call {
+            number: self.queues.next_number(),
+            limit: NO_LIMIT,
+            burst: self.count,
+            is_try: false,
+            started: Instant::now(),
+            deadline: wait.acquire_deadline(),
+        };
+        self.queues.join(&self.keys[usize::from(wait.is_try())], call, metadata)
+    }
+
+    pub(super) fn close(&self) {
+        self.queues.close();
+    }
+}
+
 impl QueueEntry {
     /// Records that the local call is alive. Returns the backend's health, and the instant of the
     /// next heartbeat.
@@ -150,30 +189,30 @@ impl QueueEntry {
         }
     }
 
+    /// Tells the local calls about a reply or a failure.
+    pub(super) fn report(&self, news: &Contact) {
+        if (news.last_reply.is_some() || news.failure.is_some())
+            && let Some(mut by_name) = self.by_name()
+            && let Some(state) = by_name.get_mut(&self.name)
+        {
+            state.queue.contact.merge(news);
+        }
+    }
+
     /// Records the progress of the sent call, whose timer fires at `due`.
-    pub(super) fn update(&self, wait: &mut WaitMachine, due: Instant, now: Instant) {
-        let stage = if wait.is_queued() { Stage::Queued } else { Stage::Unanswered };
-        self.change(now, |queue| {
-            wait.report_to(&mut queue.contact);
-            queue.update(self.number, stage, due)
-        });
+    pub(super) fn update(&self, stage: Stage, due: Instant, now: Instant) {
+        self.change(now, |queue| queue.update(self.number, stage, due));
     }
 
     /// Moves the entry to the call's withdrawal, which must drop it by `due`.
-    pub(super) fn start_leaving(&mut self, wait: &mut WaitMachine, due: Instant) -> QueueEntry {
-        self.change(Instant::now(), |queue| {
-            wait.report_to(&mut queue.contact);
-            queue.update(self.number, Stage::Leaving, due)
-        });
+    pub(super) fn start_leaving(&mut self, due: Instant) -> QueueEntry {
+        self.update(Stage::Leaving, due, Instant::now());
         QueueEntry { queues: self.queues.take(), name: self.name.clone(), number: self.number }
     }
 
     /// Removes the entry of a call that has its result.
-    pub(super) fn finish(&mut self, wait: &mut WaitMachine, ending: Ending, now: Instant) {
-        self.change(now, |queue| {
-            wait.report_to(&mut queue.contact);
-            queue.leave(self.number, ending, now)
-        });
+    pub(super) fn finish(&mut self, ending: Ending, now: Instant) {
+        self.change(now, |queue| queue.leave(self.number, ending, now));
         self.queues = None;
     }
 
@@ -183,7 +222,12 @@ impl QueueEntry {
     }
 
     fn read<T>(&self, read: impl FnOnce(&LocalQueue<LocalCall>) -> T) -> Option<T> {
-        self.queues.as_ref()?.by_name().get(&self.name).map(|state| read(&state.queue))
+        self.by_name()?.get(&self.name).map(|state| read(&state.queue))
+    }
+
+    fn by_name(&self) -> Option<MutexGuard<'_, BTreeMap<Name, NameState>>> {
+        // In a forked child, a thread of the parent may have left the mutex locked (G9).
+        Some(self.queues.as_ref().filter(|queues| queues.pid == fork::id())?.by_name())
     }
 
     /// Changes the queue, and then wakes the calls whose local wait is over.
@@ -192,11 +236,7 @@ impl QueueEntry {
         now: Instant,
         change: impl FnOnce(&mut LocalQueue<LocalCall>) -> Turns<LocalCall>,
     ) {
-        // In a forked child, a thread of the parent may have left the mutex locked (G9).
-        let Some(queues) = self.queues.as_ref().filter(|queues| queues.pid == fork::id()) else {
-            return;
-        };
-        let mut by_name = queues.by_name();
+        let Some(mut by_name) = self.by_name() else { return };
         let Some(NameState { queue, .. }) = by_name.get_mut(&self.name) else { return };
         let mut turns = change(queue);
         turns.append(&mut queue.advance(now));

@@ -105,8 +105,9 @@ pub(crate) struct Withdrawal {
     /// a tombstone, so that it rejects that request.
     pub(crate) tombstone: bool,
     pub(crate) request_timeout: Duration,
-    /// The waiter's entry in its local queue, unless the waiter continues with a new owner id.
-    pub(crate) entry: Option<QueueEntry>,
+    /// The waiter's entry in its local queue and its request slot, unless the waiter continues with
+    /// a new owner id.
+    pub(crate) entries: [Option<QueueEntry>; 2],
 }
 
 impl Withdrawal {
@@ -128,7 +129,7 @@ impl Withdrawal {
         let client = ClientRef::new(client.clone());
         let until = Instant::now()
             .plus(client.settings.backend_kind.poll_schedule().waiter_ttl(self.waiter.ttl));
-        let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entry } = self;
+        let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entries } = self;
         let withdraw = async move {
             let has_reply = match in_flight {
                 Some(in_flight) => matches!(with_timeout(timeout, in_flight).await, Some(Ok(_))),
@@ -144,7 +145,7 @@ impl Withdrawal {
         async move {
             let mut withdraw = pin!(withdraw);
             let early_reply = clock::timeout(MAX_LEAVING_TIME, withdraw.as_mut()).await;
-            drop(entry);
+            drop(entries);
             match early_reply {
                 Ok(reply) => reply,
                 Err(_) => withdraw.await,
@@ -209,7 +210,7 @@ impl ReleaseLoop<'_> {
                 return Err(error);
             }
             last_error.set(error);
-            sleep(backoff).await;
+            sleep(backoff - waiter.owner.jitter(backoff / 2)).await;
             backoff = (backoff * 2).min(timeout);
         }
     }

@@ -23,6 +23,11 @@ impl<K, T> Default for SingleFlight<K, T> {
 }
 
 impl<K: Eq + Hash, T: Send + Sync + 'static> SingleFlight<K, T> {
+    /// Returns the number of requests that were in flight at the last call of `join_or_send`.
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
     /// Joins the request in flight for `key`, or calls `request` to send a new one.
     pub(crate) fn join_or_send(
         &self,

@@ -16,21 +16,19 @@ use super::guard::LeaseGuard;
 use super::held_lease::HeldLease;
 use super::local_queues::QueueEntry;
 use super::registry::Inbox;
-use super::release::{MAX_LEAVING_TIME, WITHDRAWAL_TIMEOUT, Withdrawal};
-use super::single_flight::SharedReply;
+use super::release::{MAX_LEAVING_TIME, Withdrawal};
 use super::wait_diagnostics::WaitDiagnostics;
 use crate::backend::ReplyFuture;
 use crate::diagnostics::describe::waiters_ahead;
-use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::local_queue::{Call, Ending, Turn};
+use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerMetadata;
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
 use crate::runtime::caller::Caller;
-use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::runtime::clock::{Instant, sleep};
 
 /// The arguments for acquiring one name.
 pub(super) struct AcquireArgs<'a> {
@@ -51,6 +49,8 @@ pub(super) struct Acquire<'a> {
     wait: WaitMachine,
     diagnostics: WaitDiagnostics,
     entry: QueueEntry,
+    /// The call's request slot, from the end of its wait for the name until its first reply.
+    slot: Option<QueueEntry>,
     /// Ends the local wait. `None` if the call needn't wait locally.
     turn: Option<oneshot::Receiver<Turn>>,
     /// Makes `Client::close` wait until this acquire has finished or has started to leave the
@@ -79,6 +79,7 @@ impl<'a> Acquire<'a> {
         let call = Call {
             number: client.local_queues.next_number(),
             limit: options.holder_limit(),
+            burst: client.settings.backend_kind.burst(),
             is_try: mode == AcquireMode::Try,
             started: now,
             deadline: wait.acquire_deadline(),
@@ -95,6 +96,7 @@ impl<'a> Acquire<'a> {
             wait,
             diagnostics: WaitDiagnostics::new(timeout, now),
             entry,
+            slot: None,
             turn,
             _close_blocker: client.block_close(),
         }
@@ -105,7 +107,7 @@ impl<'a> Acquire<'a> {
         &mut self,
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
     ) -> Result<Option<LeaseGuard>> {
-        if let Some(turn) = self.turn.take() {
+        while let Some(turn) = self.turn.take().or_else(|| self.ask_for_slot()) {
             match self.wait_locally(turn, cancelled.as_mut()).await {
                 Ok(Turn::Send | Turn::SendEarly) => {}
                 Ok(Turn::Busy) => return Ok(None),
@@ -124,6 +126,14 @@ impl<'a> Acquire<'a> {
         }
     }
 
+    /// Returns the receiver of the call's turn if the call must wait for a request slot.
+    fn ask_for_slot(&mut self) -> Option<oneshot::Receiver<Turn>> {
+        let slots = self.client.request_slots.as_ref().filter(|_| self.slot.is_none())?;
+        let (slot, turn) = slots.join(&self.wait, &self.metadata);
+        self.slot = Some(slot);
+        turn
+    }
+
     async fn wait_locally(
         &mut self,
         mut turn: oneshot::Receiver<Turn>,
@@ -133,7 +143,7 @@ impl<'a> Acquire<'a> {
         loop {
             self.client.check_usable()?;
             let now = Instant::now();
-            let (contact, mut latest) = self.entry.heartbeat(now);
+            let (contact, mut latest) = self.slot.as_ref().unwrap_or(&self.entry).heartbeat(now);
             if now < self.diagnostics.next_search {
                 latest = latest.min(self.diagnostics.next_search);
             }
@@ -144,7 +154,10 @@ impl<'a> Acquire<'a> {
                 }
                 return Ok(turn);
             }
-            if let Some(task) = self.metadata.task_id
+            if self.slot.is_some() {
+                self.entry.report(&contact);
+                self.entry.update(Stage::Unanswered, until, now);
+            } else if let Some(task) = self.metadata.task_id
                 && now >= self.diagnostics.next_search
             {
                 // This waiter may be part of a deadlock, which other clients can only see if the
@@ -167,12 +180,17 @@ impl<'a> Acquire<'a> {
         if error.kind() != ErrorKind::Timeout {
             return error;
         }
+        if self.slot.is_some() {
+            return error.with_message_suffix(
+                "; the server can't keep up with this client's other requests",
+            );
+        }
         let (ahead, now) = (self.entry.waiters_ahead(), Instant::now());
-        self.entry.finish(&mut self.wait, Ending::GaveUp, now);
+        self.entry.finish(Ending::GaveUp, now);
         let queues = &self.client.local_queues;
         let mut info = queues.recent_inspection(self.name, self.wait.started());
         if info.is_none() {
-            info = info_for_timeout(self.client.shared_inspection(self.name)).await;
+            info = self.client.info_for_timeout(self.name).await;
             info.iter().for_each(|info| queues.store_inspection(self.name, now, info));
         }
         match info {
@@ -180,12 +198,6 @@ impl<'a> Acquire<'a> {
             None => error,
         }
     }
-}
-
-/// Waits for a lock's state, so that a timeout error can name the holder. Returns `None` if the
-/// request fails or exceeds [`WITHDRAWAL_TIMEOUT`].
-pub(super) async fn info_for_timeout(inspection: SharedReply<LockInfo>) -> Option<Arc<LockInfo>> {
-    with_timeout(WITHDRAWAL_TIMEOUT, inspection).await.flatten()
 }
 
 /// The part of an [`Acquire`] that runs on the backend, under one owner id. If the waiter restarts
@@ -228,27 +240,33 @@ impl<'a, 'b> Waiter<'a, 'b> {
         mut cancelled: Pin<&mut (impl Future<Output = ()> + Send)>,
     ) -> Result<Outcome> {
         let client = self.acquire.client;
-        let interval = client.settings.backend_kind.poll_schedule().poll_interval(self.request.ttl);
-        let mut event = Event::Started { jitter: self.request.owner.jitter(interval / 10) };
+        let mut event = Event::Started { jitter: self.request.owner.fraction() };
         loop {
-            let (Acquire { wait, entry, .. }, now) = (&mut *self.acquire, Instant::now());
-            match wait.handle(event, now) {
+            let (Acquire { wait, entry, slot, .. }, now) = (&mut *self.acquire, Instant::now());
+            let action = wait.handle(event, now);
+            let news = wait.take_news();
+            slot.iter().chain([&*entry]).for_each(|entry| entry.report(&news));
+            if news.last_reply.is_some() {
+                *slot = None;
+            }
+            match action {
                 Action::Wait(to_send, until) => {
                     client.check_usable()?;
-                    entry.update(wait, until, now);
+                    let stage = if wait.is_queued() { Stage::Queued } else { Stage::Unanswered };
+                    slot.iter().chain([&*entry]).for_each(|entry| entry.update(stage, until, now));
                     if let Some(mode) = to_send {
                         self.in_flight = Some(client.backend.acquire(&self.request, mode));
                     }
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }
                 Action::Hold(grant) => {
-                    entry.finish(wait, Ending::Granted, now);
+                    entry.finish(Ending::Granted, now);
                     return self.into_lease(grant).map(Outcome::Held);
                 }
                 Action::Busy => {
                     // A try also fails if its grant arrives too late. It must then withdraw.
                     if wait.leftover() == Leftover::None {
-                        entry.finish(wait, Ending::Busy, now);
+                        entry.finish(Ending::Busy, now);
                     }
                     return Ok(Outcome::Busy);
                 }
@@ -278,7 +296,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
         }
         // Inspect the lock before leaving the queue, so that the reply still shows this waiter's
         // position.
-        let inspection = info_for_timeout(client.shared_inspection(&self.request.name));
+        let inspection = client.info_for_timeout(&self.request.name);
         let (info, ()) = join(inspection, withdrawing).await;
         let owner = self.request.owner.to_string();
         let waited = self.acquire.wait.started().until(Instant::now());
@@ -355,9 +373,9 @@ impl<'a, 'b> Waiter<'a, 'b> {
     /// Like [`take_withdrawal`](Self::take_withdrawal), for the end of the whole acquire.
     fn leave(&mut self) -> Option<Withdrawal> {
         let withdrawal = self.take_withdrawal()?;
-        let Acquire { wait, entry, .. } = &mut *self.acquire;
-        let entry = entry.start_leaving(wait, Instant::now().plus(MAX_LEAVING_TIME));
-        Some(Withdrawal { entry: Some(entry), ..withdrawal })
+        let Acquire { entry, slot, .. } = &mut *self.acquire;
+        let entry = entry.start_leaving(Instant::now().plus(MAX_LEAVING_TIME));
+        Some(Withdrawal { entries: [Some(entry), slot.take()], ..withdrawal })
     }
 
     /// Returns the request that removes this waiter from the backend. Returns `None` if no cleanup
@@ -376,7 +394,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
             in_flight: self.in_flight.take(),
             tombstone: wait.leftover() == Leftover::Unanswered,
             request_timeout: wait.request_timeout(),
-            entry: None,
+            entries: [None, None],
         })
     }
 }

@@ -6,20 +6,24 @@
 //! - **The window.** A waiter stays here if the backend has queued more waiters of this client than
 //!   the lock's limit, or more than eight.
 //! - **Order.** A request waits for the reply to the one before, because requests can overtake each
-//!   other. Up to 64 readers or permits go together, until the backend queues one of them.
+//!   other. Readers and permits go in bursts, until the backend queues one of them.
 //! - **Timeouts.** A waiter whose time is almost up lets later waiters pass. Otherwise, under
 //!   overload, the backend would only get waiters that are about to give up.
 //! - **Tries** share their replies, and fail without a request behind a local waiter.
 //! - **Silence.** A waiter doesn't count while its caller fails to poll it.
+//!
+//! A client also uses one such queue for all its names, to limit its requests in flight. A call
+//! leaves that queue with its first reply.
 //!
 //! No rule here grants a lock, so a mistake can delay a caller but can't break exclusion.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::protocol::contact::{Contact, Failure};
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::NO_LIMIT;
-use crate::protocol::waiter::{Contact, Failure};
+use crate::protocol::timing::last_stretch;
 
 /// The longest time between two checks of a local waiter.
 const HEARTBEAT: Duration = Duration::from_secs(3);
@@ -29,12 +33,10 @@ const SILENCE: Duration = Duration::from_secs(1);
 const MAX_TRY_DELAY: Duration = Duration::from_millis(250);
 /// The most queued readers or permits next to which another one is sent.
 const MAX_WINDOW: usize = 8;
-/// The most readers or permits whose first requests are in flight together.
-const MAX_BURST: usize = 64;
 /// The most waiters that are sent out of turn, for the search for deadlocks.
 const MAX_OUT_OF_TURN: usize = 16;
-/// A waiter with this much time left never lets a later one pass.
-const MAX_TIME_NEEDED: Duration = Duration::from_secs(1);
+/// The longest stay that counts in the average.
+const MAX_STAY: Duration = Duration::from_secs(1);
 
 /// Identifies a call, and orders the calls by their arrival.
 pub(crate) type CallNumber = u64;
@@ -59,6 +61,8 @@ pub(crate) struct LocalQueue<T> {
 pub(crate) struct Call {
     pub(crate) number: CallNumber,
     pub(crate) limit: u32,
+    /// The most calls whose first requests are in flight together, if their limits allow that.
+    pub(crate) burst: u16,
     pub(crate) is_try: bool,
     pub(crate) started: Instant,
     /// The end of the call's timeout.
@@ -214,7 +218,7 @@ impl<T> LocalQueue<T> {
         };
         let Sent { call, since, last_try, .. } = self.sent.swap_remove(index);
         if !call.is_try {
-            self.stay = (self.stay * 3 + since.until(now).min(MAX_TIME_NEEDED)) / 4;
+            self.stay = (self.stay * 3 + since.until(now).min(MAX_STAY)) / 4;
         }
         if ending == Ending::Granted {
             self.last_grant = now;
@@ -250,7 +254,7 @@ impl<T> LocalQueue<T> {
         let first = self.alive(&self.waiters).next().filter(|call| self.has_room(call, now))?;
         let has_time = |call: &Call| {
             let timeout = call.started.until(call.deadline);
-            now.until(call.deadline) >= (self.stay * 2).min(timeout / 2).min(MAX_TIME_NEEDED)
+            now.until(call.deadline) >= (self.stay * 2).min(last_stretch(timeout))
         };
         let best = self.alive(&self.waiters).find(has_time);
         Some((best.filter(|call| self.has_room(call, now)).unwrap_or(first), Turn::Send))
@@ -278,7 +282,7 @@ impl<T> LocalQueue<T> {
     /// Returns true if the call may be sent now. Waiters and tries take no room from each other.
     fn has_room(&self, call: &Call, now: Instant) -> bool {
         let limit = call.limit as usize;
-        let (mut unanswered, mut waiting, mut burst) = (0, 0, MAX_BURST.min(limit));
+        let (mut unanswered, mut waiting, mut burst) = (0, 0, limit.min(call.burst.into()));
         for sent in self.active(call.is_try, now) {
             if sent.stage == Stage::Unanswered {
                 unanswered += 1;

@@ -52,7 +52,7 @@ pub(crate) enum AcquireReply {
     Busy,
     /// The backend no longer accepts this owner id, so the waiter must restart with a new one.
     Gone,
-    /// The queue is full for now.
+    /// The queue has no room for now, and the request stored nothing.
     Full,
 }
 

@@ -1,5 +1,6 @@
 //! The locking rules as pure logic, without I/O, clocks or tokio.
 
+pub(crate) mod contact;
 pub(crate) mod instant;
 pub(crate) mod local_queue;
 pub(crate) mod messages;

@@ -37,7 +37,12 @@ impl OwnerId {
     ///
     /// It reuses the random bits of the id, which saves a system call.
     pub(crate) fn jitter(self, max: Duration) -> Duration {
-        max.mul_f64(f64::from(self.0 as u32) / f64::from(u32::MAX))
+        max.mul_f64(self.fraction())
+    }
+
+    /// Returns a number from 0 to 1 that is always the same for this id.
+    pub(crate) fn fraction(self) -> f64 {
+        f64::from(self.0 as u32) / f64::from(u32::MAX)
     }
 }
 

@@ -27,6 +27,12 @@ pub(crate) fn claim_window(ttl: Duration) -> Duration {
     ttl.min(Duration::from_secs(5))
 }
 
+/// Returns the end of a timeout in which a waiter may give way to others: the second half, but at
+/// most a second.
+pub(crate) fn last_stretch(timeout: Duration) -> Duration {
+    (timeout / 2).min(Duration::from_secs(1))
+}
+
 /// The time for which a grant or a renewal is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Validity {

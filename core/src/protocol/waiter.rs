@@ -3,14 +3,14 @@
 //! This code implements the guarantees for exclusion, deadlines and order (G1, G2, G5). It does no
 //! I/O and reads no clock, so its tests are deterministic.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::name::Name;
+use crate::protocol::contact::Contact;
 use crate::protocol::instant::{Instant, STALL_THRESHOLD, stall_grace};
 use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
-use crate::protocol::timing::{PollSchedule, Validity, claim_window, deadline};
+use crate::protocol::timing::{PollSchedule, Validity, claim_window, deadline, last_stretch};
 use crate::token::Token;
 
 /// The first poll interval while a client of another library holds the lock.
@@ -23,8 +23,9 @@ const MAX_POLL_INTERVAL_BEHIND_OTHER_LIBRARY: Duration = Duration::from_millis(2
 const EXPIRES_SOON: Duration = Duration::from_secs(2);
 /// The delay between the expiry of such a lease and the polls of all waiters but the first.
 const BACKUP_POLL_DELAY: Duration = Duration::from_millis(700);
-/// The delay before a waiter tries again to join a full queue.
-const FULL_QUEUE_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The limits of the delay before a waiter tries again to join a full queue.
+const MIN_FULL_QUEUE_DELAY: Duration = Duration::from_millis(200);
+const MAX_FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
 /// The time that a waiter keeps retrying during an outage, if the backend has replied at least
 /// once.
 const RETRY_BUDGET: Duration = Duration::from_secs(30);
@@ -70,8 +71,9 @@ impl WaitConfig {
 pub(crate) enum Event {
     /// The waiter has started or restarted, with a new owner id.
     ///
-    /// The jitter lengthens its poll interval, so that waiters don't all poll at the same moment.
-    Started { jitter: Duration },
+    /// The jitter is a random number from 0 to 1. It lengthens the poll interval by up to a tenth,
+    /// and shortens each backoff by up to a half. So waiters don't all send at the same moment.
+    Started { jitter: f64 },
     /// The backend replied to the request in flight.
     Reply(Result<AcquireReply>),
     /// The backend pushed a notification.
@@ -122,32 +124,6 @@ pub(crate) struct Grant {
     pub(crate) handed_over: bool,
 }
 
-/// The backend's health, as the waiters for one name have seen it. Local waiters send nothing, so
-/// they rely on it to tell a busy lock from an outage.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Contact {
-    last_reply: Option<Instant>,
-    /// The last transient error, unless a reply has followed it.
-    pub(crate) failure: Option<Failure>,
-}
-
-/// A copy of a transient error, for other waiters.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
-    message: Arc<str>,
-    is_recovering: bool,
-}
-
-impl Failure {
-    pub(crate) fn new(error: &Error) -> Self {
-        Failure { message: error.to_string().into(), is_recovering: error.is_recovering() }
-    }
-
-    pub(crate) fn to_error(&self) -> Error {
-        Error::unavailable(&*self.message)
-    }
-}
-
 /// The state machine for one acquire. It keeps running if the waiter restarts with a new owner id.
 pub(crate) struct WaitMachine {
     config: WaitConfig,
@@ -170,8 +146,8 @@ pub(crate) struct WaitMachine {
     /// True if the servers have announced that they will recover from this outage.
     is_recovering: bool,
     last_error: Option<Error>,
-    /// The time of a reply, or a failure, that [`report_to`](Self::report_to) hasn't passed on yet.
-    unreported: Option<Result<Instant, Failure>>,
+    /// The reply or failure that [`take_news`](Self::take_news) hasn't returned yet.
+    news: Contact,
     owner: RequestState,
 }
 
@@ -183,12 +159,12 @@ struct RequestState {
     /// True if the waiter must poll the backend as soon as no request is in flight. The reply to
     /// the request in flight isn't enough, because it may not reflect the lock's latest change.
     must_poll: bool,
-    jitter: Duration,
+    jitter: f64,
     backoff: Duration,
     /// The last `Queued` reply, and the instant before its request was sent.
     queued: Option<(Instant, Queued)>,
-    /// True if the backend has had no room for this waiter in its queue.
-    was_queue_full: bool,
+    /// The first instant at which the backend had no room for this waiter in its queue.
+    full_since: Option<Instant>,
     /// The highest token received in a grant notification, or 0 if there was none.
     pushed_token: u64,
     foreign_poll_interval: Duration,
@@ -213,7 +189,7 @@ pub(crate) enum Leftover {
 }
 
 impl RequestState {
-    fn new(jitter: Duration) -> Self {
+    fn new(jitter: f64) -> Self {
         RequestState {
             in_flight: None,
             next_attempt: Instant::from_nanos(0),
@@ -221,7 +197,7 @@ impl RequestState {
             jitter,
             backoff: INITIAL_BACKOFF,
             queued: None,
-            was_queue_full: false,
+            full_since: None,
             pushed_token: 0,
             foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
             wake_at: Instant::NEVER,
@@ -243,14 +219,18 @@ impl WaitMachine {
             outage_start: None,
             is_recovering: false,
             last_error: None,
-            unreported: None,
-            owner: RequestState::new(Duration::ZERO),
+            news: Contact::default(),
+            owner: RequestState::new(0.0),
         }
     }
 
     /// Returns the timeout of one request.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.request_timeout
+    }
+
+    pub(crate) fn is_try(&self) -> bool {
+        self.first_mode == AcquireMode::Try
     }
 
     /// Returns the instant at which the wait began.
@@ -263,18 +243,14 @@ impl WaitMachine {
         self.owner.leftover
     }
 
-    /// Returns true if the backend has told the waiter's current owner id to wait.
+    /// Returns true if the backend has queued the waiter's current owner id.
     pub(crate) fn is_queued(&self) -> bool {
-        self.owner.queued.is_some() || self.owner.was_queue_full
+        self.owner.queued.is_some()
     }
 
-    /// Passes the outcome of the last request on to the local waiters.
-    pub(crate) fn report_to(&mut self, contact: &mut Contact) {
-        match self.unreported.take() {
-            Some(Ok(time)) => *contact = Contact { last_reply: Some(time), failure: None },
-            Some(Err(failure)) => contact.failure = Some(failure),
-            None => {}
-        }
+    /// Returns the outcome of the last request, once, to pass it on to the local waiters.
+    pub(crate) fn take_news(&mut self) -> Contact {
+        std::mem::take(&mut self.news)
     }
 
     /// Applies the timeouts to a local waiter, as if it had seen the replies and errors in `contact`
@@ -369,9 +345,9 @@ impl WaitMachine {
     fn on_reply(&mut self, reply: AcquireReply, now: Instant) -> Option<Action> {
         let (_, sent) = self.owner.in_flight.take()?;
         self.record_reply();
-        self.unreported = Some(Ok(now));
+        self.news = Contact::replied(now);
         self.owner.backoff = INITIAL_BACKOFF;
-        if matches!(reply, AcquireReply::Busy | AcquireReply::Gone)
+        if matches!(reply, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full)
             && self.owner.leftover == Leftover::Entry
         {
             self.owner.leftover = Leftover::None;
@@ -396,8 +372,7 @@ impl WaitMachine {
             AcquireReply::Busy => Some(Action::Busy),
             AcquireReply::Gone => Some(Action::Restart),
             AcquireReply::Full => {
-                self.owner.was_queue_full = true;
-                self.owner.next_attempt = now.plus(FULL_QUEUE_RETRY_DELAY + self.owner.jitter);
+                self.owner.next_attempt = self.next_attempt_at_full_queue(now);
                 None
             }
         }
@@ -409,7 +384,8 @@ impl WaitMachine {
         if error.was_request_applied() {
             self.owner.leftover = Leftover::Unanswered;
         } else if error.is_transient() {
-            return self.on_unanswered_request(mode, error, now, self.owner.backoff);
+            let delay = self.with_jitter(self.owner.backoff);
+            return self.on_unanswered_request(mode, error, now, delay);
         } else if self.owner.queued.is_none() && self.owner.leftover == Leftover::Entry {
             // The backend rejected the request and wrote nothing.
             self.owner.leftover = Leftover::None;
@@ -429,7 +405,7 @@ impl WaitMachine {
         if mode != AcquireMode::Poll {
             self.owner.leftover = Leftover::Unanswered;
         }
-        self.unreported = Some(Err(Failure::new(&error)));
+        self.news = Contact::failed(&error);
         // After a stall, the error may come from a driver's own timeout, so even a try is repeated.
         if mode == AcquireMode::Try && now >= self.owner.grace_until {
             return Some(Action::Fail(error.for_lock(&self.config.name)));
@@ -467,7 +443,8 @@ impl WaitMachine {
     /// Returns the next action: fail if a timeout has expired, send a request if one is due, or
     /// wait.
     fn next_action(&mut self, now: Instant) -> Action {
-        let is_first_attempt = self.owner.leftover == Leftover::None;
+        let is_first_attempt =
+            self.owner.leftover == Leftover::None && self.owner.full_since.is_none();
         if !is_first_attempt {
             if self.owner.in_flight.is_some() && now < self.owner.grace_until {
                 self.owner.wake_at = self.owner.grace_until;
@@ -550,9 +527,23 @@ impl WaitMachine {
         self.config.schedule.poll_interval(self.config.ttl)
     }
 
+    /// Doubles the delay with each attempt. A waiter doesn't join late, only to withdraw again.
+    fn next_attempt_at_full_queue(&mut self, now: Instant) -> Instant {
+        let waited = self.owner.full_since.get_or_insert(now).until(now);
+        let delay = self.with_jitter(waited.clamp(MIN_FULL_QUEUE_DELAY, MAX_FULL_QUEUE_DELAY));
+        let Some(timeout) = self.config.timeout else { return now.plus(delay) };
+        let last = self.started.plus(timeout - last_stretch(timeout));
+        if now < last { now.plus(delay).min(last) } else { Instant::NEVER }
+    }
+
+    fn with_jitter(&self, backoff: Duration) -> Duration {
+        backoff.mul_f64(1.0 - self.owner.jitter / 2.0)
+    }
+
     /// Returns the delay between a `Queued` reply and the next poll.
     fn delay_until_poll(&mut self, queued: Queued) -> Duration {
         let interval = self.poll_interval();
+        let jitter = interval.mul_f64(self.owner.jitter / 10.0);
         if queued.first && queued.foreign {
             let poll = self.owner.foreign_poll_interval;
             self.owner.foreign_poll_interval =
@@ -562,17 +553,15 @@ impl WaitMachine {
         match queued.remaining {
             // Poll right after the holder's lease expires, because a crashed holder sends no
             // notification.
-            Some(left) if queued.first && left < interval + self.owner.jitter => {
+            Some(left) if queued.first && left < interval + jitter => {
                 left + Duration::from_millis(1)
             }
             // The server removes only a limited number of dead waiters per request. Poll again soon
             // to remove the rest.
             Some(Duration::ZERO) => MIN_FOREIGN_POLL_INTERVAL.min(interval),
             // The first waiter may give up before that poll, so the others follow a little later.
-            Some(left) if left < EXPIRES_SOON => {
-                interval.min(left + BACKUP_POLL_DELAY) + self.owner.jitter
-            }
-            _ => interval + self.owner.jitter,
+            Some(left) if left < EXPIRES_SOON => interval.min(left + BACKUP_POLL_DELAY) + jitter,
+            _ => interval + jitter,
         }
     }
 }

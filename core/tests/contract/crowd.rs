@@ -18,6 +18,9 @@ on_each_backend!(
     readers_and_permits_fill_the_lock,
     a_timeout_counts_the_local_waiters_ahead,
     g7_close_ends_local_waits,
+    g5_each_of_many_clients_gets_its_turns,
+    a_crowd_on_many_names_is_served,
+    a_backlog_of_first_requests_holds_up_no_release_slow,
     a_deadlock_behind_two_crowds_is_found_slow,
     g4_waiters_that_are_never_polled_block_no_other_slow,
 );
@@ -82,6 +85,38 @@ async fn g5_a_lone_caller_gets_its_turn_next_to_a_crowd(fixture: Fixture) {
     serve(crowd.drain(..2).collect()).await;
     let _lease = expect_soon("the third turn", lone).await.unwrap();
     client.close().await;
+}
+
+async fn g5_each_of_many_clients_gets_its_turns(fixture: Fixture) {
+    let mut locks = Vec::new();
+    for _ in 0..16 {
+        locks.push(fixture.lock("a", ms(30_000)).await);
+    }
+    serve(locks.iter().flat_map(|lock| crowd(lock, 3)).collect()).await;
+}
+
+async fn a_backlog_of_first_requests_holds_up_no_release_slow(fixture: Fixture) {
+    let client = fixture.client().await;
+    let lease = lock(&client, "held", ms(30_000)).acquire().await.unwrap();
+    // These calls never read their replies, so they keep their slots for a while.
+    let locks = Vec::from_iter((0..60).map(|n| lock(&client, &format!("a{n}"), ms(30_000))));
+    let mut backlog = Vec::from_iter(locks.iter().map(|lock| Box::pin(lock.acquire())));
+    backlog.retain_mut(|acquire| acquire.now_or_never().is_none());
+    let other = lock(&client, "b", ms(30_000));
+    if ["mongodb:", "zookeeper:"].iter().any(|scheme| fixture.url.starts_with(scheme)) {
+        let error = other.acquire_timeout(ms(20)).await.unwrap_err();
+        assert!(error.to_string().contains("can't keep up"), "{error}");
+    }
+    lease.renew().await.unwrap();
+    lease.release().await.unwrap();
+    other.try_acquire().await.unwrap().unwrap().release().await.unwrap();
+    let _lease = expect_soon("a slot", other.acquire()).await.unwrap();
+}
+
+async fn a_crowd_on_many_names_is_served(fixture: Fixture) {
+    let client = fixture.client().await;
+    let start = |number| crowd(&lock(&client, &format!("a{number}"), ms(30_000)), 1);
+    serve((0..100).flat_map(start).collect()).await;
 }
 
 async fn g5_one_of_a_crowd_of_tries_wins(fixture: Fixture) {

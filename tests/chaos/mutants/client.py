@@ -23,7 +23,7 @@ MUTANTS = [
     ("client: a claim is returned however little is left", CORE + "protocol/waiter.rs",
            "if now.until(deadline) < window / 3 {", "if now >= deadline {"),
     ("client: no poll", CORE + "protocol/waiter.rs",
-           "_ => interval + self.owner.jitter,", "_ => Duration::from_secs(3600),"),
+           "_ => interval + jitter,", "_ => Duration::from_secs(3600),"),
     ("client: no margin", CORE + "protocol/timing.rs",
            "period / 100 + Duration::from_millis(2)", "period - period"),
     ("client: deadline of a renewal from its reply", CORE + "leases/registry.rs",

@@ -149,6 +149,13 @@ pub(super) async fn driver_options(
     Ok(options)
 }
 
+/// Returns the most requests in flight that are neither renewals nor releases. The rest of the pool
+/// serves those, the change stream and the index creation.
+pub(super) fn max_ordinary_requests(options: &ClientOptions) -> usize {
+    // With more than half of the pool, grants would outpace their releases.
+    options.max_pool_size.unwrap_or(DEFAULT_MAX_POOL_SIZE) as usize / 2
+}
+
 /// Checks the URL, without I/O.
 pub(super) fn check_url(target: &BackendUrl) -> Result<()> {
     let (url, _) = without_ignored_options(&target.url);

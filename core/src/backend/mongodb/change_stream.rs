@@ -4,15 +4,19 @@
 //! This module sends `getMore` itself, because the driver's cursor wouldn't notice a connection
 //! that died silently.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join;
 use mongodb::ClientSession;
 use mongodb::bson::{Bson, DateTime, Document, RawDocumentBuf, rawdoc};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
+use super::admission::Refusals;
 use super::document;
 use super::error::RequestError;
 use super::monitor::LockMonitor;
@@ -34,7 +38,8 @@ const REJECTED_STREAM_RETRY_DELAY: Duration = Duration::from_secs(60);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client's change stream. It opens when the first waiter is queued, and closes after
-/// [`IDLE_TIMEOUT`] without waiters.
+/// [`IDLE_TIMEOUT`] without waiters. Next to a crowd it closes at once, because each write on the
+/// server wakes every open stream.
 pub(super) struct ChangeStream {
     listener: Arc<StreamListener>,
 }
@@ -42,6 +47,9 @@ pub(super) struct ChangeStream {
 /// The state of the background task that reads the change stream and runs the [`LockMonitor`].
 struct StreamListener {
     monitor: LockMonitor,
+    refusals: Arc<Refusals>,
+    /// Interrupts a `getMore` when the stream is no longer wanted.
+    unwanted: Notify,
     state: Mutex<ListenerState>,
     /// The cursor id of the open stream, or 0 if there is none.
     cursor_id: AtomicI64,
@@ -54,10 +62,12 @@ struct ListenerState {
 }
 
 impl ChangeStream {
-    pub(super) fn new(monitor: LockMonitor) -> Self {
+    pub(super) fn new(monitor: LockMonitor, refusals: Arc<Refusals>) -> Self {
         ChangeStream {
             listener: Arc::new(StreamListener {
                 monitor,
+                refusals,
+                unwanted: Notify::new(),
                 state: Mutex::default(),
                 cursor_id: AtomicI64::new(0),
             }),
@@ -79,6 +89,13 @@ impl ChangeStream {
         }
         let listener = self.listener.clone();
         state.task = Some(tokio::spawn(async move { listener.run().await }).abort_handle());
+    }
+
+    /// Closes the stream if the client has no waiters, and a crowded queue has refused it.
+    pub(super) fn close_if_unwanted(&self) {
+        if self.listener.is_unwanted() {
+            self.listener.unwanted.notify_waiters();
+        }
     }
 
     /// Stops the listener task permanently. The returned future closes the cursor on the server.
@@ -121,8 +138,7 @@ impl StreamListener {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the stream and reopens it after failures, until [`IDLE_TIMEOUT`] passes without
-    /// waiters.
+    /// Reads the stream and reopens it after failures, until it is no longer needed.
     async fn keep_stream_open(&self) {
         let mut idle = IdleTimer::default();
         let mut backoff = MIN_BACKOFF;
@@ -157,7 +173,7 @@ impl StreamListener {
             let until = Instant::now().plus(delay);
             while Instant::now() < until {
                 sleep(Instant::now().until(until).min(IDLE_CHECK_INTERVAL)).await;
-                if self.has_idle_timeout_expired(&mut idle) {
+                if self.should_close(&mut idle) {
                     return;
                 }
             }
@@ -173,10 +189,14 @@ impl StreamListener {
         }
     }
 
-    fn has_idle_timeout_expired(&self, idle: &mut IdleTimer) -> bool {
+    fn is_unwanted(&self) -> bool {
+        !self.refusals.is_empty(Instant::now()) && self.monitor.waiters.is_empty()
+    }
+
+    fn should_close(&self, idle: &mut IdleTimer) -> bool {
         let monitor = &self.monitor;
         monitor.waiters.retain(|owner| monitor.events.is_waiting(owner));
-        idle.has_expired(monitor.waiters.is_empty(), Instant::now())
+        idle.has_expired(monitor.waiters.is_empty(), Instant::now()) || self.is_unwanted()
     }
 
     async fn open_stream(&self) -> Result<ClientSession, RequestError> {
@@ -192,13 +212,14 @@ impl StreamListener {
     /// Kills the stream's cursor, which would otherwise occupy megabytes of server memory until it
     /// times out.
     async fn close_stream(&self) {
-        let cursor = self.cursor_id.swap(0, Ordering::AcqRel);
+        let cursor = self.cursor_id.load(Ordering::Acquire);
         if cursor == 0 {
             return;
         }
         let store = &self.monitor.store;
         let command = rawdoc! { "killCursors": store.collection.as_str(), "cursors": [cursor] };
         let _ = timeout(self.monitor.request_timeout, store.run_command(command)).await;
+        self.cursor_id.store(0, Ordering::Release);
     }
 
     /// Returns the command that opens the stream. Its filter matches only waiters of this client.
@@ -235,8 +256,8 @@ impl StreamListener {
         }
     }
 
-    /// Handles events until [`IDLE_TIMEOUT`] passes without waiters, and then returns true. Returns
-    /// false if the stream ends or fails first.
+    /// Handles events until the stream is no longer needed, and then returns true. Returns false if
+    /// the stream ends or fails first.
     async fn read_events(&self, mut session: ClientSession, idle: &mut IdleTimer) -> bool {
         loop {
             let cursor = self.cursor_id.load(Ordering::Acquire);
@@ -249,7 +270,16 @@ impl StreamListener {
                 "maxTimeMS": super::pipeline::to_millis(MAX_AWAIT_TIME),
             };
             let request = self.monitor.store.run_in_session(&mut session, command);
-            match timeout(MAX_AWAIT_TIME + REPLY_GRACE_PERIOD, request).await {
+            let mut request = pin!(timeout(MAX_AWAIT_TIME + REPLY_GRACE_PERIOD, request));
+            let reply = tokio::select! {
+                reply = &mut request => reply,
+                () = self.unwanted.notified() => {
+                    // Killing the cursor ends the request. Dropping it would close a connection.
+                    let _ = join(self.close_stream(), request).await;
+                    return true;
+                }
+            };
+            match reply {
                 Ok(Ok(reply)) => self.handle_batch(&reply, "nextBatch"),
                 Ok(Err(error)) => {
                     tracing::debug!(error = %self.monitor.store.translate_error(&error), "no more events");
@@ -262,7 +292,7 @@ impl StreamListener {
                     return false;
                 }
             }
-            if self.has_idle_timeout_expired(idle) {
+            if self.should_close(idle) {
                 self.close_stream().await;
                 return true;
             }

@@ -75,7 +75,7 @@ pub(super) fn acquire_outcome(
     let if_not_queued = match mode {
         AcquireMode::Try => AcquireReply::Busy,
         AcquireMode::Poll => AcquireReply::Gone,
-        // If a new waiter wasn't queued, either the queue is full or the waiter has a tombstone.
+        // If a new waiter wasn't queued, the queue is full or crowded, or it has a tombstone.
         AcquireMode::Enqueue => AcquireReply::Full,
     };
     let Some(document) = document else {

@@ -6,15 +6,19 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mongodb::bson::{RawArrayBuf, cstr, rawdoc};
+use mongodb::bson::{Document, RawArrayBuf, cstr, doc, rawdoc};
 
 use super::document::SCHEMA_VERSION;
 use super::error::RequestError;
+use super::pipeline::{
+    epoch, next_token, owner_key, purge_date, single_set_stage_pipeline, to_millis,
+};
 use super::renew::lease_filter;
-use super::{MongoDbInner, document, pipeline};
+use super::{MongoDbInner, document};
 use crate::error::Result;
 use crate::name::Name;
 use crate::protocol::messages::LockRequest;
+use crate::protocol::owner::ClientId;
 use crate::token::Token;
 
 /// The number of cache entries. If two lock names hash to the same entry, the evicted one just
@@ -81,7 +85,7 @@ impl MongoDbInner {
             "x": [],
             "t": { "$gt": 0_i64 },
         };
-        let pipeline = pipeline::fast_grant(waiter, self.client);
+        let pipeline = grant_pipeline(waiter, self.client);
         let fields = rawdoc! { "v": 1, "t": 1 };
         let timeout = self.request_timeout_for(waiter.ttl);
         let Some(found) =
@@ -108,9 +112,44 @@ impl MongoDbInner {
         let mut statements = RawArrayBuf::new();
         let mut filter = lease_filter(waiter, token);
         filter.append(cstr!("q"), rawdoc! {});
-        statements.push(rawdoc! { "q": filter, "u": pipeline::fast_release() });
+        statements.push(rawdoc! { "q": filter, "u": release_pipeline() });
         Ok(self.store.update_batch(statements, self.request_timeout_for(waiter.ttl)).await? == 1)
     }
+}
+
+/// Returns a short pipeline that grants the lock unconditionally. The caller's filter must match
+/// only a free lock without waiters.
+fn grant_pipeline(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
+    let until = doc! { "$add": ["$$NOW", to_millis(waiter.ttl)] };
+    let mut holders = Document::new();
+    holders.insert(
+        owner_key(waiter.owner),
+        doc! {
+            "c": client.to_string(),
+            "ttl": to_millis(waiter.ttl),
+            "a": "$$NOW",
+            "k": "own",
+            "m": { "$literal": waiter.metadata.to_string() },
+            "n": i64::from(waiter.limit),
+            "t": next_token(),
+            "u": until.clone(),
+        },
+    );
+    single_set_stage_pipeline(doc! {
+        "t": next_token(),
+        // `$set` would merge a plain document into the existing holders (`h`). Wrapping the
+        // document in `$cond` makes `$set` replace them.
+        "h": { "$cond": [true, holders, null] },
+        "u": until.clone(),
+        "z": "$$NOW",
+        "purge": purge_date(until.into()),
+    })
+}
+
+/// Returns a short pipeline that removes all leases. The caller's filter must match only if the
+/// caller holds the lock and the queue is empty.
+fn release_pipeline() -> RawArrayBuf {
+    single_set_stage_pipeline(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
 }
 
 #[cfg(test)]

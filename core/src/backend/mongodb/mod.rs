@@ -9,8 +9,9 @@
 //! changes, so the waiter needs no further confirmation. Waiters poll the server rarely, because
 //! each poll is a write. Between polls, cheap reads detect when a poll can succeed (`monitor.rs`).
 //!
-//! Each call is one command. A second command follows only in three cases:
+//! Each call is one command. A second command follows only in four cases:
 //!
+//! - The lock was crowded (`admission.rs`), and a read has found room in its queue.
 //! - The fast path (`fast_path.rs`) didn't match.
 //! - Two upserts of a new name conflicted.
 //! - A batch of renewals was incomplete.
@@ -21,8 +22,11 @@ use std::time::Duration;
 use mongodb::Client;
 use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::address::Namespace;
+use self::admission::Refusals;
 use self::change_stream::ChangeStream;
 use self::error::{Deployment, RequestError};
 use self::fast_path::UncontendedCache;
@@ -35,7 +39,7 @@ use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
@@ -46,6 +50,7 @@ use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 mod address;
+mod admission;
 mod change_stream;
 mod cooldown;
 mod document;
@@ -91,6 +96,9 @@ struct MongoDbInner {
     waiters: Arc<WaiterTable>,
     change_stream: ChangeStream,
     uncontended: UncontendedCache,
+    refusals: Arc<Refusals>,
+    /// Keeps connections free for renewals and releases; see [`MongoDb::send_ordinary`].
+    ordinary_requests: Semaphore,
     ttl_index: TtlIndex,
     request_timeout: Duration,
 }
@@ -112,21 +120,24 @@ impl MongoDb {
         let options = address::driver_options(target, settings).await?;
         let deployment = Deployment::new(target, &options);
         let is_direct = options.direct_connection == Some(true);
+        let ordinary_requests = Semaphore::new(address::max_ordinary_requests(&options));
         let driver = Client::with_options(options)
             .map_err(|error| deployment.translate_url_error(&error))?;
         let store = Arc::new(Store::new(&driver, namespace, deployment));
         wait_for_primary(&store, is_direct).await?;
-        Ok(Self::new(driver, store, settings, events))
+        Ok(Self::new(driver, store, ordinary_requests, settings, events))
     }
 
     fn new(
         driver: Client,
         store: Arc<Store>,
+        ordinary_requests: Semaphore,
         settings: &Settings,
         events: Arc<dyn EventSink>,
     ) -> Self {
         let client = ClientId::random();
         let waiters = Arc::new(WaiterTable::default());
+        let refusals = Arc::new(Refusals::default());
         let request_timeout = settings.request_timeout;
         let monitor =
             LockMonitor::new(store.clone(), waiters.clone(), events, client, request_timeout);
@@ -135,12 +146,34 @@ impl MongoDb {
             store,
             client,
             waiters,
-            change_stream: ChangeStream::new(monitor),
+            change_stream: ChangeStream::new(monitor, refusals.clone()),
+            refusals,
+            ordinary_requests,
             uncontended: UncontendedCache::new(),
             ttl_index: TtlIndex::default(),
             request_timeout,
         };
         MongoDb { inner: Arc::new(inner), runtime: Handle::current() }
+    }
+
+    /// Sends a request that must not take the last connections from renewals and releases.
+    fn send_ordinary<T, F>(&self, request: impl FnOnce(Arc<MongoDbInner>) -> F) -> ReplyFuture<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let (inner, request) = (self.inner.clone(), Box::pin(request(self.inner.clone())));
+        let runtime = self.runtime.clone();
+        Box::pin(async move {
+            // A task returns the permit even if the caller stops polling.
+            let task = AbortOnDropHandle::new(runtime.spawn(async move {
+                let _permit = inner.ordinary_requests.acquire().await;
+                request.await
+            }));
+            task.await.map_err(|error| {
+                Error::new(ErrorKind::Internal, "a request has panicked").with_source(error)
+            })?
+        })
     }
 
     /// Closes the change stream, then the driver.
@@ -189,9 +222,8 @@ async fn wait_for_primary(store: &Store, is_direct: bool) -> Result<()> {
 
 impl Backend for MongoDb {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
-        let inner = self.inner.clone();
         let waiter = waiter.clone();
-        Box::pin(async move { inner.acquire(&waiter, mode).await })
+        self.send_ordinary(|inner| async move { inner.acquire(&waiter, mode).await })
     }
 
     fn release(
@@ -200,11 +232,17 @@ impl Backend for MongoDb {
         token: Option<Token>,
         tombstone: bool,
     ) -> ReplyFuture<ReleaseReply> {
-        let inner = self.inner.clone();
         let waiter = waiter.clone();
         // Stop tracking the waiter now, because the returned future may run much later.
-        inner.waiters.remove(waiter.owner);
-        Box::pin(async move { inner.release(&waiter, token, tombstone, Duration::ZERO).await })
+        self.inner.waiters.remove(waiter.owner);
+        self.inner.change_stream.close_if_unwanted();
+        let release = |inner: Arc<MongoDbInner>| async move {
+            inner.release(&waiter, token, tombstone, Duration::ZERO).await
+        };
+        match token {
+            Some(_) => Box::pin(release(self.inner.clone())),
+            None => self.send_ordinary(release),
+        }
     }
 
     fn release_with_cooldown(
@@ -226,9 +264,8 @@ impl Backend for MongoDb {
     }
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
-        let inner = self.inner.clone();
         let name = name.clone();
-        Box::pin(async move { inner.inspect(&name).await })
+        self.send_ordinary(|inner| async move { inner.inspect(&name).await })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {
@@ -273,6 +310,12 @@ impl MongoDbInner {
             .await
             .map_err(|error| self.store.translate_error(&error))?;
         let outcome = document::acquire_outcome(reply.as_ref(), waiter, self.client, mode)?;
+        if outcome.reply == AcquireReply::Full {
+            self.refusals.record_refusal(&waiter.name, Instant::now());
+            self.change_stream.close_if_unwanted();
+        } else if mode == AcquireMode::Enqueue {
+            self.refusals.record_admission(&waiter.name, Instant::now());
+        }
         match outcome.reply {
             AcquireReply::Queued(queued) => {
                 self.uncontended.mark_contended(&waiter.name);
@@ -292,13 +335,21 @@ impl MongoDbInner {
         Ok(outcome.reply)
     }
 
+    /// Returns the updated document, or `None` if there is none or its queue is crowded.
     async fn send_attempt(
         &self,
         waiter: &LockRequest,
         mode: AcquireMode,
     ) -> Result<Option<Document>, RequestError> {
+        let (long_queue, was_refused) = self.refusals.long_queue(&waiter.name, Instant::now());
+        if was_refused
+            && mode == AcquireMode::Enqueue
+            && self.would_refuse(waiter, long_queue).await?
+        {
+            return Ok(None);
+        }
         let fields = document::projection_for_acquire(waiter.owner);
-        let pipeline = || pipeline::acquire(waiter, self.client, mode);
+        let pipeline = || pipeline::acquire(waiter, self.client, mode, long_queue);
         self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await
     }
 

@@ -17,8 +17,8 @@ use mongodb::bson::{
     Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, cstr, doc, rawdoc,
 };
 
-use super::cooldown;
 use super::document::SCHEMA_VERSION;
+use super::{admission, cooldown};
 use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::fork::ForkSafeLazy;
@@ -78,10 +78,15 @@ impl PipelineTemplate {
     }
 }
 
-/// Returns the pipeline for one acquire attempt.
-pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode) -> RawArrayBuf {
+/// Returns the pipeline for one acquire attempt. `admission.rs` explains `long_queue`.
+pub(super) fn acquire(
+    waiter: &LockRequest,
+    client: ClientId,
+    mode: AcquireMode,
+    long_queue: i64,
+) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
-        PipelineTemplate::new(enqueue_stages(), [dequeue_unless_waiting_stage()])
+        PipelineTemplate::new(enqueue_stages(), dequeue_unless_waiting_stages())
     });
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
@@ -93,6 +98,7 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
         "_meta": { "$literal": waiter.metadata.to_string() },
         "_poll": mode == AcquireMode::Poll,
         "_try": mode == AcquireMode::Try,
+        "_long_queue": long_queue,
         "_revoke_up_to": 0_i64,
     })
 }
@@ -129,63 +135,6 @@ pub(super) fn force_release(client: ClientId, max_token: i64) -> RawArrayBuf {
     TEMPLATE.with_parameters(
         rawdoc! { "_key": "", "_client": client.to_string(), "_revoke_up_to": max_token },
     )
-}
-
-/// Returns a short pipeline that grants the lock unconditionally. The caller's filter must match
-/// only a free lock without waiters.
-pub(super) fn fast_grant(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
-    let until = doc! { "$add": ["$$NOW", to_millis(waiter.ttl)] };
-    let mut holders = Document::new();
-    holders.insert(
-        owner_key(waiter.owner),
-        doc! {
-            "c": client.to_string(),
-            "ttl": to_millis(waiter.ttl),
-            "a": "$$NOW",
-            "k": "own",
-            "m": { "$literal": waiter.metadata.to_string() },
-            "n": i64::from(waiter.limit),
-            "t": next_token(),
-            "u": until.clone(),
-        },
-    );
-    single_set_stage_pipeline(doc! {
-        "t": next_token(),
-        // `$set` would merge a plain document into the existing holders (`h`). Wrapping the
-        // document in `$cond` makes `$set` replace them.
-        "h": { "$cond": [true, holders, null] },
-        "u": until.clone(),
-        "z": "$$NOW",
-        "purge": purge_date(until.into()),
-    })
-}
-
-/// Returns a short pipeline that removes all leases. The caller's filter must match only if the
-/// caller holds the lock and the queue is empty.
-pub(super) fn fast_release() -> RawArrayBuf {
-    single_set_stage_pipeline(doc! { "h": { "$literal": {} }, "u": epoch(), "z": "$$NOW" })
-}
-
-/// Returns the pipeline that renews this owner's lease. The caller's filter must check that the
-/// lease is still held.
-pub(super) fn renew(owner: OwnerId, ttl: Duration) -> RawArrayBuf {
-    let key = owner_key(owner);
-    let until = doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", to_millis(ttl)] }] };
-    let mut renewed = Document::new();
-    renewed.insert(format!("h.{key}.u"), until);
-    renewed.insert(format!("h.{key}.k"), "own");
-    renewed.insert("z", "$$NOW");
-    let mut pipeline = single_set_stage_pipeline(renewed);
-    let ends = doc! { "$map": {
-        "input": { "$objectToArray": "$h" }, "as": "h", "in": "$$h.v.u",
-    } };
-    pipeline.push(to_raw_document(&doc! { "$set": {
-        "u": { "$min": ends.clone() },
-        "purge": { "$let": {
-            "vars": { "until": { "$max": ends } }, "in": purge_date("$$until".into()),
-        } },
-    } }));
-    pipeline
 }
 
 /// Returns an owner's key in the holders (`h`) and the queue (`q`). The `o` prefix keeps MongoDB
@@ -410,24 +359,26 @@ fn handed_over_waiters() -> Document {
     } } }
 }
 
-/// Returns the stage that takes a new waiter back out of the queue if it didn't get the lock and
-/// can't wait, because the attempt is a `try_acquire` or the queue is full.
-fn dequeue_unless_waiting_stage() -> Document {
-    doc! { "$set": {
-        "_queue": { "$cond": [
-            { "$and": [{ "$not": "$_queued" }, { "$or": [
-                "$_try", { "$gt": [{ "$size": "$_queue" }, MAX_WAITERS] },
-            ] }] },
-            without_own_entry("$_queue"),
-            "$_queue",
-        ] },
-        "_changed": { "$or": [
-            "$_holds",
-            { "$ne": ["$_expired", []] },
-            { "$gt": ["$_admitted", 0] },
-            { "$and": [{ "$not": "$_gone" }, { "$not": "$_try" }] },
-        ] },
-    } }
+/// Returns the stages that take a new waiter back out of the queue if it didn't get the lock and
+/// can't wait, because the attempt is a `try_acquire` or the queue is full or crowded.
+fn dequeue_unless_waiting_stages() -> [Document; 2] {
+    let ahead = bson!({ "$subtract": [{ "$size": "$_queue" }, 1] });
+    [
+        doc! { "$set": { "_refused": { "$and": [{ "$not": "$_queued" }, { "$or": [
+            "$_try",
+            { "$gte": [ahead.clone(), MAX_WAITERS] },
+            admission::is_crowded(ahead, "$_long_queue".into()),
+        ] }] } } },
+        doc! { "$set": {
+            "_queue": { "$cond": ["$_refused", without_own_entry("$_queue"), "$_queue"] },
+            "_changed": { "$or": [
+                "$_holds",
+                { "$ne": ["$_expired", []] },
+                { "$gt": ["$_admitted", 0] },
+                { "$and": [{ "$not": "$_gone" }, { "$not": "$_refused" }] },
+            ] },
+        } },
+    ]
 }
 
 /// Returns the stages that remove the caller's queue entry, and either end the caller's lease or
@@ -494,11 +445,11 @@ fn add_tombstone_stage() -> Document {
 /// nothing changed, the document stays identical, so the server skips the write.
 fn save_state_stages() -> [Document; 3] {
     #[rustfmt::skip]
-    const TEMPORARY_FIELDS: [&str; 25] = [
+    const TEMPORARY_FIELDS: [&str; 27] = [
         "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstone",
         "_cooldown", "_revoke_up_to", "_holders", "_queue", "_expired", "_holds", "_queued",
         "_gone", "_live", "_count", "_min_limit", "_token", "_admitted", "_granted", "_changed",
-        "_receipt",
+        "_receipt", "_long_queue", "_refused",
     ];
     let changed = |value: Bson, field: &str| doc! { "$cond": ["$_changed", value, field] };
     let first = |then: Document| {
@@ -537,7 +488,7 @@ fn save_state_stages() -> [Document; 3] {
 
 /// Returns an expression for the next token. A token is at least the server's time in microseconds,
 /// so tokens keep increasing even if the document is deleted.
-fn next_token() -> Document {
+pub(super) fn next_token() -> Document {
     doc! { "$max": [
         { "$add": ["$t", 1_i64] },
         { "$multiply": [{ "$toLong": "$$NOW" }, 1_000_i64] },
@@ -577,7 +528,7 @@ fn without_own_entry(entries: &str) -> Document {
 
 /// Returns an expression for the date after which the server may delete the document. `until` is
 /// the expiry of the lock's last lease.
-fn purge_date(until: Bson) -> Document {
+pub(super) fn purge_date(until: Bson) -> Document {
     let in_use = doc! { "$max": [until, "$$NOW"] };
     doc! { "$cond": [
         { "$lt": ["$purge", { "$add": [in_use.clone(), PURGE_DELAY_MS - PURGE_UPDATE_INTERVAL_MS] }] },
@@ -591,7 +542,7 @@ fn switch_expression<const N: usize>(branches: [(&str, Bson); N], otherwise: Bso
     doc! { "$switch": { "branches": branches.to_vec(), "default": otherwise } }
 }
 
-fn single_set_stage_pipeline(set: Document) -> RawArrayBuf {
+pub(super) fn single_set_stage_pipeline(set: Document) -> RawArrayBuf {
     let mut pipeline = RawArrayBuf::new();
     let mut stage = RawDocumentBuf::new();
     stage.append(cstr!("$set"), to_raw_document(&set));
@@ -599,13 +550,13 @@ fn single_set_stage_pipeline(set: Document) -> RawArrayBuf {
     pipeline
 }
 
-fn to_raw_document(document: &Document) -> RawDocumentBuf {
+pub(super) fn to_raw_document(document: &Document) -> RawDocumentBuf {
     // The conversion fails only if a key contains NUL, and this file builds no such key.
     RawDocumentBuf::try_from(document).expect("keys without NUL")
 }
 
 /// Returns the Unix epoch, which is stored as the expiry of a lock without leases.
-fn epoch() -> Bson {
+pub(super) fn epoch() -> Bson {
     DateTime::from_millis(0).into()
 }
 

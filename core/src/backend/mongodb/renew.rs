@@ -3,15 +3,20 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use mongodb::bson::raw::CString;
-use mongodb::bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
+use super::MongoDbInner;
 use super::document::SCHEMA_VERSION;
-use super::{MongoDbInner, pipeline};
+use super::pipeline::{
+    owner_key, purge_date, single_set_stage_pipeline, to_millis, to_raw_document,
+};
 use crate::error::Result;
 use crate::protocol::messages::{LockRequest, RenewReply, Renewal};
+use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
@@ -68,12 +73,34 @@ impl MongoDbInner {
 /// Returns the update for one lease. It changes nothing if the lease has ended.
 fn build_renew_statement(lease: &Renewal) -> RawDocumentBuf {
     let Renewal { waiter, token, ttl } = lease;
-    rawdoc! { "q": lease_filter(waiter, *token), "u": pipeline::renew(waiter.owner, *ttl) }
+    rawdoc! { "q": lease_filter(waiter, *token), "u": renew_pipeline(waiter.owner, *ttl) }
+}
+
+/// Returns the pipeline that renews this owner's lease. The caller's filter must check that the
+/// lease is still held.
+fn renew_pipeline(owner: OwnerId, ttl: Duration) -> RawArrayBuf {
+    let key = owner_key(owner);
+    let until = doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", to_millis(ttl)] }] };
+    let mut renewed = Document::new();
+    renewed.insert(format!("h.{key}.u"), until);
+    renewed.insert(format!("h.{key}.k"), "own");
+    renewed.insert("z", "$$NOW");
+    let mut pipeline = single_set_stage_pipeline(renewed);
+    let ends = doc! { "$map": {
+        "input": { "$objectToArray": "$h" }, "as": "h", "in": "$$h.v.u",
+    } };
+    pipeline.push(to_raw_document(&doc! { "$set": {
+        "u": { "$min": ends.clone() },
+        "purge": { "$let": {
+            "vars": { "until": { "$max": ends } }, "in": purge_date("$$until".into()),
+        } },
+    } }));
+    pipeline
 }
 
 /// Returns a filter that matches the lock's document only while this lease is unexpired.
 pub(super) fn lease_filter(waiter: &LockRequest, token: Token) -> RawDocumentBuf {
-    let lease = format!("h.{}", pipeline::owner_key(waiter.owner));
+    let lease = format!("h.{}", owner_key(waiter.owner));
     let mut filter = rawdoc! {
         "_id": waiter.name.as_str(),
         "v": SCHEMA_VERSION,

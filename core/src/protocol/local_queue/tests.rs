@@ -39,7 +39,8 @@ impl Crowd {
                 is_sent = false;
                 number
             };
-            self.queue.join(Call { number, limit, is_try, started, deadline }, data, started);
+            let call = Call { number, limit, burst: 64, is_try, started, deadline };
+            self.queue.join(call, data, started);
             is_sent
         };
         (first..first + count).filter(is_sent).collect()
@@ -152,7 +153,7 @@ fn a_waiter_whose_time_is_almost_up_lets_later_ones_pass_but_is_not_forgotten() 
 fn g5_a_waiter_keeps_its_place_with_a_second_or_half_its_timeout_left() {
     for (timeout, now) in [(1_000, 500), (3_000, 2_000)] {
         let mut crowd = Crowd::with_full_window();
-        crowd.queue.stay = MAX_TIME_NEEDED;
+        crowd.queue.stay = MAX_STAY;
         crowd.join(1, 1, false, at(timeout));
         crowd.wait(1, 1);
         crowd.now = now;
@@ -216,7 +217,7 @@ fn a_try_asks_the_backend_if_that_has_all_waiters() {
 fn in_an_outage_one_try_at_a_time_finds_out_if_it_is_over() {
     let mut crowd = Crowd::new();
     crowd.wait(2, 1);
-    let failure = Failure::new(&Error::unavailable("connection reset"));
+    let failure = Contact::failed(&Error::unavailable("connection reset")).failure.unwrap();
     crowd.queue.contact.failure = Some(failure.clone());
     for first in [2, 4, 6] {
         crowd.try_once(2, 1);

@@ -27,7 +27,7 @@ fn config(timeout: Option<Duration>) -> WaitConfig {
 }
 
 /// Returns a wait that sent its first attempt at 0.
-fn started(config: WaitConfig, first: AcquireMode, jitter: Duration) -> WaitMachine {
+fn started(config: WaitConfig, first: AcquireMode, jitter: f64) -> WaitMachine {
     let mut wait = WaitMachine::new(config, first, at(0));
     let action = wait.handle(Event::Started { jitter }, at(0));
     assert!(matches!(action, Action::Wait(Some(mode), _) if mode == first), "{action:?}");
@@ -35,7 +35,7 @@ fn started(config: WaitConfig, first: AcquireMode, jitter: Duration) -> WaitMach
 }
 
 fn waiting() -> WaitMachine {
-    started(config(None), AcquireMode::Enqueue, ms(0))
+    started(config(None), AcquireMode::Enqueue, 0.0)
 }
 
 fn queued(min_token: u64) -> Event {
@@ -132,14 +132,14 @@ fn g1_a_waiter_polls_when_less_than_a_third_of_the_claim_window_is_left() {
 #[test]
 fn g1_a_short_ttl_bounds_the_claim_window() {
     let config = WaitConfig { ttl: ms(1_000), ..config(None) };
-    let mut wait = started(config, AcquireMode::Enqueue, ms(0));
+    let mut wait = started(config, AcquireMode::Enqueue, 0.0);
     wait.handle(queued(5), at(1));
     assert_holds(wait.handle(push(5), at(2)), 5, 0, 988, true);
 }
 
 #[test]
 fn g4_waiters_poll_every_two_seconds_plus_jitter() {
-    let mut wait = started(config(None), AcquireMode::Enqueue, ms(150));
+    let mut wait = started(config(None), AcquireMode::Enqueue, 0.75);
     assert_waits(wait.handle(queued(1), at(1)), None, 2_151);
     assert_waits(wait.handle(Event::Timer, at(2_151)), Some(AcquireMode::Poll), 4_151);
 }
@@ -184,10 +184,33 @@ fn g4_the_first_waiter_behind_a_foreign_holder_polls_less_and_less_often() {
 }
 
 #[test]
-fn g4_a_waiter_retries_a_full_queue_after_two_seconds() {
-    let mut wait = started(config(None), AcquireMode::Enqueue, ms(9));
-    assert_waits(wait.handle(Event::Reply(Ok(AcquireReply::Full)), at(1)), None, 2_010);
-    assert_waits(wait.handle(Event::Timer, at(2_010)), Some(AcquireMode::Enqueue), 4_010);
+fn g4_a_waiter_retries_a_full_queue_with_a_growing_delay() {
+    let (mut wait, mut now) = (started(config(None), AcquireMode::Enqueue, 0.0), 0);
+    for next in [200, 400, 800, 1_600, 3_200, 5_200, 7_200] {
+        assert_waits(wait.handle(Event::Reply(Ok(AcquireReply::Full)), at(now)), None, next);
+        assert_waits(wait.handle(Event::Timer, at(next)), Some(AcquireMode::Enqueue), next + 2_000);
+        now = next;
+    }
+}
+
+#[test]
+fn g7_a_waiter_at_a_full_queue_sends_nothing_in_its_last_stretch() {
+    let full = || Event::Reply(Ok(AcquireReply::Full));
+    let mut wait = started(config(Some(ms(300))), AcquireMode::Enqueue, 0.0);
+    assert_waits(wait.handle(full(), at(1)), None, 150);
+    assert_waits(wait.handle(Event::Timer, at(150)), Some(AcquireMode::Enqueue), 300);
+    assert_waits(wait.handle(full(), at(151)), None, 300);
+    let action = wait.handle(Event::Timer, at(300));
+    assert!(matches!(action, Action::Fail(error) if error.kind() == ErrorKind::Timeout));
+    assert_eq!(wait.leftover(), Leftover::None);
+}
+
+#[test]
+fn g4_jitter_shortens_each_backoff_by_up_to_a_half() {
+    let mut wait = started(config(None), AcquireMode::Enqueue, 1.0);
+    assert_waits(wait.handle(Event::Reply(Err(Error::unavailable("down"))), at(0)), None, 10);
+    assert_waits(wait.handle(Event::Timer, at(10)), Some(AcquireMode::Enqueue), 2_010);
+    assert_waits(wait.handle(Event::Reply(Ok(AcquireReply::Full)), at(10)), None, 110);
 }
 
 #[test]
@@ -203,13 +226,12 @@ fn g4_errors_are_retried_with_exponential_backoff() {
 
 #[test]
 fn g4_a_busy_server_gets_more_time_with_each_request_up_to_the_ttl() {
-    let mut wait =
-        started(WaitConfig { ttl: ms(300), ..config(None) }, AcquireMode::Enqueue, ms(0));
+    let mut wait = started(WaitConfig { ttl: ms(300), ..config(None) }, AcquireMode::Enqueue, 0.0);
     for (now, until) in [(100, 300), (300, 600), (600, 900)] {
         assert_waits(wait.handle(Event::Timer, at(now)), Some(AcquireMode::Enqueue), until);
     }
     assert_holds(wait.handle(granted(7, Validity::FullTtl), at(700)), 7, 600, 895, false);
-    let attempt = started(WaitConfig { ttl: ms(300), ..config(None) }, AcquireMode::Try, ms(0));
+    let attempt = started(WaitConfig { ttl: ms(300), ..config(None) }, AcquireMode::Try, 0.0);
     assert_eq!(attempt.request_timeout(), ms(300));
 }
 
@@ -223,11 +245,11 @@ fn g5_an_owner_id_that_is_gone_restarts_and_a_try_never_waits() {
         Action::Restart
     ));
     assert_eq!(wait.leftover(), Leftover::None);
-    let mut attempt = started(config(None), AcquireMode::Try, ms(0));
+    let mut attempt = started(config(None), AcquireMode::Try, 0.0);
     assert!(matches!(attempt.handle(Event::Reply(Ok(AcquireReply::Busy)), at(1)), Action::Busy));
     assert_eq!(attempt.leftover(), Leftover::None);
     assert_fails(
-        started(config(None), AcquireMode::Try, ms(0)).handle(transient_error(), at(1)),
+        started(config(None), AcquireMode::Try, 0.0).handle(transient_error(), at(1)),
         ErrorKind::Unavailable,
     );
 }
@@ -255,17 +277,17 @@ fn time_of_unavailable(wait: &mut WaitMachine, mut action: Action) -> Instant {
 
 #[test]
 fn a_wait_ends_with_timeout_after_a_reply_and_with_unavailable_without_one() {
-    let mut wait = started(config(Some(ms(1_000))), AcquireMode::Enqueue, ms(0));
+    let mut wait = started(config(Some(ms(1_000))), AcquireMode::Enqueue, 0.0);
     assert_waits(wait.handle(queued(1), at(1)), None, 1_000);
     assert_fails(wait.handle(Event::Timer, at(1_000)), ErrorKind::Timeout);
-    let mut unanswered = started(config(Some(ms(1_000))), AcquireMode::Enqueue, ms(0));
+    let mut unanswered = started(config(Some(ms(1_000))), AcquireMode::Enqueue, 0.0);
     assert_fails(unanswered.handle(Event::Timer, at(1_000)), ErrorKind::Unavailable);
-    let mut short = started(config(Some(ms(5))), AcquireMode::Enqueue, ms(0));
+    let mut short = started(config(Some(ms(5))), AcquireMode::Enqueue, 0.0);
     assert_fails(short.handle(Event::Timer, at(5)), ErrorKind::Timeout);
-    let mut failing = started(config(Some(ms(50))), AcquireMode::Enqueue, ms(0));
+    let mut failing = started(config(Some(ms(50))), AcquireMode::Enqueue, 0.0);
     failing.handle(transient_error(), at(1));
     assert_fails(failing.handle(Event::Timer, at(50)), ErrorKind::Unavailable);
-    let mut failing = started(config(None), AcquireMode::Enqueue, ms(0));
+    let mut failing = started(config(None), AcquireMode::Enqueue, 0.0);
     let action = failing.handle(transient_error(), at(1));
     assert_eq!(time_of_unavailable(&mut failing, action), at(5_000));
 }
@@ -287,7 +309,7 @@ fn a_waiter_tolerates_an_outage_of_30_seconds_after_its_first_reply() {
 
 #[test]
 fn a_reply_that_arrived_while_the_process_was_stalled_counts() {
-    let mut wait = started(config(Some(ms(60_000))), AcquireMode::Enqueue, ms(0));
+    let mut wait = started(config(Some(ms(60_000))), AcquireMode::Enqueue, 0.0);
     // The request timed out at 2 s, and the connect timeout ended at 5 s. But the process was
     // stalled.
     assert_waits(wait.handle(Event::Timer, at(7_000)), None, 9_000);
@@ -327,14 +349,14 @@ fn a_stall_is_no_outage_of_the_backend() {
 
 #[test]
 fn a_stall_barely_extends_the_timeout_of_the_caller() {
-    let mut wait = started(config(Some(ms(3_000))), AcquireMode::Enqueue, ms(0));
+    let mut wait = started(config(Some(ms(3_000))), AcquireMode::Enqueue, 0.0);
     let action = wait.handle(Event::Timer, at(7_000));
     assert_eq!(time_of_unavailable(&mut wait, action), at(7_050));
 }
 
 #[test]
 fn a_try_is_repeated_only_right_after_a_stall() {
-    let mut wait = started(config(None), AcquireMode::Try, ms(0));
+    let mut wait = started(config(None), AcquireMode::Try, 0.0);
     assert_waits(wait.handle(transient_error(), at(7_000)), None, 7_020);
     assert_waits(wait.handle(Event::Timer, at(7_020)), Some(AcquireMode::Try), 9_020);
     assert_fails(wait.handle(transient_error(), at(9_000)), ErrorKind::Unavailable);
@@ -345,7 +367,7 @@ fn contact_after(events: impl IntoIterator<Item = Event>) -> Contact {
     let (mut wait, mut contact) = (waiting(), Contact::default());
     for (time, event) in (1..).zip(events) {
         wait.handle(event, at(time));
-        wait.report_to(&mut contact);
+        contact.merge(&wait.take_news());
     }
     contact
 }
@@ -398,7 +420,7 @@ fn a_try_has_one_request_timeout_for_its_local_wait_and_its_request() {
         let next = wait.check_local_wait(&contact_after([queued(5)]), at(9_000), at(now));
         assert_eq!(next.unwrap(), at(2_010));
     }
-    let action = wait.handle(Event::Started { jitter: ms(0) }, at(1_500));
+    let action = wait.handle(Event::Started { jitter: 0.0 }, at(1_500));
     assert_waits(action, Some(AcquireMode::Try), 2_010);
     assert_fails(wait.handle(Event::Timer, at(2_010)), ErrorKind::Unavailable);
 }

@@ -192,11 +192,8 @@ async fn g3_tokens_grow_by_count_when_the_clock_does_not_and_by_the_clock_withou
     assert!(token.get() >= before);
 }
 
-#[tokio::test]
-async fn g5_a_full_queue_accepts_no_more_waiters_slow() {
-    let fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    let entries: Vec<_> = (0..super::super::pipeline::MAX_WAITERS)
+async fn fill_queue(fixture: &Fixture, length: i64) {
+    let entries: Vec<_> = (0..length)
         .map(|n| {
             doc! { "k": format!("o{n:032x}"), "v": {
                 "c": "c", "ttl": 30_000_i64, "s": "$$NOW", "e": "$$NOW", "m": "", "n": 1_i64,
@@ -204,6 +201,47 @@ async fn g5_a_full_queue_accepts_no_more_waiters_slow() {
         })
         .collect();
     fixture.set(doc! { "q": { "$arrayToObject": [entries] } }).await;
+}
+
+#[tokio::test]
+async fn g5_a_crowded_queue_refuses_a_waiter_without_a_write_until_it_is_quiet() {
+    let fixture = Fixture::new().await;
+    fixture.hold(TTL).await;
+    fill_queue(&fixture, 200).await;
+    // A change in the future keeps the queue crowded, however slow the test is.
+    fixture.set_time("z", 60_000).await;
+    let (late, before) = (waiter("n", TTL), fixture.document().await);
+    // The update refuses the first attempt, and the read refuses the second.
+    assert_eq!(fixture.enqueue(&late).await, AcquireReply::Full);
+    assert_eq!(fixture.enqueue(&late).await, AcquireReply::Full);
+    assert_eq!(fixture.document().await, before);
+    let would_refuse = async |waiter| fixture.mongo.inner.would_refuse(waiter, 8).await.ok();
+    assert_eq!(would_refuse(&late).await, Some(true));
+
+    fixture.set_time("z", -1_000).await;
+    expect_queued(fixture.enqueue(&late).await);
+    // A waiter keeps its place if the reply to its first attempt was lost.
+    fixture.set_time("z", 60_000).await;
+    assert_eq!(would_refuse(&late).await, Some(false));
+    expect_queued(fixture.enqueue(&late).await);
+}
+
+#[tokio::test]
+async fn g5_a_short_queue_is_never_crowded() {
+    let fixture = Fixture::new().await;
+    fixture.hold(TTL).await;
+    fill_queue(&fixture, super::super::admission::LONG_QUEUE - 1).await;
+    fixture.set_time("z", 60_000).await;
+    expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
+    assert_eq!(fixture.enqueue(&waiter("n", TTL)).await, AcquireReply::Full);
+}
+
+#[tokio::test]
+async fn g5_a_full_queue_accepts_no_more_waiters_slow() {
+    let fixture = Fixture::new().await;
+    fixture.hold(TTL).await;
+    fill_queue(&fixture, super::super::pipeline::MAX_WAITERS.into()).await;
+    fixture.set_time("z", -60_000).await;
     let late = waiter("n", TTL);
     assert_eq!(fixture.enqueue(&late).await, AcquireReply::Full);
     assert_eq!(fixture.queue().await.len(), super::super::pipeline::MAX_WAITERS as usize);
@@ -292,8 +330,13 @@ async fn g7_the_purge_date_stays_long_after_the_longest_lease_too() {
 async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
     let fixture = Fixture::new().await;
     let waiters: Vec<_> = (0..50).map(|_| waiter("n", TTL)).collect();
-    let replies =
-        futures_util::future::join_all(waiters.iter().map(|waiter| fixture.enqueue(waiter)));
+    let enqueue = async |waiter: &Arc<LockRequest>| loop {
+        match fixture.enqueue(waiter).await {
+            AcquireReply::Full => tokio::time::sleep(waiter.owner.jitter(ms(400))).await,
+            reply => return reply,
+        }
+    };
+    let replies = futures_util::future::join_all(waiters.iter().map(enqueue));
     let replies = expect_soon("all replies", replies).await;
     let holders = replies.iter().filter(|reply| matches!(reply, AcquireReply::Granted(..))).count();
     assert_eq!(holders, 1, "{replies:?}");

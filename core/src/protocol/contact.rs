@@ -1,0 +1,48 @@
+//! The backend's health, as the waiters with requests have seen it. Local waiters send nothing, so
+//! they rely on it to tell a busy lock from an outage.
+
+use std::sync::Arc;
+
+use crate::error::Error;
+use crate::protocol::instant::Instant;
+
+/// The last outcomes of requests.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contact {
+    pub(crate) last_reply: Option<Instant>,
+    /// The last transient error, unless a reply has followed it.
+    pub(crate) failure: Option<Failure>,
+}
+
+impl Contact {
+    pub(crate) fn replied(now: Instant) -> Self {
+        Contact { last_reply: Some(now), failure: None }
+    }
+
+    pub(crate) fn failed(error: &Error) -> Self {
+        let (message, is_recovering) = (error.to_string().into(), error.is_recovering());
+        Contact { last_reply: None, failure: Some(Failure { message, is_recovering }) }
+    }
+
+    /// Adds the outcomes that another waiter has seen.
+    pub(crate) fn merge(&mut self, news: &Contact) {
+        if news.last_reply.is_some() && news.last_reply >= self.last_reply {
+            self.clone_from(news);
+        } else if news.failure.is_some() {
+            self.failure.clone_from(&news.failure);
+        }
+    }
+}
+
+/// A copy of a transient error, for other waiters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    message: Arc<str>,
+    pub(crate) is_recovering: bool,
+}
+
+impl Failure {
+    pub(crate) fn to_error(&self) -> Error {
+        Error::unavailable(&*self.message)
+    }
+}
