@@ -8,11 +8,12 @@ from typing import Any, Protocol, TypeAlias
 from . import _native
 from ._errors import Unsupported
 
-Callback: TypeAlias = Callable[[Any, BaseException | None], None]
+_Started: TypeAlias = tuple["Bridge", asyncio.Future[Any], int]
+Receiver: TypeAlias = asyncio.Future[Any] | Callable[[Any], None]
 
 
-class LockUser(Protocol):
-    """A lease that was acquired in an event loop, or a task that waits for one there."""
+class HeldLock(Protocol):
+    """A lease that was acquired in an event loop."""
 
     @property
     def name(self) -> str: ...
@@ -20,41 +21,41 @@ class LockUser(Protocol):
     def held(self) -> bool: ...
 
 
-class PendingAcquire:
-    """A task that waits for a lock. It may get the lock at any moment."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.held = True
-
-
 class Bridge:
     """Delivers the results of calls to one event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._completions = _native.Completions()
-        self._callbacks: dict[int, Callback] = {}
-        self.users: weakref.WeakSet[LockUser] = weakref.WeakSet()
+        self._receivers: dict[int, Receiver] = {}
+        self.leases: weakref.WeakSet[HeldLock] = weakref.WeakSet()
+        self.awaited_locks: dict[int, str] = {}
+        """The names that tasks wait for, by call id. Such a task may get its lock at any moment."""
         loop.add_reader(self._completions.fileno(), self._deliver)
 
-    def start(self, call: _native.Call, callback: Callback) -> int:
-        """Starts the call. When the call ends, ``callback(value, error)`` runs in the loop."""
+    def start(self, call: _native.Call, receiver: Receiver) -> int:
+        """Starts the call. Its result goes to a future, or its value to a function, in the loop."""
         call_id = call.start(self._completions)
-        self._callbacks[call_id] = callback
+        self._receivers[call_id] = receiver
         return call_id
 
     def forget(self, call_id: int, call: _native.Call) -> None:
-        """Cancels the call. Its callback doesn't run any more."""
-        self._callbacks.pop(call_id, None)
+        """Cancels the call. Its receiver gets nothing any more."""
+        self._receivers.pop(call_id, None)
         call.cancel()
 
     def _deliver(self) -> None:
         for call_id, value, error in self._completions.drain():
-            callback = self._callbacks.pop(call_id, None)
-            # Without a callback, the call was cancelled while its result was on the way here.
+            receiver = self._receivers.pop(call_id, None)
+            # Without a receiver, the call was cancelled while its result was on the way here.
             # Dropping a lease in the result releases it.
-            if callback is not None:
-                callback(value, error)
+            if callable(receiver):
+                receiver(value)
+            elif receiver is None or receiver.done():
+                pass
+            elif error is None:
+                receiver.set_result(value)
+            else:
+                receiver.set_exception(error)
 
 
 _bridges: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, weakref.ref[Bridge]]
@@ -87,11 +88,11 @@ def running_loop() -> asyncio.AbstractEventLoop:
     return loop
 
 
-def register_user(user: LockUser) -> None:
-    """Registers a user of a lock with the running event loop, if one runs in this thread."""
+def register_lease(lease: HeldLock) -> None:
+    """Registers a lease with the running event loop, if one runs in this thread."""
     loop = asyncio._get_running_loop()
     if loop is not None:
-        bridge(loop).users.add(user)
+        bridge(loop).leases.add(lease)
 
 
 def used_by_running_loop(name: str) -> bool:
@@ -102,22 +103,9 @@ def used_by_running_loop(name: str) -> bool:
     loop = asyncio._get_running_loop()
     if loop is None:
         return False
-    return any(user.name == name and user.held for user in bridge(loop).users)
-
-
-async def run_acquire(call: _native.Call, name: str) -> Any:
-    """Does the same as ``run`` for a call that waits for a lock."""
-    waiting = PendingAcquire(name)
-    register_user(waiting)
-    try:
-        return await run(call)
-    finally:
-        waiting.held = False
-
-
-async def run(call: _native.Call) -> Any:
-    """Makes the call. A cancellation ends the call, or drops its result."""
-    return await _await_result(call, *_start(call))
+    found = bridge(loop)
+    is_held = any(lease.name == name and lease.held for lease in found.leases)
+    return is_held or name in found.awaited_locks.values()
 
 
 def run_uncancellable(call: _native.Call) -> Coroutine[Any, Any, Any]:
@@ -132,28 +120,25 @@ def run_uncancellable(call: _native.Call) -> Coroutine[Any, Any, Any]:
     # This marks an error as retrieved, even if nothing awaits the call. Otherwise asyncio would
     # report the error.
     started[1].add_done_callback(lambda ended: ended.cancelled() or ended.exception())
-    return _await_result(call, *started)
+    return run(call, None, started)
 
 
-def _start(call: _native.Call) -> tuple[Bridge, asyncio.Future[Any], int]:
+def _start(call: _native.Call) -> _Started:
     loop = running_loop()
-    future: asyncio.Future[Any] = loop.create_future()
-
-    def done(value: Any, error: BaseException | None) -> None:
-        if future.done():
-            return
-        if error is None:
-            future.set_result(value)
-        else:
-            future.set_exception(error)
-
-    loop_bridge = bridge(loop)
-    return loop_bridge, future, loop_bridge.start(call, done)
+    loop_bridge, future = bridge(loop), loop.create_future()
+    return loop_bridge, future, loop_bridge.start(call, future)
 
 
-async def _await_result(
-    call: _native.Call, loop_bridge: Bridge, future: asyncio.Future[Any], call_id: int
-) -> Any:
+async def run(call: _native.Call, name: str | None = None, started: _Started | None = None) -> Any:
+    """Makes the call. A cancellation ends the call, or drops its result.
+
+    Pass ``name`` if the call waits for that lock.
+    """
+    # Thousands of tasks may wait here, and the garbage collector visits each of their objects.
+    loop_bridge, future, call_id = started or _start(call)
+    del started
+    if name is not None:
+        loop_bridge.awaited_locks[call_id] = name
     try:
         return await future
     except BaseException:
@@ -164,6 +149,8 @@ async def _await_result(
         # would stay held until then, so drop the result now.
         del future
         raise
+    finally:
+        loop_bridge.awaited_locks.pop(call_id, None)
 
 
 async def no_op() -> None:

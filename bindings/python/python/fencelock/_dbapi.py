@@ -141,6 +141,8 @@ class PostgresqlTarget(ConnectionTarget):
     dialect = "postgresql"
 
     async def is_open(self) -> bool:
+        if (pgconn := getattr(self._connection, "pgconn", None)) is not None:  # psycopg 3
+            return bool(pgconn.transaction_status != 0)
         if hasattr(self._connection, "info"):
             return bool(self._connection.info.transaction_status != 0)
         return self._connection._transaction_status not in (None, b"I")

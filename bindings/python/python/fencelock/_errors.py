@@ -1,5 +1,6 @@
 """The exceptions. Each error kind of the core has one class with the same stable code."""
 
+import functools
 from typing import ClassVar
 
 from ._info import HolderInfo, from_json
@@ -121,13 +122,19 @@ _CLASSES: tuple[type[FencelockError], ...] = (
 BY_CODE: dict[str, type[FencelockError]] = {cls.code: cls for cls in _CLASSES}
 
 
+@functools.lru_cache(maxsize=32)
+def _parse_holder(text: str) -> HolderInfo:
+    """Caches the result, because the timeouts of a crowd all name the same holder."""
+    return from_json(HolderInfo, text)
+
+
 def from_code(
     code: str, message: str, cause: str | None, holder: str | None, ahead: int | None
 ) -> FencelockError:
     """Returns the exception for an error of the core. The native module calls this."""
     error = BY_CODE.get(code, Internal)(message)
     if isinstance(error, LockTimeout):
-        error.holder = None if holder is None else from_json(HolderInfo, holder)
+        error.holder = None if holder is None else _parse_holder(holder)
         error.ahead = ahead
     if cause is not None and cause not in message:
         error.add_note(f"cause: {cause}")

@@ -10,12 +10,15 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeVar
 
 from . import _native
 
 Result = TypeVar("Result")
+
+_PLAIN = {type(None), bool, tuple, list}
+"""The most common results. They skip the slow check for an awaitable."""
 
 CLEAN_UP_TIMEOUT = 5.0
 """Seconds for which a rollback may delay a cancellation."""
@@ -31,8 +34,13 @@ class Statement(NamedTuple):
 
     def format(self, placeholder: str) -> str:
         """Returns the SQL with another placeholder, in which ``{}`` is the number from 1."""
-        first, *rest = self.sql.split("?")
-        return first + "".join(placeholder.format(n) + part for n, part in enumerate(rest, 1))
+        return _with_placeholder(self.sql, placeholder)
+
+
+@lru_cache(maxsize=256)
+def _with_placeholder(sql: str, placeholder: str) -> str:
+    first, *rest = sql.split("?")
+    return first + "".join(placeholder.format(n) + part for n, part in enumerate(rest, 1))
 
 
 @dataclass
@@ -92,7 +100,7 @@ def _next_action(event: Callable[[], Any], error: Exception | None) -> Any:
 def _first_value(row: Any, statement: Statement) -> str | None:
     if row is None or statement.column is None:
         return None
-    value = next(iter(row.values())) if isinstance(row, Mapping) else row[0]
+    value = row[0] if type(row) is tuple or not isinstance(row, Mapping) else [*row.values()][0]
     if isinstance(value, bytes | bytearray):
         return value.decode()
     return None if value is None else str(value)
@@ -170,7 +178,7 @@ async def clean_up(step: Callable[[], Any], is_async: bool) -> None:
 
 async def maybe_await(value: Any) -> Any:
     """Returns the value, and awaits it first if necessary."""
-    return await value if inspect.isawaitable(value) else value
+    return await value if type(value) not in _PLAIN and inspect.isawaitable(value) else value
 
 
 @asynccontextmanager

@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from . import _native
-from ._aio import bridge, no_op, register_user, run, run_uncancellable, running_loop
+from ._aio import bridge, no_op, register_lease, run, run_uncancellable, running_loop
 from ._errors import Closed, FencelockError, Forked, LockLost, Unavailable
 from ._exit_guard import guarded_exit, pending_exit
 from ._transactional import Transactional
@@ -75,7 +75,7 @@ class Lease(Transactional):
     def __init__(self, native: _native.Lease) -> None:
         self._body: _CancelOnLoss | None = None
         self._native = native
-        register_user(self)
+        register_lease(self)
 
     def __del__(self) -> None:
         if hasattr(self, "_native") and self.held:
@@ -282,7 +282,7 @@ class _CancelOnLoss:
         self._call = native.watch.wait_lost(None)
         self._call_id = self._bridge.start(self._call, self._ended)
 
-    def _ended(self, lost: bool, _error: BaseException | None) -> None:
+    def _ended(self, lost: bool | None) -> None:
         if lost and self._task is not None:
             self._cancelled = True
             self._task.cancel("the lease is lost")

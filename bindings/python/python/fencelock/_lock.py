@@ -1,10 +1,10 @@
 """A name plus options."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from . import _exit, _native
-from ._aio import run, run_acquire, used_by_running_loop
+from ._aio import run, used_by_running_loop
 from ._block import LOCK_TIMEOUT, Block, UseLockTimeout
 from ._caller import caller, link
 from ._errors import InvalidArgument
@@ -23,7 +23,8 @@ def wrap_optional(
     return lambda native: None if native is None else make(native)
 
 
-def _wrap_and_link(native: _native.Lease, make: Callable[[_native.Lease], Wrapped]) -> Wrapped:
+def wrap_and_link(native: _native.Lease, make: Callable[[_native.Lease], Wrapped]) -> Wrapped:
+    """Wraps the result of ``acquire``, and links the active span to the previous holder."""
     lease = make(native)
     link(native)
     return lease
@@ -63,7 +64,7 @@ class Lock(Block, Transactional):
     ) -> Lease:
         """``acquire`` for asyncio. It never blocks the loop. A cancelled call leaves nothing
         behind."""
-        return Lease(await self._wait_async(timeout))
+        return wrap_and_link(await self._wait_async(timeout), Lease)
 
     def _wait(
         self, timeout: float | UseLockTimeout | None, make: Callable[[_native.Lease], Wrapped]
@@ -71,7 +72,7 @@ class Lock(Block, Transactional):
         call = self._acquire_call(timeout)
         is_one_attempt = (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) == 0
         if is_one_attempt or not used_by_running_loop(self.name):
-            return wait_for_lease(call, lambda native: _wrap_and_link(native, make))
+            return wait_for_lease(call, lambda native: wrap_and_link(native, make))
         lease = wait_for_lease(self._try_acquire_call(), wrap_optional(make))
         if lease is None:
             raise InvalidArgument(
@@ -80,10 +81,8 @@ class Lock(Block, Transactional):
             )
         return lease
 
-    async def _wait_async(self, timeout: float | UseLockTimeout | None) -> _native.Lease:
-        native: _native.Lease = await run_acquire(self._acquire_call(timeout), self.name)
-        link(native)
-        return native
+    def _wait_async(self, timeout: float | UseLockTimeout | None) -> Awaitable[_native.Lease]:
+        return run(self._acquire_call(timeout), self._name)
 
     def _acquire_call(self, timeout: float | UseLockTimeout | None) -> _native.Call:
         return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, *caller())

@@ -10,7 +10,7 @@ from ._aio import run
 from ._block import LOCK_TIMEOUT, Block, UseLockTimeout, current_owner
 from ._errors import InvalidArgument, LockLost, NotOwner
 from ._lease import Lease, wait_for_lease
-from ._lock import Lock, wrap_optional
+from ._lock import Lock, wrap_and_link, wrap_optional
 from ._transactional import Transactional
 
 
@@ -176,7 +176,7 @@ class RLock(Block, Transactional):
 
     async def _acquire_async(self, owner: object, timeout: float | UseLockTimeout | None) -> Lease:
         wrap = self._first_hold(owner)
-        return self._reenter(owner) or wrap(await self._lock._wait_async(timeout))
+        return self._reenter(owner) or wrap_and_link(await self._lock._wait_async(timeout), wrap)
 
     def try_acquire(self) -> Lease | None:
         """Makes one attempt like ``Lock.try_acquire``. Succeeds if the current owner holds the
