@@ -72,6 +72,14 @@ def sqlite(path: object = ":memory:") -> closing[sqlite3.Connection]:
 # The block.
 
 
+def test_a_block_releases_on_its_own_thread(client: Client, db: psycopg.Connection[Any]) -> None:
+    lock = client.lock("direct")
+    with mock.patch.object(fencelock.Lease, "_abandon") as in_background, lock.transaction(db):
+        db.execute(SELL)
+    in_background.assert_not_called()
+    assert not lock.locked()
+
+
 def test_the_lock_is_held_until_the_commit(
     client: Client, name: str, store: Store, db: Any
 ) -> None:

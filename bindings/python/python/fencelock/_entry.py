@@ -273,11 +273,12 @@ class Entry:
     def abandon(self) -> None:
         """Releases the leases in the background."""
         self._close()
-        for lease in self._leave_leases():
-            _abandon(lease)
+        for shared in self._leave_leases():
+            _abandon(shared.lease)
 
     async def _release_leases(self) -> None:
-        leases = self._leave_leases()
+        unused = self._leave_leases()
+        leases = [shared.lease for shared in unused]
         try:
             for lease in leases:
                 try:
@@ -291,14 +292,17 @@ class Entry:
                 _abandon(lease)
             raise
 
-    def _leave_leases(self) -> list[Lease]:
-        """Stops using the leases, and returns those that no other entry uses."""
+    def _leave_leases(self) -> list[SharedLease]:
+        """Stops using the leases, and returns those that no other entry uses.
+
+        Keep the result during the release. Dropping it releases in the background, which is slower.
+        """
         leases, self._leases = self._leases, []
         unused = []
         for shared in reversed(leases):
             shared.users -= 1
             if shared.users == 0:
-                unused.append(shared.lease)
+                unused.append(shared)
         return unused
 
     def _close(self) -> None:

@@ -100,7 +100,7 @@ def _next_action(event: Callable[[], Any], error: Exception | None) -> Any:
 def _first_value(row: Any, statement: Statement) -> str | None:
     if row is None or statement.column is None:
         return None
-    value = row[0] if type(row) is tuple or not isinstance(row, Mapping) else [*row.values()][0]
+    value = next(iter(row.values())) if isinstance(row, Mapping) else row[0]
     if isinstance(value, bytes | bytearray):
         return value.decode()
     return None if value is None else str(value)
@@ -133,7 +133,7 @@ async def run_on_cursor(cursor: Any, statement: Statement, placeholder: str) -> 
     values = [statement.values] if statement.values else []
     try:
         await maybe_await(cursor.execute(statement.format(placeholder), *values))
-        rows = await maybe_await(cursor.fetchall()) if cursor.description else None
+        rows = await maybe_await(cursor.fetchall()) if statement.column else None
         return rows[0] if rows else None
     finally:
         await maybe_await(cursor.close())
