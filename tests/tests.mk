@@ -210,4 +210,3 @@ mutants: testkit ## break one rule of core at a time; a test must catch each. K 
 
 bench: tools-bench testkit ## measure the speeds that the pages publish, as ratios in one run
 	tests/bench/run.sh
-	$(SERVERS) redis,postgresql $(VENV)/python tests/e2e/transactions/cost.py

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures the speeds that the pages publish, and writes them below target/bench. Without arguments,
-# it also rewrites the tables of speed and their picture in core/docs.
+# it also rewrites the tables of speed and their pictures in core/docs.
 #
 # usage: tests/bench/run.sh [--quick] [SECTION...]
 set -euo pipefail
@@ -32,11 +32,14 @@ measure languages redis
 measure zookeeper-peers zookeeper
 measure zookeeper-languages zookeeper
 measure backends redis,mongodb,zookeeper
+measure crowd redis,mongodb,zookeeper
+measure sale redis,postgresql
 
 if ((publish)); then
 	printf '| fencelock | The other lock | Ratio | Median times |\n|---|---|--:|---|\n' |
 		cat - $out/{python-handover,languages,zookeeper-peers,zookeeper-languages}.md |
 		tests/scripts/publish.py speed
 	tests/scripts/publish.py "backend speed" <$out/backends.md
-	cp $out/speed.svg core/docs/
+	for section in crowd sale; do tests/scripts/publish.py $section <$out/$section.md; done
+	cp $out/{speed,crowd,sale}.svg core/docs/
 fi

@@ -23,7 +23,7 @@ use crate::sections::variable;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDOVERS_PER_TURN: u32 = 4;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Language {
     Rust,
     Python,
@@ -34,23 +34,32 @@ pub(crate) enum Language {
 
 pub(crate) struct Driver(Agent);
 
-impl Driver {
-    pub(crate) fn start(language: Language, url: &str, lock: &str) -> Result<Self> {
-        let source = |file| format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
-        let (program, arguments) = match language {
-            Language::Rust => return Ok(Driver(Agent::start(&["driver", url, lock])?)),
-            Language::Python => (variable("FENCELOCK_BENCH_PYTHON")?, vec![source("driver.py")]),
-            Language::Node => ("node".into(), vec![source("driver.mjs")]),
+impl Language {
+    /// Starts one of the benchmark's programs, such as `driver`.
+    pub(crate) fn start(self, program: &str, arguments: &[&str]) -> Result<Agent> {
+        let source = |file: &str| format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
+        let (command, first) = match self {
+            Language::Rust => return Agent::start(&[&[program], arguments].concat()),
+            Language::Python => {
+                (variable("FENCELOCK_BENCH_PYTHON")?, vec![source(program) + ".py"])
+            }
+            Language::Node => ("node".into(), vec![source(program) + ".mjs"]),
             Language::Java => {
                 let class_path =
                     source("java/target/classes:") + &source("java/target/dependency/*");
-                let arguments =
-                    ["--enable-native-access=ALL-UNNAMED", "-cp", &class_path, "Driver"];
-                ("java".into(), arguments.map(String::from).into())
+                let class = program[..1].to_uppercase() + &program[1..];
+                let first = ["--enable-native-access=ALL-UNNAMED", "-cp", &class_path, &class];
+                ("java".into(), first.map(String::from).into())
             }
             Language::C => (variable("FENCELOCK_BENCH_C")?, Vec::new()),
         };
-        Ok(Driver(Agent::spawn(Command::new(program).args(arguments).args([url, lock]))?))
+        Agent::spawn(Command::new(command).args(first).args(arguments))
+    }
+}
+
+impl Driver {
+    pub(crate) fn start(language: Language, url: &str, lock: &str) -> Result<Self> {
+        language.start("driver", &[url, lock]).map(Driver)
     }
 
     /// Returns the microseconds of each of `count` cycles of acquire and release.

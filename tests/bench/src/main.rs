@@ -6,6 +6,8 @@
 mod chart;
 mod comparison;
 mod driver;
+mod link;
+mod rust_crowd;
 mod rust_driver;
 mod sections;
 
@@ -15,7 +17,7 @@ use anyhow::{Context, Result};
 use clap::{Parser, Subcommand, ValueEnum};
 use fencelock_chaos::waiter_pool;
 
-use crate::sections::{backends, peers};
+use crate::sections::{backends, crowd, peers, sale};
 
 #[derive(Parser)]
 #[command(about = "Measures fencelock next to other locks. tests/bench/run.sh starts it")]
@@ -45,11 +47,16 @@ enum Section {
     ZookeeperLanguages,
     /// A free lock and a handover on each backend, next to Redis
     Backends,
+    /// Ten thousand callers of one name on each server, next to redis-py, Redisson and Curator
+    Crowd,
+    /// A fenced sale, next to redis-py and the locks of PostgreSQL
+    Sale,
 }
 
 #[derive(Subcommand)]
 enum Role {
     Driver { url: String, lock: String },
+    Crowd { url: String, lock: String, clients: usize, callers: usize, timeout: u64 },
     WaiterPool { url: String, name: String },
 }
 
@@ -66,6 +73,8 @@ fn main() -> Result<()> {
                     Section::ZookeeperPeers => peers::zookeeper_from_rust(rounds / 2).await,
                     Section::ZookeeperLanguages => peers::zookeeper_from_java(rounds).await,
                     Section::Backends => backends::measure(rounds / 3).await,
+                    Section::Crowd => crowd::measure(rounds.div_ceil(10), &out).await,
+                    Section::Sale => sale::measure(rounds.div_ceil(6), &out).await,
                 }
             })?;
             print!("{markdown}");
@@ -73,6 +82,9 @@ fn main() -> Result<()> {
             Ok(std::fs::write(out.join(name.get_name()).with_extension("md"), markdown)?)
         }
         Command::Agent(Role::Driver { url, lock }) => rust_driver::run(&runtime, &url, &lock),
+        Command::Agent(Role::Crowd { url, clients, callers, timeout, .. }) => {
+            runtime.block_on(rust_crowd::run(&url, clients, callers, timeout))
+        }
         Command::Agent(Role::WaiterPool { url, name }) => {
             runtime.block_on(waiter_pool::run_agent(&url, &name))
         }

@@ -224,6 +224,16 @@ async fn accept<F: Filter>(
     }
 }
 
+/// Sleeps on a thread if the time is short, because tokio rounds up to whole milliseconds.
+async fn sleep_precisely_until(due: Instant) {
+    let left = move || due.saturating_duration_since(Instant::now());
+    if left() < Duration::from_millis(1) && !left().is_zero() {
+        let _ = tokio::task::spawn_blocking(move || std::thread::sleep(left())).await;
+    } else if !left().is_zero() {
+        sleep_until(due).await;
+    }
+}
+
 /// The task that copies the data of one connection.
 struct Relay<F> {
     proxy: Arc<Mutex<ProxyState>>,
@@ -334,7 +344,7 @@ impl<F: Filter> Relay<F> {
         loop {
             let next = queue.recv().await;
             if let Some(Queued::Data(_, Some(due))) = next {
-                sleep_until(due).await;
+                sleep_precisely_until(due).await;
             }
             self.connection.wait_for(Flow::Open).await;
             match next {
