@@ -72,12 +72,18 @@ def sqlite(path: object = ":memory:") -> closing[sqlite3.Connection]:
 # The block.
 
 
-def test_a_block_releases_on_its_own_thread(client: Client, db: psycopg.Connection[Any]) -> None:
-    lock = client.lock("direct")
-    with mock.patch.object(fencelock.Lease, "_abandon") as in_background, lock.transaction(db):
-        db.execute(SELL)
-    in_background.assert_not_called()
-    assert not lock.locked()
+def test_the_release_starts_before_the_connection_goes_back(
+    client: Client, name: str, pool: Any
+) -> None:
+    was_held = []
+
+    def give_back(connection: Any, put: Any = pool.putconn) -> None:
+        was_held.append(lease.held)
+        put(connection)
+
+    with mock.patch.object(pool, "putconn", give_back), client.lock(name).transaction(pool):
+        lease = fencelock.current_lease()
+    assert was_held == [False]
 
 
 def test_the_lock_is_held_until_the_commit(

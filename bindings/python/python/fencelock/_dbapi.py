@@ -75,6 +75,8 @@ class ConnectionTarget(Target):
             await self._on_fenced(entry, fenced)
             yield self._connection
             await fenced.verify()
+        if self._commits:
+            entry.start_release()
 
     @asynccontextmanager
     async def nest(self, entry: Entry) -> AsyncIterator[Any]:

@@ -264,6 +264,12 @@ class Entry:
         """Keeps the lease beyond the block, until ``release`` or ``abandon``."""
         self._is_kept = True
 
+    def start_release(self) -> None:
+        """Sends the releases right after the commit, so that the handover overlaps the cleanup."""
+        for shared in reversed(self._leases):
+            if shared.users == 1:
+                _abandon(shared.lease)
+
     async def release(self) -> None:
         """Releases the leases and waits for that. An error would make the caller repeat a valid
         commit, so errors are only logged."""

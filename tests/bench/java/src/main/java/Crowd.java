@@ -68,6 +68,10 @@ public final class Crowd {
         long errors = ERRORS.get();
         isOver = true;
         callers.forEach(Thread::interrupt);
+        long giveUp = System.nanoTime() + TimeUnit.SECONDS.toNanos(MAX_RECOVERY_SECONDS);
+        for (Thread caller : callers) {
+            TimeUnit.NANOSECONDS.timedJoin(caller, giveUp - System.nanoTime());
+        }
         waits.sort(null);
         double recovery = secondsToUse(clients.get(0), name);
         System.out.println(List.of(rate, waits.get(waits.size() / 2), recovery, errors));
@@ -113,12 +117,19 @@ public final class Crowd {
             RedissonClient client = Redisson.create(config);
             return (name, seconds) -> {
                 RLock lock = client.getLock(name);
-                if (!lock.tryLock(seconds, TimeUnit.SECONDS)) {
-                    return null;
+                try {
+                    if (!lock.tryLock(seconds, TimeUnit.SECONDS)) {
+                        return null;
+                    }
+                    long granted = System.nanoTime();
+                    lock.unlock();
+                    return granted;
+                } catch (InterruptedException | RuntimeException error) {
+                    // An interrupted call may have got the lock.
+                    Thread.interrupted();
+                    lock.unlockAsync();
+                    throw error;
                 }
-                long granted = System.nanoTime();
-                lock.unlock();
-                return granted;
             };
         }
         // A short session keeps the nodes of this crowd from disturbing later runs.
