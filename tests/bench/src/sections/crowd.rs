@@ -126,14 +126,16 @@ impl Subject {
         let shares: Vec<_> = self.shares().into_iter().map(cell).collect();
         let crowds = || self.crowds[1..].iter().copied();
         let bystander = crowds().filter_map(|crowd| self.ratio(crowd, |run| run.1));
-        let recovery = crowds().map(|crowd| median(crowd, |run| run.2));
+        let recovery = crowds().map(|crowd| median(crowd, |run| run.2)).fold(0.0, f64::max);
+        // An interrupt can strand a grant, which says nothing about the lock.
+        let is_interrupted = matches!(self.language, Java);
+        let recovery = if is_interrupted { String::new() } else { format!("{recovery:.1} s") };
         format!(
-            "| {} | {:.0}/s | {} | {:.1}× | {:.1} s | {} |\n",
+            "| {} | {:.0}/s | {} | {:.1}× | {recovery} | {} |\n",
             self.title,
             median(0, |run| run.0),
             shares.join(" | "),
             bystander.fold(0.0, f64::max),
-            recovery.fold(0.0, f64::max),
             self.runs.iter().flatten().map(|run| run.3).sum::<f64>(),
         )
     }
