@@ -233,6 +233,7 @@ async fn g5_a_short_queue_is_never_crowded() {
     fill_queue(&fixture, super::super::admission::LONG_QUEUE - 1).await;
     fixture.set_time("z", 60_000).await;
     expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
+    fixture.set_time("z", 60_000).await;
     assert_eq!(fixture.enqueue(&waiter("n", TTL)).await, AcquireReply::Full);
 }
 
