@@ -133,7 +133,8 @@ async def run_on_cursor(cursor: Any, statement: Statement, placeholder: str) -> 
     values = [statement.values] if statement.values else []
     try:
         await maybe_await(cursor.execute(statement.format(placeholder), *values))
-        rows = await maybe_await(cursor.fetchall()) if statement.column else None
+        has_rows = statement.column or cursor.description  # psycopg is slow to describe
+        rows = await maybe_await(cursor.fetchall()) if has_rows else None
         return rows[0] if rows else None
     finally:
         await maybe_await(cursor.close())
