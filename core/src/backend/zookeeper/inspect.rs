@@ -10,6 +10,7 @@ use super::error::RequestError;
 use super::escape::unescape;
 use super::heartbeat::Heartbeat;
 use super::layout::{NodeData, parse_limit};
+use super::pool::SessionRef;
 use super::sequence::{holder_count, sorted_waiters};
 use super::session::NodeStat;
 use crate::backend::reply_within;
@@ -37,15 +38,23 @@ struct ChildNode {
 impl ZooKeeperInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
         let directory = self.layout.root.directory(name)?;
-        let session = self.sessions.get_any_connected(LockOptions::default().ttl);
-        let info = async {
+        let directory = &directory;
+        let read = |session: SessionRef| async move {
             let heartbeat = session.heartbeat().await?;
-            sync_with_leader(&heartbeat, &directory).await?;
-            let waiters = read_waiters(&heartbeat, &directory).await?;
+            sync_with_leader(&heartbeat, directory).await?;
+            let waiters = read_waiters(&heartbeat, directory).await?;
             let now = self.leader_time_ms(&heartbeat, &waiters).await;
             Ok(lock_info(name, waiters, now))
         };
-        info.await.map_err(|error: RequestError| self.ensemble.translate_error(&error))
+        let ttl = LockOptions::default().ttl;
+        let info = match read(self.sessions.get_any_connected(ttl)).await {
+            // The session of a short ttl drops its connection if the server is only a little slow.
+            Err(RequestError::ReplyLost | RequestError::SessionEnded) => {
+                read(self.sessions.get(ttl)).await
+            }
+            info => info,
+        };
+        info.map_err(|error| self.ensemble.translate_error(&error))
     }
 
     /// Returns all locks that have holders or waiters.

@@ -163,3 +163,12 @@ async fn end_session(fixture: &Fixture, waiter: &LockRequest) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_inspection_whose_reply_is_lost_is_repeated() {
+    let fixture = Fixture::new().await;
+    let (holder, _) = fixture.hold(TTL).await;
+    fixture.proxy.once(Frame::Reply(Op::List), Action::Close);
+    let info = expect_soon("the inspection", fixture.zookeeper.inspect(&holder.name)).await;
+    assert_eq!(info.unwrap().holders.len(), 1);
+}
