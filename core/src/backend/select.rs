@@ -1,6 +1,9 @@
 //! Creates the backend that matches a URL's scheme.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
 
 #[cfg(all(feature = "file", not(target_family = "wasm")))]
 use super::file;
@@ -12,11 +15,12 @@ use super::mongodb;
 use super::redis;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
-use super::{Backend, EventSink, lazy, reply_within};
+use super::{Backend, EventSink, lazy};
 use crate::config::settings::{BackendKind, Settings};
 use crate::config::url::BackendUrl;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::instant::{Instant, stall_grace};
+use crate::runtime::clock::with_timeout;
 
 /// Returns a backend that connects at its first request.
 pub(crate) fn lazy_backend(
@@ -55,7 +59,10 @@ pub(crate) async fn connect(
 ) -> Result<Arc<dyn Backend>> {
     let timeout = settings.connect_timeout;
     let due = Instant::now().plus(timeout);
-    let attempt = |timeout| reply_within(timeout, connect_once(url, settings, events.clone()));
+    let attempt = |timeout| {
+        let connecting = with_timeout(timeout, connect_once(url, settings, events.clone()));
+        connecting.map(move |result| result.unwrap_or_else(|| Err(no_reply(url, timeout))))
+    };
     let error = match attempt(timeout).await {
         Err(error) if error.is_transient() => error,
         result => return result,
@@ -63,6 +70,16 @@ pub(crate) async fn connect(
     // The drivers have timeouts of their own, which blame the server for a stall of this process.
     let Some(grace) = stall_grace(timeout, due, Instant::now()) else { return Err(error) };
     attempt(grace).await.map_err(|again| if again.is_transient() { error } else { again })
+}
+
+fn no_reply(url: &BackendUrl, timeout: Duration) -> Error {
+    match url.hosts() {
+        "" => Error::no_reply(timeout),
+        hosts => Error::unavailable(format!(
+            "the server at {hosts} did not reply within the connect timeout of {} ms",
+            timeout.as_millis()
+        )),
+    }
 }
 
 /// Makes one attempt to connect.

@@ -104,6 +104,13 @@ impl BackendUrl {
         })
     }
 
+    /// Returns the hosts and ports, as they are written. The result is empty if there are none.
+    pub(crate) fn hosts(&self) -> &str {
+        let rest = self.url.split_once("://").map_or("", |(_, rest)| rest);
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        authority.rsplit('@').next().unwrap_or_default()
+    }
+
     /// Returns the rest of the URL after the scheme and its colon.
     pub(crate) fn without_scheme(&self) -> &str {
         self.url.split_once(':').map_or("", |(_, rest)| rest)
@@ -162,6 +169,18 @@ mod tests {
         }
         for url in ["redis://u:a@b:c@h:1/", "redis://h/?password=a@b", "file:///a:b/c@d"] {
             assert!(BackendUrl::parse(url).is_ok(), "{url}");
+        }
+    }
+
+    #[test]
+    fn g10_the_hosts_include_neither_credentials_nor_options() {
+        for (url, hosts) in [
+            ("mongodb://me:hunter@2@a:1,b:2/shop?password=hunter2", "a:1,b:2"),
+            ("redis://a?password=hunter2", "a"),
+            ("redis+unix:///run/a@b.sock", ""),
+            ("memory:", ""),
+        ] {
+            assert_eq!(BackendUrl::parse(url).unwrap().0.hosts(), hosts);
         }
     }
 
