@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use tokio_util::task::TaskTracker;
 
 use super::fork::PerProcess;
-use super::system;
 
 /// The longest time that an exiting thread waits for its releases.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -21,15 +20,32 @@ struct PendingReleases(PerProcess<TaskTracker>);
 
 /// Counts `work` as a pending release of the calling thread until it is done.
 pub(super) fn track_release<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    extern "C" fn wait_at_exit() {
-        let _ = PENDING_RELEASES.try_with(PendingReleases::wait_once);
-    }
-    system::before_process_exit(wait_at_exit);
+    #[cfg(any(windows, target_env = "musl"))]
+    register_exit_handler();
     // `try_with` fails if the thread is already exiting. The release then runs untracked.
     let token = PENDING_RELEASES.try_with(|pending| pending.0.get().token()).ok();
     async move {
         let _token = token;
         work.await
+    }
+}
+
+/// Makes the thread that ends the process wait in an exit handler.
+///
+/// musl never runs the destructors of that thread's data, and Windows ends all other threads first.
+#[cfg(any(windows, target_env = "musl"))]
+#[allow(unsafe_code)]
+fn register_exit_handler() {
+    unsafe extern "C" {
+        safe fn atexit(handler: extern "C" fn()) -> i32;
+    }
+    extern "C" fn wait() {
+        let _ = PENDING_RELEASES.try_with(PendingReleases::wait_once);
+    }
+    // A `Once` could stay locked forever in a forked child.
+    static IS_REGISTERED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+    if !IS_REGISTERED.swap(true, std::sync::atomic::Ordering::Relaxed) {
+        atexit(wait);
     }
 }
 

@@ -75,6 +75,3 @@ pub(crate) fn process_id() -> u32 {
 pub(crate) fn host_name() -> String {
     "wasm".to_owned()
 }
-
-/// Does nothing, because no thread could release a lease while the process exits.
-pub(super) fn before_process_exit(_: extern "C" fn()) {}

@@ -1,6 +1,4 @@
-//! Windows: its clock and its exit handler. They are the only unsafe code of this crate.
-
-#![allow(unsafe_code)]
+//! The clock and the name of a Windows machine.
 
 pub(crate) use std::process::id as process_id;
 use std::sync::OnceLock;
@@ -16,6 +14,7 @@ pub(crate) const DEFAULT_HOST: Option<super::host::HostRef> = None;
 /// Reads a monotonic clock that keeps running while the machine sleeps. All processes share it.
 ///
 /// `std::time::Instant` reads the same counter, but hides its value.
+#[allow(unsafe_code)]
 pub(crate) fn nanos_since_boot() -> u64 {
     static FREQUENCY: OnceLock<i64> = OnceLock::new();
     let read = |query: unsafe extern "system" fn(*mut i64) -> i32| {
@@ -31,18 +30,6 @@ pub(crate) fn nanos_since_boot() -> u64 {
 /// Returns the name of this machine.
 pub(crate) fn host_name() -> String {
     std::env::var("COMPUTERNAME").unwrap_or_else(|_| "unknown".to_owned())
-}
-
-/// Makes the thread that ends the process call `handler`.
-///
-/// Windows ends all other threads before it runs the destructors of that thread's data. An exit
-/// handler of the program runs earlier.
-pub(super) fn before_process_exit(handler: extern "C" fn()) {
-    unsafe extern "C" {
-        safe fn atexit(handler: extern "C" fn()) -> i32;
-    }
-    static RESULT: OnceLock<i32> = OnceLock::new();
-    RESULT.get_or_init(|| atexit(handler));
 }
 
 /// Returns an empty string, which means that the boot id is unknown.

@@ -23,7 +23,3 @@ pub(crate) const DEFAULT_HOST: Option<super::host::HostRef> = None;
 pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
-
-/// Does nothing, because an exiting process runs the destructors of its thread while the engine
-/// still works.
-pub(super) fn before_process_exit(_: extern "C" fn()) {}
