@@ -429,8 +429,12 @@ def test_g7_a_cancelled_block_rolls_back_and_releases(
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_g7_a_signal_handler_may_raise_at_any_moment(client: Client, name: str) -> None:
+def test_g7_a_signal_handler_may_raise_at_any_moment(
+    client: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Ignores exceptions from finalizers. The signal could interrupt a hook written in Python.
+    monkeypatch.setattr("sys.unraisablehook", id)
+
     class Limit(BaseException):
         pass
 
