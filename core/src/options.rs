@@ -242,11 +242,12 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
 /// | `connect_timeout` | `fl.connect_timeout_ms` | 5 s | 1 ms to 1 h |
 /// | `request_timeout` | `fl.request_timeout_ms` | 2 s | 1 ms to 1 h |
 /// | `prefix` (Redis) | `fl.prefix` | `fencelock:` | no NUL; no braces or one cluster hash tag |
-/// | `collection` (MongoDB) | `fl.collection` | `fencelock.locks` | `database.collection` |
+/// | `collection` (MongoDB) | `fl.collection` | `fencelock_locks` in the URL's database, or else `fencelock.locks` | `database.collection` |
 /// | `root` (ZooKeeper) | `fl.root` | `/fencelock` | an absolute path, below the URL's chroot |
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
 /// | `replicas` (Redis) | `fl.replicas` | 0 | 0 to 100 |
 /// | `longest_ttl` (Redis quorum) | `fl.longest_ttl_ms` | 30 s | 3 s to 24 h, the same for all clients |
+/// | `password_file` (servers) | `fl.password_file` | none | a file with the password |
 /// | `tls_ca` (Redis, ZooKeeper) | `fl.tls_ca` | the system's trusted CAs | a PEM file |
 /// | `tls_cert`, `tls_key` (Redis, ZooKeeper) | `fl.tls_cert`, `fl.tls_key` | none | PEM files, both or neither |
 /// | `sentinel_user`, `sentinel_password` (Redis) | `fl.sentinel_user`, `fl.sentinel_password` | none | |
@@ -261,6 +262,7 @@ pub struct ClientOptions {
     pub(crate) node_layout: Option<NodeLayout>,
     pub(crate) replicas: Option<u32>,
     pub(crate) longest_ttl: Option<Duration>,
+    pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
     pub(crate) sentinel: SentinelCredentials,
     pub(crate) lazy: Option<bool>,
@@ -376,6 +378,17 @@ impl ClientOptions {
         self
     }
 
+    /// Sets a file with the password, which replaces a password in the URL. Line breaks at its end
+    /// are ignored.
+    ///
+    /// Each new connection uses the file's current content, so the password can change while the
+    /// client runs. The same is true of the TLS files. On ZooKeeper, a session keeps its password.
+    #[must_use]
+    pub fn password_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.password_file = Some(file.into());
+        self
+    }
+
     /// Sets the PEM file with the CA certificates that verify the server (Redis and ZooKeeper with
     /// TLS).
     ///
@@ -450,6 +463,7 @@ impl ClientOptions {
                 self.replicas = Some(value.parse().map_err(|_| invalid("a whole number"))?);
             }
             "longest_ttl_ms" => self.longest_ttl = millis()?,
+            "password_file" => self.password_file = Some(value.into()),
             "tls_ca" => self.tls.ca = Some(value.into()),
             "tls_cert" => self.tls.cert = Some(value.into()),
             "tls_key" => self.tls.key = Some(value.into()),
@@ -458,7 +472,7 @@ impl ClientOptions {
             "lazy" => self.lazy = Some(value.parse().map_err(|_| invalid("true or false"))?),
             _ => {
                 return Err(Error::invalid(format!(
-                    "unknown option fl.{name}; expected fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user or fl.sentinel_password"
+                    "unknown option fl.{name}; expected fl.prefix, fl.collection, fl.root, fl.node_layout, fl.connect_timeout_ms, fl.request_timeout_ms, fl.lazy, fl.replicas, fl.longest_ttl_ms, fl.password_file, fl.tls_ca, fl.tls_cert, fl.tls_key, fl.sentinel_user or fl.sentinel_password"
                 )));
             }
         }
@@ -484,6 +498,7 @@ impl ClientOptions {
             node_layout: self.node_layout.or(url.node_layout),
             replicas: self.replicas.or(url.replicas),
             longest_ttl: self.longest_ttl.or(url.longest_ttl),
+            password_file: self.password_file.or(url.password_file),
             tls: self.tls.or(url.tls),
             sentinel: self.sentinel.or(url.sentinel),
             lazy: self.lazy.or(url.lazy),

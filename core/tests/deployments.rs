@@ -16,6 +16,8 @@ mod deployments {
     mod mongodb;
     #[cfg(feature = "redis")]
     mod redis;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod rotation;
     #[cfg(feature = "zookeeper")]
     mod zookeeper;
 }

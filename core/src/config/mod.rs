@@ -1,5 +1,6 @@
 //! The URL and the settings of a client.
 
 pub(crate) mod passwords;
+pub(crate) mod reloaded;
 pub(crate) mod settings;
 pub(crate) mod url;

@@ -1,6 +1,10 @@
-//! Keeps a client's passwords out of the text of servers and drivers.
+//! Reads a client's password file, and keeps its passwords out of the text of servers and drivers.
 
+use std::path::Path;
 use std::sync::Arc;
+
+use super::reloaded::{Reloaded, read_file};
+use crate::error::{Error, ErrorKind, Result};
 
 /// The shortest part of a password that is hidden. Servers truncate and escape the text that they
 /// quote, so a search for the whole password isn't enough.
@@ -11,13 +15,38 @@ const MAX_QUOTED_CHARS: usize = 2000;
 /// The passwords of a client. All error text from a server or a driver must pass through
 /// [`hide`](Passwords::hide) before it goes into a message, an error's source or a log line.
 #[derive(Clone, Default)]
-pub(crate) struct Passwords(Arc<[Vec<char>]>);
+pub(crate) struct Passwords {
+    fixed: Arc<[Vec<char>]>,
+    file: Option<Reloaded<String>>,
+}
 
 impl Passwords {
     /// Returns these passwords and one more.
     pub(crate) fn with(&self, password: Option<&str>) -> Self {
         let password = password.filter(|text| !text.is_empty()).map(to_line);
-        Passwords(self.0.iter().cloned().chain(password).collect())
+        let fixed = self.fixed.iter().cloned().chain(password).collect();
+        Passwords { fixed, file: self.file.clone() }
+    }
+
+    /// Returns these passwords and the one in the option `password_file`.
+    pub(crate) fn with_file(self, file: Option<&Path>) -> Result<Self> {
+        let Some(file) = file else { return Ok(self) };
+        if cfg!(target_family = "wasm") {
+            let message =
+                "password_file is not supported in WebAssembly; put the password in the URL";
+            return Err(Error::new(ErrorKind::Unsupported, message));
+        }
+        let path = file.to_owned();
+        let load = move || match read_file("password_file", &path)?.trim_end_matches(['\r', '\n']) {
+            "" => Err(Error::invalid(format!("password_file {path:?} is empty"))),
+            password => Ok(password.to_owned()),
+        };
+        Ok(Passwords { file: Some(Reloaded::new([file], load)?), ..self })
+    }
+
+    /// Reads the password file again, and returns its password. Returns `None` without a file.
+    pub(crate) fn read_file(&self) -> Option<String> {
+        self.file.as_ref().map(Reloaded::current)
     }
 
     /// Returns `text` as one line of limited length, with `***` in place of each part of a
@@ -25,7 +54,8 @@ impl Passwords {
     pub(crate) fn hide(&self, text: &str) -> String {
         let line = to_line(text);
         let mut is_hidden = vec![false; line.len()];
-        for password in self.0.iter() {
+        let of_file = self.file.as_ref().map(|file| to_line(&file.last()));
+        for password in self.fixed.iter().chain(&of_file) {
             let length = password.len().min(MIN_HIDDEN_CHARS);
             for (at, part) in line.windows(length).enumerate() {
                 if password.windows(length).any(|secret| secret == part) {

@@ -1,9 +1,10 @@
 //! Validated client options, and the features that each kind of backend supports.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::reloaded::anchor;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{ClientOptions, NodeLayout, TTL_RANGE};
 use crate::protocol::timing::PollSchedule;
@@ -81,7 +82,11 @@ pub(crate) struct TlsFiles {
 
 impl TlsFiles {
     pub(crate) fn is_empty(&self) -> bool {
-        self.ca.is_none() && self.cert.is_none() && self.key.is_none()
+        self.paths().next().is_none()
+    }
+
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        [&self.ca, &self.cert, &self.key].into_iter().flatten().map(PathBuf::as_path)
     }
 
     pub(crate) fn or(self, other: TlsFiles) -> Self {
@@ -133,6 +138,7 @@ impl ClientOptions {
             ("node_layout", self.node_layout.is_some(), &[ZooKeeper]),
             ("replicas", self.replicas.is_some_and(|n| n > 0), &[Redis]),
             ("longest_ttl", self.longest_ttl.is_some(), &[Quorum]),
+            ("password_file", self.password_file.is_some(), &[Redis, Quorum, MongoDb, ZooKeeper]),
             ("tls_*", !self.tls.is_empty(), &[Redis, Quorum, ZooKeeper]),
             ("sentinel_*", !self.sentinel.is_empty(), &[Redis]),
         ] {
@@ -157,11 +163,16 @@ impl ClientOptions {
             connect_timeout: self.connect_timeout.unwrap_or(Duration::from_secs(5)),
             request_timeout: self.request_timeout.unwrap_or(Duration::from_secs(2)),
             prefix: self.prefix.unwrap_or_else(|| "fencelock:".to_owned()),
-            collection: self.collection.unwrap_or_else(|| "fencelock.locks".to_owned()),
+            collection: self.collection,
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
             node_layout: self.node_layout.unwrap_or_default(),
             replicas: self.replicas.unwrap_or(0),
-            tls: self.tls,
+            password_file: anchor(self.password_file),
+            tls: TlsFiles {
+                ca: anchor(self.tls.ca),
+                cert: anchor(self.tls.cert),
+                key: anchor(self.tls.key),
+            },
             sentinel: self.sentinel,
             lazy: self.lazy.unwrap_or(false),
             language: self.language.unwrap_or("rust"),
@@ -193,10 +204,11 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) prefix: String,
-    pub(crate) collection: String,
+    pub(crate) collection: Option<String>,
     pub(crate) root: String,
     pub(crate) node_layout: NodeLayout,
     pub(crate) replicas: u32,
+    pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsFiles,
     pub(crate) sentinel: SentinelCredentials,
     pub(crate) lazy: bool,

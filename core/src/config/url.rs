@@ -8,7 +8,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::options::ClientOptions;
 
 /// The supported URLs, for error messages.
-pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS), mongodb://, mongodb+srv:// and zookeeper://";
+pub(crate) const SUPPORTED_SCHEMES: &str = "memory:, memory:NAME, file:///dir, redis://, redis+unix://, redis-cluster://, redis-sentinel:// and redis-quorum:// (rediss with TLS; valkey means redis), mongodb://, mongodb+srv:// and zookeeper://";
 
 /// The URL of a backend, without the client options. Its `Debug` output shows no password.
 #[derive(Clone)]
@@ -21,7 +21,7 @@ pub(crate) struct BackendUrl {
 
 impl BackendUrl {
     pub(crate) fn parse(url: &str) -> Result<(BackendUrl, ClientOptions)> {
-        let Some((scheme, _)) = url.split_once(':') else {
+        let Some((scheme, rest)) = url.split_once(':') else {
             return Err(Error::invalid(format!(
                 "the URL has no scheme; expected {SUPPORTED_SCHEMES}"
             )));
@@ -34,6 +34,11 @@ impl BackendUrl {
                 "the URL has an @ after a /, ? or #; write these characters as %2F, %3F and %23 in a password, and @ as %40 in a path or an option",
             ));
         }
+        let scheme = match scheme.to_ascii_lowercase() {
+            scheme if scheme.starts_with("valkey") => scheme.replacen("valkey", "redis", 1),
+            scheme => scheme,
+        };
+        let url = &format!("{scheme}:{rest}");
         let mut options = ClientOptions::new();
         let url = match url.split_once('?') {
             None => url.to_owned(),
@@ -42,7 +47,14 @@ impl BackendUrl {
                 for pair in query.split('&') {
                     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
                     let key = decode_query_component(key);
-                    match key.strip_prefix("fl.") {
+                    let name = match key.as_str() {
+                        // redis-py and Celery have these names for the TLS files.
+                        "ssl_ca_certs" if scheme.starts_with("redis") => Some("tls_ca"),
+                        "ssl_certfile" if scheme.starts_with("redis") => Some("tls_cert"),
+                        "ssl_keyfile" if scheme.starts_with("redis") => Some("tls_key"),
+                        key => key.strip_prefix("fl."),
+                    };
+                    match name {
                         Some(name) => {
                             options = options.set(name, &decode_query_component(value))?
                         }
@@ -52,7 +64,7 @@ impl BackendUrl {
                 if rest.is_empty() { base.to_owned() } else { format!("{base}?{}", rest.join("&")) }
             }
         };
-        Ok((BackendUrl { scheme: scheme.to_ascii_lowercase(), url }, options))
+        Ok((BackendUrl { scheme, url }, options))
     }
 
     /// Returns the kind of backend for this scheme.
@@ -170,6 +182,16 @@ mod tests {
         for url in ["redis://u:a@b:c@h:1/", "redis://h/?password=a@b", "file:///a:b/c@d"] {
             assert!(BackendUrl::parse(url).is_ok(), "{url}");
         }
+    }
+
+    #[test]
+    fn g10_urls_of_valkey_and_of_redis_py_are_understood() {
+        let url = "ValkeyS-cluster://h?ssl_ca_certs=a&ssl_certfile=b&db=0&ssl_keyfile=c";
+        let (url, options) = BackendUrl::parse(url).unwrap();
+        assert_eq!((&*url.scheme, &*url.url), ("rediss-cluster", "rediss-cluster://h?db=0"));
+        assert!(options.tls.paths().eq(["a", "b", "c"].map(std::path::Path::new)));
+        let settings = options.into_settings(BackendKind::Redis).unwrap();
+        assert!(settings.tls.paths().all(std::path::Path::is_absolute));
     }
 
     #[test]

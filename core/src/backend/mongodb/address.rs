@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use mongodb::options::{ClientOptions, ConnectionString};
+use mongodb::options::{ClientOptions, ConnectionString, Tls};
 
 use super::error::Deployment;
+use crate::config::reloaded::anchor;
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// The default size limit of the connection pool. With the driver's own default of 10, a few dozen
 /// simultaneous acquires would queue for connections.
@@ -78,6 +79,24 @@ const IGNORED_OPTION_VALUES: &[(&str, &str)] = &[
     ("tlsdisableocspendpointcheck", "true"),
 ];
 
+/// The settings that the driver lacks, as a prefix of an option and the cure.
+const UNSUPPORTED_OPTIONS: &[(&str, &str)] = &[
+    ("authmechanism=gssapi", LOGINS),
+    ("authmechanism=mongodb-cr", LOGINS),
+    ("authmechanism=mongodb-oidc", LOGINS),
+    #[cfg(not(feature = "mongodb-aws"))]
+    (
+        "authmechanism=mongodb-aws",
+        "turn on the cargo feature \"mongodb-aws\" of the crate fencelock",
+    ),
+    ("sslinvalidhostnameallowed=", HOST_NAMES),
+    ("tlsallowinvalidhostnames=", HOST_NAMES),
+];
+const LOGINS: &str = "log in with a password, MONGODB-X509, MONGODB-AWS or PLAIN";
+const HOST_NAMES: &str = "put a host name of the server's certificate in the URL";
+/// The databases that a URL names only to log in. They have no change streams, or no replication.
+const SYSTEM_DATABASES: &[&str] = &["admin", "config", "local", "$external"];
+
 /// The database and collection that store the locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Namespace {
@@ -86,7 +105,24 @@ pub(super) struct Namespace {
 }
 
 impl Namespace {
-    pub(super) fn parse(text: &str) -> Result<Self> {
+    /// Returns the option `collection`, or else the default for the URL's database.
+    pub(super) fn of(target: &BackendUrl, settings: &Settings) -> Result<Self> {
+        let in_url = parse_url(target, settings)?.default_database;
+        let in_url = in_url.as_deref().filter(|name| !SYSTEM_DATABASES.contains(name));
+        if let Some(collection) = &settings.collection {
+            return Self::parse(collection);
+        }
+        match in_url {
+            None | Some("fencelock") => Self::parse("fencelock.locks"),
+            Some(database) if database.contains('.') => Err(Error::invalid(
+                "the URL's database has a dot; name a collection with fl.collection",
+            )),
+            // The service's own lock, which fencelock replaces, may have the collection `locks`.
+            Some(database) => Self::parse(&format!("{database}.fencelock_locks")),
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self> {
         let invalid = |reason: &str| {
             Error::invalid(format!(
                 "collection is {text:?} and {reason}; expected `database.collection` of at most 200 bytes, without `$` or NUL. The database can't contain any of `/\\. \"`, and the collection can't begin with `system.`"
@@ -118,16 +154,24 @@ pub(super) async fn driver_options(
     target: &BackendUrl,
     settings: &Settings,
 ) -> Result<ClientOptions> {
-    let (url, ignored) = without_ignored_options(&target.url);
+    let (_, ignored) = without_ignored_options(&target.url);
     if !ignored.is_empty() {
         let options = ignored.join(", ");
         tracing::warn!(options, "locks ignore some options of the MongoDB URL");
     }
-    let mut options = parse_driver_options(&url)
+    let mut options = ClientOptions::parse(parse_url(target, settings)?)
         .await
         .map_err(|error| Deployment::without_hosts(target).translate_url_error(&error))?;
     if options.load_balanced == Some(true) {
         return Err(super::error::sharded_cluster_error());
+    }
+    let user = options.credential.as_ref().and_then(|credential| credential.username.as_ref());
+    if settings.password_file.is_some() && user.is_none() {
+        return Err(Error::invalid("password_file is given, but the URL names no user"));
+    }
+    if let Some(Tls::Enabled(tls)) = &mut options.tls {
+        tls.ca_file_path = anchor(tls.ca_file_path.take());
+        tls.cert_key_file_path = anchor(tls.cert_key_file_path.take());
     }
     options.retry_writes = Some(false);
     options.retry_reads = Some(false);
@@ -156,18 +200,30 @@ pub(super) fn max_ordinary_requests(options: &ClientOptions) -> usize {
     options.max_pool_size.unwrap_or(DEFAULT_MAX_POOL_SIZE) as usize / 2
 }
 
-/// Checks the URL, without I/O.
-pub(super) fn check_url(target: &BackendUrl) -> Result<()> {
-    let (url, _) = without_ignored_options(&target.url);
-    let parsed = ConnectionString::parse(url);
-    parsed.map(drop).map_err(|error| Deployment::without_hosts(target).translate_url_error(&error))
-}
-
-async fn parse_driver_options(url: &str) -> mongodb::error::Result<ClientOptions> {
-    let mut parsed = ConnectionString::parse(url)?;
+/// Parses the URL, without I/O.
+fn parse_url(target: &BackendUrl, settings: &Settings) -> Result<ConnectionString> {
+    let (mut url, _) = without_ignored_options(&target.url);
+    // For some logins, the driver wants a password in the URL. That of the file replaces it later.
+    if let Some((user, rest)) = url.split_once('@')
+        && settings.password_file.is_some()
+        && user.matches(':').count() == 1
+    {
+        url = format!("{user}:file@{rest}");
+    }
+    for option in url.split_once('?').map_or("", |(_, query)| query).split('&') {
+        let lower = option.to_ascii_lowercase();
+        if let Some((_, cure)) =
+            UNSUPPORTED_OPTIONS.iter().find(|(text, _)| lower.starts_with(text))
+        {
+            let message = format!("fencelock doesn't support {option} in a MongoDB URL; {cure}");
+            return Err(Error::new(ErrorKind::Unsupported, message));
+        }
+    }
+    let mut parsed = ConnectionString::parse(url)
+        .map_err(|error| Deployment::without_hosts(target).translate_url_error(&error))?;
     // Other drivers treat `maxPoolSize=0` as "no limit", but the Rust driver rejects it.
     parsed.max_pool_size = parsed.max_pool_size.filter(|connections| *connections > 0);
-    ClientOptions::parse(parsed).await
+    Ok(parsed)
 }
 
 /// Removes the ignored options from the URL. Returns the new URL and the removed options' names.
@@ -221,6 +277,29 @@ mod tests {
         }
     }
 
+    #[test]
+    fn g1_locks_are_in_the_database_of_the_url_unless_it_only_serves_the_login() {
+        for (path, expected) in [
+            ("", "fencelock.locks"),
+            ("/?authSource=shop", "fencelock.locks"),
+            ("/shop?authSource=admin", "shop.fencelock_locks"),
+            ("/fencelock", "fencelock.locks"),
+            ("/admin", "fencelock.locks"),
+            ("/local", "fencelock.locks"),
+            ("/shop?fl.collection=a.b", "a.b"),
+            ("/a.b", "INVALID_ARGUMENT"),
+            ("/shop?authMechanism=PLAIN", "shop.fencelock_locks"),
+        ] {
+            let (url, options) = BackendUrl::parse(&format!("mongodb://u@h{path}")).unwrap();
+            let settings = options.password_file("f").into_settings(BackendKind::MongoDb).unwrap();
+            let found = match Namespace::of(&url, &settings) {
+                Ok(Namespace { database, collection }) => format!("{database}.{collection}"),
+                Err(error) => error.kind().code().to_owned(),
+            };
+            assert_eq!(found, expected);
+        }
+    }
+
     #[tokio::test]
     async fn g10_urls_are_checked_without_io_and_show_no_password() {
         let settings =
@@ -232,10 +311,12 @@ mod tests {
             ("mongodb://h/?tls=maybe", "INVALID_ARGUMENT"),
             ("mongodb://user:hunter2@h/?loadBalanced=true", "UNSUPPORTED"),
             // Each changes where or how safely a driver connects.
-            ("mongodb://h/?tlsAllowInvalidHostnames=true", "INVALID_ARGUMENT"),
+            ("mongodb://h/?tlsAllowInvalidHostnames=true", "UNSUPPORTED"),
+            ("mongodb://u:hunter2@h/?authMechanism=GSSAPI", "UNSUPPORTED"),
+            ("mongodb://h/?authMechanism=MONGODB-OIDC", "UNSUPPORTED"),
             ("mongodb://h/?tlsDisableOCSPEndpointCheck=false", "INVALID_ARGUMENT"),
             ("mongodb://h/?tlsCRLFile=revoked.pem", "INVALID_ARGUMENT"),
-            ("mongodb://h/?tlsCertificateKeyFilePassword=hunter2", "INVALID_ARGUMENT"),
+            ("mongodb://h/?tls=false&tlsCertificateKeyFilePassword=hunter2", "INVALID_ARGUMENT"),
             ("mongodb://h/?proxyHost=proxy", "INVALID_ARGUMENT"),
             ("mongodb://h/?family=6", "INVALID_ARGUMENT"),
             ("mongodb://h/?connect=direct", "INVALID_ARGUMENT"),

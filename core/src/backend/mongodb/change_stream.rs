@@ -201,7 +201,7 @@ impl StreamListener {
 
     async fn open_stream(&self) -> Result<ClientSession, RequestError> {
         let store = &self.monitor.store;
-        let client = store.database.client();
+        let client = store.database().client().clone();
         let mut session = client.start_session().causal_consistency(false).await?;
         let command = self.open_stream_command();
         let reply = store.run_in_session(&mut session, command).await?;

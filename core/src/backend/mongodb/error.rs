@@ -69,16 +69,13 @@ impl RequestError {
 #[derive(Clone)]
 pub(super) struct Deployment {
     name: Arc<str>,
-    passwords: Passwords,
+    pub(super) passwords: Passwords,
 }
 
 impl Deployment {
-    pub(super) fn new(url: &BackendUrl, options: &ClientOptions) -> Self {
+    pub(super) fn new(options: &ClientOptions, passwords: Passwords) -> Self {
         let at: Vec<_> = options.hosts.iter().map(ToString::to_string).collect();
-        Deployment {
-            name: format!("MongoDB at {}", at.join(", ")).into(),
-            passwords: url.passwords(),
-        }
+        Deployment { name: format!("MongoDB at {}", at.join(", ")).into(), passwords }
     }
 
     /// Returns a placeholder without host addresses, for reporting errors when the URL can't be
@@ -111,6 +108,11 @@ impl Deployment {
             DriverKind::Authentication { .. } => {
                 self.auth_error(&format!("rejected the user name or password ({text})"))
             }
+            DriverKind::ServerSelection { message, .. }
+                if message.contains("reports wire version") =>
+            {
+                old_server_error()
+            }
             DriverKind::ServerSelection { .. } if is_certificate_error(&text) => {
                 self.auth_error(&format!("failed the TLS handshake ({text})"))
             }
@@ -142,7 +144,8 @@ impl Deployment {
             // 13 is Unauthorized. 11, 18 and 8000 are UserNotFound, AuthenticationFailed and
             // AtlasError.
             13 => self.auth_error(&format!(
-                "rejected a command; this user needs the actions find, insert and update on the collection ({text})"
+                "rejected a command; give this user the actions find, insert and update on the collection, or name another one with fl.collection ({})",
+                text.split(" to execute command").next().unwrap_or_default()
             )),
             11 | 18 | 8000 => self.auth_error(&format!("rejected the user name or password ({text})")),
             // The server isn't the primary, or is shutting down, stepping down or recovering.

@@ -58,7 +58,8 @@ impl MongoDbInner {
         let mut infos = Vec::new();
         let translate_error =
             |error: mongodb::error::Error| self.store.translate_error(&RequestError::from(error));
-        let listing = self.store.database.run_raw_cursor_command(command).into_future();
+        let database = self.store.database();
+        let listing = database.run_raw_cursor_command(command).into_future();
         let timeout = self.request_timeout;
         let mut rows = reply_within(timeout, listing.map_err(translate_error)).await?;
         while let Some(row) =

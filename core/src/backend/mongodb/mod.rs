@@ -19,7 +19,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mongodb::Client;
 use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -90,7 +89,6 @@ impl Drop for MongoDb {
 
 /// The backend's state, shared with requests in flight because they may outlive the [`MongoDb`].
 struct MongoDbInner {
-    driver: Client,
     store: Arc<Store>,
     client: ClientId,
     waiters: Arc<WaiterTable>,
@@ -105,8 +103,8 @@ struct MongoDbInner {
 
 /// Checks the URL and the settings, without I/O.
 pub(super) fn check(target: &BackendUrl, settings: &Settings) -> Result<()> {
-    Namespace::parse(&settings.collection)?;
-    address::check_url(target)
+    Namespace::of(target, settings)?;
+    target.passwords().with_file(settings.password_file.as_deref()).map(drop)
 }
 
 impl MongoDb {
@@ -116,20 +114,18 @@ impl MongoDb {
         settings: &Settings,
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
-        let namespace = Namespace::parse(&settings.collection)?;
+        let namespace = Namespace::of(target, settings)?;
         let options = address::driver_options(target, settings).await?;
-        let deployment = Deployment::new(target, &options);
+        let password_file = settings.password_file.as_deref();
+        let deployment = Deployment::new(&options, target.passwords().with_file(password_file)?);
         let is_direct = options.direct_connection == Some(true);
         let ordinary_requests = Semaphore::new(address::max_ordinary_requests(&options));
-        let driver = Client::with_options(options)
-            .map_err(|error| deployment.translate_url_error(&error))?;
-        let store = Arc::new(Store::new(&driver, namespace, deployment));
+        let store = Arc::new(Store::new(options, password_file, namespace, deployment)?);
         wait_for_primary(&store, is_direct).await?;
-        Ok(Self::new(driver, store, ordinary_requests, settings, events))
+        Ok(Self::new(store, ordinary_requests, settings, events))
     }
 
     fn new(
-        driver: Client,
         store: Arc<Store>,
         ordinary_requests: Semaphore,
         settings: &Settings,
@@ -142,7 +138,6 @@ impl MongoDb {
         let monitor =
             LockMonitor::new(store.clone(), waiters.clone(), events, client, request_timeout);
         let inner = MongoDbInner {
-            driver,
             store,
             client,
             waiters,
@@ -179,7 +174,7 @@ impl MongoDb {
     /// Closes the change stream, then the driver.
     fn shut_down(&self) -> impl Future<Output = ()> + Send + 'static {
         let stream = self.inner.change_stream.close();
-        let driver = self.inner.driver.clone();
+        let driver = self.inner.store.database().client().clone();
         async move {
             stream.await;
             driver.shutdown().immediate(true).await;

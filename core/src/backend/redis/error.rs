@@ -157,9 +157,16 @@ impl RequestError {
         matches!(self, RequestError::Redis(error) if error_code(error) == "WRONGTYPE")
     }
 
-    /// Returns true if the user lacks the permission for this command or key (`NOPERM`).
-    pub(crate) fn is_permission_denied(&self) -> bool {
-        matches!(self, RequestError::Redis(error) if error_code(error) == "NOPERM")
+    /// Returns true if the server replied with an error, or closed the connection instead.
+    pub(crate) fn is_rejection(&self) -> bool {
+        let RequestError::Redis(error) = self else { return false };
+        error.code().is_some() || error.is_connection_dropped() && !error.is_connection_refusal()
+    }
+
+    /// Returns true for the errors that a server sends once, before it closes a new connection.
+    pub(crate) fn is_connection_rejected(&self) -> bool {
+        let text = self.text();
+        text.starts_with("DENIED") || text.contains("max number of clients")
     }
 }
 
@@ -265,20 +272,16 @@ impl ServerName {
             "MOVED" | "ASK" if self.kind == DeploymentKind::Cluster => {
                 self.unavailable("is moving this name to another node")
             }
-            "MOVED" | "ASK" | "CROSSSLOT" => Error::new(
-                ErrorKind::Unsupported,
-                format!(
-                    "{self} is a node of a Redis Cluster; the URL for that begins with redis-cluster:// and may name several nodes"
-                ),
+            "MOVED" | "ASK" | "CROSSSLOT" => self.unsupported(
+                "is a node of a Redis Cluster; the URL for that begins with redis-cluster:// and may name several nodes",
             ),
-            _ if server_text.contains("cluster support disabled") => Error::new(
-                ErrorKind::Unsupported,
-                format!("{self} is not a cluster; the URL of a single server begins with redis://"),
-            ),
-            "UNKNOWN" => Error::new(
-                ErrorKind::Unsupported,
-                format!("{self} lacks a command that locks need ({text})"),
-            ),
+            _ if server_text.contains("cluster support disabled") => {
+                self.unsupported("is not a cluster; the URL of a single server begins with redis://")
+            }
+            _ if server_text.contains("bad lua script") => self.unsupported(&format!(
+                "rejects scripts by their text; on Alibaba Cloud, set the parameter script_check_enable to 0 ({text})"
+            )),
+            "UNKNOWN" => self.unsupported(&format!("lacks a command that this call needs ({text})")),
             "AUTH" => Error::new(
                 ErrorKind::AuthFailed,
                 format!("{self} rejected the user name or password"),
@@ -306,6 +309,10 @@ impl ServerName {
         Error::unavailable(format!("{self} {what}"))
     }
 
+    pub(crate) fn unsupported(&self, what: &str) -> Error {
+        Error::new(ErrorKind::Unsupported, format!("{self} {what}"))
+    }
+
     /// Returns the error for a malformed reply. `what` names the request.
     pub(crate) fn unexpected_reply_error(&self, what: &str) -> Error {
         Error::new(ErrorKind::Internal, format!("{self} sent an unexpected reply to {what}"))
@@ -326,6 +333,13 @@ pub(crate) fn mentions_missing_permission(text: &str) -> bool {
         .any(|pattern| text.contains(pattern))
 }
 
+/// Returns true if the text reports a command that the server or its proxy doesn't offer.
+pub(crate) fn mentions_missing_command(text: &str) -> bool {
+    ["nknown command", "nknown Redis command", "nsupported command", "not allowed from script"]
+        .iter()
+        .any(|pattern| text.contains(pattern))
+}
+
 /// Returns the error code, such as `OOM`. Before version 7, Redis wraps script errors in a generic
 /// `ERR`, so this also searches the message.
 fn error_code(error: &RedisError) -> &str {
@@ -335,6 +349,10 @@ fn error_code(error: &RedisError) -> &str {
         RedisKind::AuthenticationFailed => return "AUTH",
         _ => {}
     }
+    // The errors of some proxies have no code.
+    if mentions_missing_command(&describe_error(error)) {
+        return "UNKNOWN";
+    }
     let code = error.code().unwrap_or("");
     if code != "ERR" {
         return code;
@@ -342,9 +360,6 @@ fn error_code(error: &RedisError) -> &str {
     let text = error.detail().unwrap_or("");
     if mentions_missing_permission(text) {
         return "NOPERM";
-    }
-    if text.contains("nknown command") || text.contains("nknown Redis command") {
-        return "UNKNOWN";
     }
     if !text.contains("script") {
         return code;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use redis::{Cmd, Value, cmd, from_redis_value};
+use redis::{Cmd, FromRedisValue, cmd, from_redis_value};
 
 use super::transport::manager::ConnectionManager;
 use super::{RedisInner, Route};
@@ -15,7 +15,7 @@ use crate::runtime::clock::unix_micros;
 const CLOCK_TOLERANCE_MICROS: u64 = 500_000;
 
 /// The fields of a reply to `INFO`.
-struct ServerInfo(HashMap<String, String>);
+pub(super) struct ServerInfo(HashMap<String, String>);
 
 impl ServerInfo {
     /// Parses the lines of `INFO`.
@@ -24,7 +24,7 @@ impl ServerInfo {
         ServerInfo(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
-    fn field(&self, field: &str) -> &str {
+    pub(super) fn field(&self, field: &str) -> &str {
         self.0.get(field).map_or("", String::as_str)
     }
 
@@ -38,24 +38,18 @@ impl RedisInner {
         let mut all = Vec::new();
         for manager in self.managers().await? {
             let info = self.server_info(&manager).await?;
-            // Ignore errors, because managed Redis services often disable CONFIG.
-            let mut config: Cmd = cmd("CONFIG");
-            config.arg("GET").arg("appendfsync");
-            let fsync = manager.send(&config).await.ok();
-            let fsync = fsync.and_then(|reply| from_redis_value::<Vec<String>>(reply).ok());
+            let fsync: Option<Vec<String>> =
+                self.ask(&manager, cmd("CONFIG").arg("GET").arg("appendfsync")).await?;
             all.push(restart_guarantee(&info, fsync.and_then(|pair| pair.get(1).cloned())));
             all.push(memory_guarantee(&info));
             all.push(self.failover_guarantee(&info));
-            let time = manager
-                .send(&cmd("TIME"))
-                .await
-                .map_err(|error| self.server.translate_error(&error))?;
-            all.extend(from_redis_value::<(u64, u64)>(time).ok().map(|(seconds, micros)| {
-                check_clock_skew(
+            all.push(match self.ask::<(u64, u64)>(&manager, &cmd("TIME")).await? {
+                Some((seconds, micros)) => check_clock_skew(
                     seconds.saturating_mul(1_000_000).saturating_add(micros),
                     unix_micros(),
-                )
-            }));
+                ),
+                None => unknown("clock", "what time it has"),
+            });
         }
         Ok(Guarantee::worst_per_subject(all))
     }
@@ -83,19 +77,27 @@ impl RedisInner {
         }
     }
 
-    async fn server_info(&self, manager: &ConnectionManager) -> Result<ServerInfo> {
-        match manager
-            .send(&cmd("INFO"))
-            .await
-            .map_err(|error| self.server.translate_error(&error))?
-        {
-            Value::BulkString(text) => Ok(ServerInfo::parse(&String::from_utf8_lossy(&text))),
-            Value::VerbatimString { text, .. } => Ok(ServerInfo::parse(&text)),
-            _ => Err(self.server.unexpected_reply_error("INFO")),
-        }
+    /// Returns the reply to INFO, which has no fields if the server rejects the command.
+    pub(super) async fn server_info(&self, manager: &ConnectionManager) -> Result<ServerInfo> {
+        let text: Option<String> = self.ask(manager, &cmd("INFO")).await?;
+        Ok(ServerInfo::parse(&text.unwrap_or_default()))
+    }
+
+    /// Sends a command that managed services and proxies may lack.
+    async fn ask<T: FromRedisValue>(
+        &self,
+        manager: &ConnectionManager,
+        command: &Cmd,
+    ) -> Result<Option<T>> {
+        let reply = manager.send_optional(command).await;
+        let reply = reply.map_err(|error| self.server.translate_error(&error))?;
+        Ok(reply.and_then(|reply| from_redis_value(reply).ok()))
     }
 
     fn failover_guarantee(&self, info: &ServerInfo) -> Guarantee {
+        if info.field("connected_slaves").is_empty() {
+            return unknown("failover", "if it has replicas");
+        }
         let (replicas, required) =
             (info.numeric_field("connected_slaves"), u64::from(self.replicas));
         let new = |safety, text: String| Guarantee::new("failover", safety, text);
@@ -122,7 +124,14 @@ impl RedisInner {
     }
 }
 
+fn unknown(subject: &'static str, what: &str) -> Guarantee {
+    Guarantee::new(subject, Safety::Unknown, format!("The server doesn't say {what}."))
+}
+
 fn restart_guarantee(info: &ServerInfo, fsync: Option<String>) -> Guarantee {
+    if info.field("aof_enabled").is_empty() {
+        return unknown("restart", "if it saves its data");
+    }
     let new = |safety, text| Guarantee::new("restart", safety, text);
     if info.numeric_field("aof_enabled") == 0 {
         let text = "A restart forgets all locks since the last snapshot, so two may hold the same one for a while.";
@@ -142,11 +151,12 @@ fn memory_guarantee(info: &ServerInfo) -> Guarantee {
     let (limit, policy) = (info.numeric_field("maxmemory"), info.field("maxmemory_policy"));
     let new = |safety, text: String| Guarantee::new("memory", safety, text);
     match policy {
-        "" => new(Safety::Unknown, "The server doesn't say what it does when its memory is full.".into()),
+        "" => unknown("memory", "what it does when its memory is full"),
         "noeviction" => new(
             Safety::Safe,
             "When its memory is full, the server rejects new locks and keeps those that are held.".into(),
         ),
+        _ if info.field("maxmemory").is_empty() => unknown("memory", "if it has a memory limit"),
         _ if limit == 0 => new(Safety::Safe, "The server has no memory limit, so it deletes no locks.".into()),
         _ => new(
             Safety::Risk,
@@ -184,6 +194,7 @@ mod tests {
             ("maxmemory:100\r\nmaxmemory_policy:noeviction", Safety::Safe),
             ("maxmemory:100\r\nmaxmemory_policy:volatile-lru", Safety::Risk),
             ("maxmemory:100\r\nmaxmemory_policy:allkeys-lfu", Safety::Risk),
+            ("maxmemory_policy:allkeys-lfu", Safety::Unknown),
             ("", Safety::Unknown),
         ] {
             assert_eq!(memory_guarantee(&info(text)).safety, expected, "{text}");

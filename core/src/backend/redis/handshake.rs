@@ -1,10 +1,11 @@
-//! The handshake: checks the server's version and the user's permissions when the client connects.
+//! The handshake: finds out what the server and the user lack when the client connects.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use redis::{Value, from_redis_value};
+use redis::from_redis_value;
 
-use super::error::{RequestError, mentions_missing_permission};
+use super::error::{RequestError, mentions_missing_command, mentions_missing_permission};
+use super::guarantees::ServerInfo;
 use super::keys::slot;
 use super::topology::cluster::NODE_REPLY_TIMEOUT;
 use super::transport::manager::ConnectionManager;
@@ -71,72 +72,75 @@ impl RedisInner {
         let mut permissions = scripts::CHECK_PERMISSIONS.call(1);
         permissions.arg(permission_test_key).arg(self.prefix.channel(self.client));
         let mut commands = redis::pipe();
-        commands.cmd("INFO").arg("server");
         commands.add_command(scripts::CHECK_PERMISSIONS.to_eval_with_source(&permissions));
         if self.replicas > 0 {
             commands.cmd("WAIT").arg(0).arg(1);
         }
-        let replies = retry_until_reply(|| manager.send_all(&commands))
-            .await
-            .map_err(|error| self.server.translate_error(&error))?;
-        let mut replies = replies.into_iter();
-        let (Some(info), Some(permissions)) = (replies.next(), replies.next()) else {
-            return Err(self.server.unexpected_reply_error("the handshake"));
-        };
-        match info {
-            Ok(info) => self.check_version(info)?,
-            // Skip the version check if the user may not run INFO. The check only serves to give a
-            // clearer error on old servers.
-            Err(error) if error.is_permission_denied() => {}
-            Err(error) => return Err(self.server.translate_error(&error)),
+        let translate_error = |error| self.server.translate_error(&error);
+        let replies = retry_until_reply(|| manager.send_all(&commands)).await;
+        let mut replies = replies.map_err(translate_error)?.into_iter();
+        let rejections = replies.next().transpose().map_err(translate_error).and_then(|reply| {
+            let rejections = reply.and_then(|reply| from_redis_value::<Vec<String>>(reply).ok());
+            rejections.ok_or_else(|| self.server.unexpected_reply_error("the handshake"))
+        });
+        // A server that passes the test is new enough. For any other, INFO may tell the reason.
+        if !rejections.as_ref().is_ok_and(Vec::is_empty)
+            && let Ok(info) = self.server_info(manager).await
+        {
+            self.check_version(&info)?;
         }
-        self.check_permissions(permissions)?;
-        match replies.next() {
-            Some(Err(error)) => Err(self.server.translate_error(&error)),
-            _ => Ok(()),
-        }
+        self.check_rejections(&rejections?)?;
+        replies.try_for_each(|reply| reply.map(drop)).map_err(translate_error)
     }
 
-    fn check_version(&self, info: Value) -> Result<()> {
-        let info: String = from_redis_value(info).unwrap_or_default();
-        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name));
-        let unsupported = |what: String| {
-            Err(Error::new(ErrorKind::Unsupported, format!("{} {what}", self.server)))
-        };
-        if field("redis_mode:").is_some_and(|mode| mode.trim() == "sentinel") {
-            return unsupported("is a Sentinel, not a server that keeps data".to_owned());
+    fn check_version(&self, info: &ServerInfo) -> Result<()> {
+        if [info.field("redis_mode"), info.field("server_mode")].contains(&"sentinel") {
+            return Err(self.server.unsupported("is a Sentinel, not a server that keeps data"));
         }
-        let version = field("redis_version:").unwrap_or_default().trim();
+        let version = info.field("redis_version");
         match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
-            Some(major) if major < MIN_MAJOR_VERSION => {
-                unsupported(format!("is version {version}; locks need 5.0 or later"))
-            }
+            Some(major) if major < MIN_MAJOR_VERSION => Err(self
+                .server
+                .unsupported(&format!("is version {version}; locks need 5.0 or later"))),
             _ => Ok(()),
         }
     }
 
-    fn check_permissions(&self, reply: Result<Value, RequestError>) -> Result<()> {
-        let rejected = reply.map_err(|error| self.server.translate_error(&error))?;
-        let rejected: Vec<String> = from_redis_value(rejected)
-            .map_err(|_| self.server.unexpected_reply_error("the handshake"))?;
-        // Report only missing permissions. Other problems, such as a full or read-only server, may
-        // clear up before the first acquire.
-        let missing: Vec<&str> = rejected
-            .iter()
-            .map(String::as_str)
-            .filter(|text| mentions_missing_permission(text))
-            .collect();
-        if missing.is_empty() {
-            return Ok(());
+    /// Fails if a rejection is permanent. Others, such as those of a full or read-only server, may
+    /// end before the first acquire. Each rejection has the form `COMMAND: error`.
+    fn check_rejections(&self, rejections: &[String]) -> Result<()> {
+        let texts = rejections.iter().map(String::as_str);
+        let (publish, needed): (Vec<_>, Vec<_>) =
+            texts.partition(|text| text.starts_with("PUBLISH:"));
+        let matching = |matches: fn(&str) -> bool| {
+            let texts = needed.iter().copied().filter(|text| matches(text));
+            Some(texts.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
+        };
+        if let Some(denied) = matching(mentions_missing_permission) {
+            return Err(Error::new(
+                ErrorKind::AuthFailed,
+                format!(
+                    "{} denies this user permissions that locks need on keys that begin with the prefix: {denied}",
+                    self.server,
+                ),
+            ));
         }
-        Err(Error::new(
-            ErrorKind::AuthFailed,
-            format!(
-                "{} denies this user permissions that locks need on keys and channels that begin with the prefix: {}",
-                self.server,
-                missing.join("; ")
-            ),
-        ))
+        if let Some(missing) =
+            matching(|text| text.starts_with("TIME:") || mentions_missing_command(text))
+        {
+            return Err(self.server.unsupported(&format!(
+                "doesn't let scripts call all commands that locks need ({missing}); allow them, or use another server"
+            )));
+        }
+        // Only PUBLISH has no key, so it fails alone if the reason is its own.
+        if let [error] = publish[..]
+            && (needed.is_empty()
+                || mentions_missing_command(error)
+                || mentions_missing_permission(error))
+        {
+            self.subscription.poll_instead(error);
+        }
+        Ok(())
     }
 }
 

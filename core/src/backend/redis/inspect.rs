@@ -103,9 +103,13 @@ impl RedisInner {
     /// Returns true if no server has more than `MAX_KEYS_FOR_CHEAP_LISTING` keys.
     pub(super) async fn is_listing_cheap(&self) -> Result<bool> {
         for manager in self.managers().await? {
-            let size = manager.send(&redis::cmd("DBSIZE")).await;
+            let size = manager.send_optional(&redis::cmd("DBSIZE")).await;
             let size = size.map_err(|error| self.server.translate_error(&error))?;
-            if parse_unsigned(&size).is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LISTING) {
+            if size
+                .as_ref()
+                .and_then(parse_unsigned)
+                .is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LISTING)
+            {
                 return Ok(false);
             }
         }

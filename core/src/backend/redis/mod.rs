@@ -27,7 +27,6 @@ use self::transport::connector::Connector;
 use self::transport::manager::ConnectionManager;
 use self::transport::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
 use self::transport::subscription::{PushMode, Subscription, WaiterNotifier};
-use self::transport::tls::Tls;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -121,10 +120,8 @@ impl Redis {
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
-        let mut deployment = Deployment::parse(target)?;
-        deployment.passwords = deployment.passwords.with(settings.sentinel.password.as_deref());
-        let limit = settings.connect_timeout;
-        let tls = Tls::from_deployment_if_enabled(&deployment, &settings.tls)?;
+        let deployment = Deployment::parse(target, settings)?;
+        let connector = Connector::new(&deployment, settings)?;
         if !matches!(deployment.kind, DeploymentKind::Sentinel(_)) && !settings.sentinel.is_empty()
         {
             return Err(Error::invalid(
@@ -132,8 +129,6 @@ impl Redis {
             ));
         }
         let server = ServerName::new(&deployment);
-        let passwords = deployment.passwords;
-        let connector = Connector::new(deployment.settings, passwords.clone(), tls.clone(), limit);
         let addresses = deployment.addresses;
         let (route, subscription_endpoint) = match deployment.kind {
             DeploymentKind::Single => {
@@ -145,7 +140,7 @@ impl Redis {
             }
             DeploymentKind::Sentinel(service) => {
                 let credentials = topology::deployment::sentinel_settings(&settings.sentinel)?;
-                let to_sentinels = Connector::new(credentials, passwords, tls, limit);
+                let to_sentinels = connector.for_sentinels(credentials);
                 let sentinels = Sentinels::new(&service, addresses, &to_sentinels);
                 let endpoint = Endpoint::Primary(Arc::new(sentinels));
                 // Give up quickly on a frozen or unreachable primary, because the sentinels may

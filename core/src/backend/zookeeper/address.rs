@@ -2,11 +2,11 @@
 
 use super::escape::{escape, is_valid_in_path, percent_decode};
 use crate::config::url::BackendUrl;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 
 const URL_FORMAT_HINT: &str =
-    "expected zookeeper://[user:password@]host[:port],host[:port][/chroot]";
+    "expected zookeeper://[user:password@]host[:port],host[:port][/chroot][?auth=sasl]";
 
 /// The servers, chroot and credentials in a URL. The `Debug` output contains no password.
 #[derive(Clone)]
@@ -15,15 +15,23 @@ pub(super) struct Address {
     pub(super) hosts: Vec<String>,
     /// The chroot without a trailing slash, or empty if there is none.
     pub(super) chroot: String,
-    /// The credentials for digest authentication, as `user:password`.
-    pub(super) digest: Option<String>,
+    /// The user's name and password. The password is empty if a file has it.
+    pub(super) user: Option<(String, String)>,
+    /// True if the URL ends in `?auth=sasl`.
+    pub(super) asks_for_sasl: bool,
 }
 
 impl Address {
     /// Parses the URL. Errors never quote the URL, because it may contain a password.
-    pub(super) fn parse(target: &BackendUrl) -> Result<Self> {
+    pub(super) fn parse(target: &BackendUrl, has_password_file: bool) -> Result<Self> {
         let rest = target.without_scheme();
         let rest = rest.strip_prefix("//").ok_or_else(|| invalid_url("// is missing"))?;
+        let asks_for_sasl = rest.ends_with("?auth=sasl");
+        let rest = rest.trim_end_matches("?auth=sasl");
+        if rest.contains("?auth=") {
+            let message = "fencelock supports no other auth in a ZooKeeper URL than auth=sasl, which is DIGEST-MD5";
+            return Err(Error::new(ErrorKind::Unsupported, message));
+        }
         if rest.contains(['?', '#']) {
             return Err(invalid_url("it has unknown options after ? or #"));
         }
@@ -44,7 +52,11 @@ impl Address {
         if !chroot.is_empty() {
             check_path(&chroot).map_err(|error| invalid_url(&format!("the chroot {error}")))?;
         }
-        Ok(Address { hosts, chroot, digest: user.map(parse_credentials).transpose()? })
+        if user.is_none() && (asks_for_sasl || has_password_file) {
+            return Err(invalid_url("it names no user, which auth=sasl and password_file need"));
+        }
+        let user = user.map(|user| parse_credentials(user, has_password_file)).transpose()?;
+        Ok(Address { hosts, chroot, user, asks_for_sasl })
     }
 }
 
@@ -54,12 +66,13 @@ impl std::fmt::Debug for Address {
     }
 }
 
-fn parse_credentials(user: &str) -> Result<String> {
+fn parse_credentials(user: &str, has_password_file: bool) -> Result<(String, String)> {
+    let parts = user.split_once(':').or(has_password_file.then_some((user, "")));
     let (name, password) =
-        user.split_once(':').ok_or_else(|| invalid_url("it has a user name without a password"))?;
+        parts.ok_or_else(|| invalid_url("it has a user name without a password"))?;
     match (percent_decode(name), percent_decode(password)) {
         (Some(name), Some(password)) if !name.is_empty() && !name.contains(':') => {
-            Ok(format!("{name}:{password}"))
+            Ok((name, password))
         }
         _ => Err(invalid_url("the user name is empty or has a colon, or there is a stray %")),
     }
@@ -167,17 +180,19 @@ mod tests {
     use super::*;
 
     fn parse(url: &str) -> Result<Address> {
-        Address::parse(&BackendUrl::parse(url).unwrap().0)
+        Address::parse(&BackendUrl::parse(url).unwrap().0, false)
     }
 
     #[test]
     fn g10_a_url_names_hosts_credentials_and_chroot() {
         let address = parse("zookeeper://a,b:2182,[::1]:2183/x/y/").unwrap();
         assert_eq!(address.hosts, ["a", "b:2182", "[::1]:2183"]);
-        assert_eq!((address.chroot.as_str(), address.digest), ("/x/y", None));
+        assert_eq!((address.chroot.as_str(), address.user), ("/x/y", None));
         let address = parse("zookeeper://us%40er:p%3Aa%2Fss@h").unwrap();
-        assert_eq!(address.digest.as_deref(), Some("us@er:p:a/ss"));
+        assert_eq!(address.user, Some(("us@er".into(), "p:a/ss".into())));
         assert_eq!(address.chroot, "");
+        let kerberos = parse("zookeeper://u:p@h/?auth=gssapi").unwrap_err();
+        assert_eq!(kerberos.kind(), ErrorKind::Unsupported);
         assert!(!format!("{address:?}").contains("p:a"), "{address:?}");
     }
 
@@ -198,6 +213,7 @@ mod tests {
             "zookeeper://u:hunter2@a/x/../y",
             "zookeeper://u:hunter2@a/x%01",
             "zookeeper://u:hunter2@a?x=1",
+            "zookeeper://a?auth=sasl",
             "zookeeper://a b",
             "zookeeper://[::1",
         ] {

@@ -73,7 +73,9 @@ impl Ensemble {
             ),
             RequestError::AuthFailed => Error::new(
                 ErrorKind::AuthFailed,
-                format!("{self} rejected the credentials; check the user and password in the URL"),
+                format!(
+                    "{self} rejected the login; the URL needs the user and password for a digest or SASL DIGEST-MD5 login, and Kerberos isn't supported"
+                ),
             ),
             RequestError::EphemeralParent => Error::new(
                 ErrorKind::Conflict,

@@ -1,10 +1,11 @@
 //! Keeps one session alive, and tracks how long its leases are guaranteed to last.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -35,6 +36,8 @@ pub(super) struct Heartbeat {
     beat_requested: Notify,
     reconnects: watch::Sender<u64>,
     stop_token: CancellationToken,
+    /// True for servers before 3.6. They disconnect after that request, so it's only sent once.
+    lacks_get_ephemerals: AtomicBool,
     /// The lock directories in which this client is known to have the DELETE permission.
     deletable_directories: Mutex<HashSet<String>>,
     /// A reading of the ZooKeeper leader's clock in Unix milliseconds, and the local instant at
@@ -67,6 +70,7 @@ impl Heartbeat {
             beat_requested: Notify::new(),
             reconnects: watch::Sender::new(0),
             stop_token: CancellationToken::new(),
+            lacks_get_ephemerals: AtomicBool::new(false),
             deletable_directories: Mutex::default(),
             leader_clock_sample: Mutex::default(),
         }
@@ -268,15 +272,8 @@ impl Heartbeat {
     /// report that.
     async fn verify_nodes_after_reconnect(&self) {
         let nodes = self.filter_nodes(|node| !node.is_releasing());
-        let paths = match self.session.list_ephemerals(self.root.path()).await {
-            Ok(paths) => paths.into_iter().collect::<HashSet<_>>(),
-            // Servers before 3.6 can't list ephemeral nodes, so check each node separately.
-            Err(_) => match self.paths_owned_by_session(&nodes).await {
-                Ok(paths) => paths,
-                // The connection is down again, or the session has ended. `run` handles both.
-                Err(_) => return,
-            },
-        };
+        // After an error, the connection is down again or the session has ended. `run` handles both.
+        let Ok(paths) = self.paths_owned_by_session(&nodes).await else { return };
         let (present, missing): (Vec<_>, Vec<_>) =
             nodes.iter().partition(|node| node.path().is_none_or(|path| paths.contains(path)));
         if present.is_empty() && !missing.is_empty() {
@@ -294,14 +291,20 @@ impl Heartbeat {
         &self,
         nodes: &[Arc<LockNode>],
     ) -> Result<HashSet<String>, RequestError> {
-        let mut present = HashSet::new();
-        for path in nodes.iter().filter_map(|node| node.path()) {
-            let stat = self.session.exists(path).await?;
-            if stat.is_some_and(|stat| stat.ephemeral_owner == self.session.id()) {
-                present.insert(path.to_owned());
+        if !self.lacks_get_ephemerals.load(Ordering::Relaxed) {
+            match self.session.list_ephemerals(self.root.path()).await {
+                Ok(paths) => return Ok(paths.into_iter().collect()),
+                Err(RequestError::Unimplemented) => {
+                    self.lacks_get_ephemerals.store(true, Ordering::Relaxed);
+                }
+                Err(_) => {}
             }
         }
-        Ok(present)
+        let paths: Vec<_> = nodes.iter().filter_map(|node| node.path()).collect();
+        let stats = try_join_all(paths.iter().map(|path| self.session.exists(path))).await?;
+        let is_own = |stat: NodeStat| stat.ephemeral_owner == self.session.id();
+        let owned = paths.into_iter().zip(stats).filter(|(_, stat)| stat.is_some_and(is_own));
+        Ok(owned.map(|(path, _)| path.to_owned()).collect())
     }
 
     fn filter_nodes(&self, wanted: impl Fn(&LockNode) -> bool) -> Vec<Arc<LockNode>> {

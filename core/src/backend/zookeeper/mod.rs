@@ -91,10 +91,11 @@ impl ZooKeeper {
         settings: &Settings,
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
-        let address = Address::parse(target)?;
+        let address = Address::parse(target, settings.password_file.is_some())?;
         let root = Root::new(&settings.root, &address.chroot)?;
-        let ensemble = Ensemble::new(&address.hosts, target.passwords());
-        let config = SessionConfig::new(address, settings)?;
+        let passwords = target.passwords().with_file(settings.password_file.as_deref())?;
+        let ensemble = Ensemble::new(&address.hosts, passwords.clone());
+        let config = SessionConfig::new(address, passwords, settings)?;
         let sessions =
             SessionPool::new(config, root.clone(), events.clone(), settings.connect_timeout);
         let inner = ZooKeeperInner {

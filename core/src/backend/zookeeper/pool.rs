@@ -159,6 +159,7 @@ impl SessionPool {
         }
         tokio::select! {
             () = heartbeat.run() => {}
+            () = self.config.reload_certificates(&heartbeat.session) => {}
             () = self.wait_until_idle(ttl, generation) => {}
         }
         self.remove_session(ttl, generation);

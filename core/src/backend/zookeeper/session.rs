@@ -8,6 +8,7 @@
 //! - The crate's timers and sockets run on a global thread, which doesn't survive a fork.
 
 use std::future::Future;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use zookeeper_client as zk;
 
 use super::address::Address;
 use super::error::RequestError;
-use super::tls;
+use super::tls::Certificates;
+use crate::config::passwords::Passwords;
 use crate::config::settings::Settings;
 use crate::error::Result;
 use crate::runtime::clock::Instant;
@@ -35,11 +37,16 @@ const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// is higher than the upper bound, it replaces that bound.
 const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time between two reads of the TLS files while a session is disconnected.
+const CERTIFICATE_RELOAD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The address and TLS options for new sessions.
+/// The address, credentials and certificates for new sessions.
 pub(super) struct SessionConfig {
     address: Address,
-    tls: Option<zk::TlsOptions>,
+    passwords: Passwords,
+    certificates: Option<Certificates>,
+    /// True if sessions log in with SASL. It is set once a server has accepted a session's request.
+    uses_sasl: OnceLock<bool>,
     /// The time that a server may take to reply, derived from the request and connect timeouts.
     server_reply_timeout: Duration,
 }
@@ -139,16 +146,47 @@ async fn with_spawner<F: Future>(work: F) -> F::Output {
 
 impl SessionConfig {
     /// Reads the certificate files. Does no network I/O.
-    pub(super) fn new(address: Address, settings: &Settings) -> Result<Self> {
-        let files = &settings.tls;
-        let tls = if files.is_empty() { None } else { Some(tls::load_options(files)?) };
+    pub(super) fn new(address: Address, passwords: Passwords, settings: &Settings) -> Result<Self> {
+        let certificates = Certificates::load_if_given(&settings.tls)?;
         // If one server hangs, the rest of the connect timeout must be enough to try another.
         let server_reply_timeout = settings.request_timeout.min(settings.connect_timeout * 2 / 5);
-        Ok(SessionConfig { address, tls, server_reply_timeout })
+        let uses_sasl = OnceLock::new();
+        Ok(SessionConfig { address, passwords, certificates, uses_sasl, server_reply_timeout })
     }
 
     /// Opens a session that ends about `ttl` after the client's last request. Tries each host once.
     pub(super) async fn open(&self, ttl: Duration) -> Result<Session, RequestError> {
+        let uses_sasl = self.uses_sasl.get().copied();
+        match self.open_with(ttl, uses_sasl.unwrap_or(self.address.asks_for_sasl)).await {
+            // A server that demands SASL rejects the first request after a digest login.
+            Err(RequestError::AuthFailed)
+                if uses_sasl.is_none()
+                    && self.address.user.is_some()
+                    && !self.address.asks_for_sasl =>
+            {
+                self.open_with(ttl, true).await
+            }
+            session => session,
+        }
+    }
+
+    /// Gives the driver the current certificates while it reconnects `session`. It never returns.
+    pub(super) async fn reload_certificates(&self, session: &Session) {
+        let Some(certificates) = &self.certificates else { return std::future::pending().await };
+        let mut watcher = session.connection_watcher();
+        loop {
+            while session.connection_state() == ConnectionState::Disconnected {
+                certificates.reload();
+                tokio::time::sleep(CERTIFICATE_RELOAD_INTERVAL).await;
+            }
+            if session.connection_state() == ConnectionState::SessionEnded {
+                return std::future::pending().await;
+            }
+            watcher.next_state().await;
+        }
+    }
+
+    async fn open_with(&self, ttl: Duration, uses_sasl: bool) -> Result<Session, RequestError> {
         let pid = std::process::id();
         let first = REACTOR_PID.compare_exchange(0, pid, Ordering::AcqRel, Ordering::Acquire);
         if first.is_err_and(|process| process != pid) {
@@ -160,14 +198,18 @@ impl SessionConfig {
             .with_fail_eagerly()
             .with_session_timeout(timeout)
             .with_connection_timeout((timeout * 2 / 5).clamp(MIN_CONNECTION_TIMEOUT, longest));
-        if let Some(digest) = &self.address.digest {
-            connector = connector.with_auth("digest", digest.as_bytes());
+        if let Some((user, password)) = self.address.user.clone() {
+            let password = self.passwords.read_file().unwrap_or(password);
+            connector = match uses_sasl {
+                true => connector.with_sasl(zk::SaslOptions::digest_md5(user, password)),
+                false => connector.with_auth("digest", format!("{user}:{password}").as_bytes()),
+            };
         }
         let hosts = self.address.hosts.join(",");
         let requested_at = Instant::now();
         let connecting = async {
-            match &self.tls {
-                Some(tls) => connector.with_tls(tls.clone()).secure_connect(&hosts).await,
+            match &self.certificates {
+                Some(tls) => connector.with_tls(tls.options()).secure_connect(&hosts).await,
                 None => connector.connect(&hosts).await,
             }
         };
@@ -191,18 +233,21 @@ impl SessionConfig {
                 RequestError::Invalid("the chroot in the URL is invalid".to_owned())
             })?;
         }
-        let acls = match self.address.digest {
+        let acls = match self.address.user {
             Some(_) => zk::Acls::creator_all(),
             None => zk::Acls::anyone_all(),
         };
         let session = Session { client, requested_at, acls };
-        if self.address.chroot.is_empty() {
+        if self.address.chroot.is_empty() && self.uses_sasl.get().is_some() {
             return Ok(session);
         }
         match session.exists("/").await {
             // `NoAuth` also proves that the chroot exists, because newer servers check the READ
             // permission only on existing nodes (ZOOKEEPER-2590).
-            Ok(Some(_)) | Err(RequestError::NoAuth) => Ok(session),
+            Ok(Some(_)) | Err(RequestError::NoAuth) => {
+                self.uses_sasl.get_or_init(|| uses_sasl);
+                Ok(session)
+            }
             Ok(None) => Err(RequestError::NoChroot(self.address.chroot.clone())),
             Err(error) => Err(error),
         }

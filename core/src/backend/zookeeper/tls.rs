@@ -3,40 +3,81 @@
 
 use std::path::Path;
 
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use zookeeper_client::TlsOptions;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
+use zookeeper_client::{TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, TlsOptions};
 
+use crate::config::reloaded::{Reloaded, read_file};
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
 
-/// Reads the certificate files. Does no network I/O.
-pub(super) fn load_options(files: &TlsFiles) -> Result<TlsOptions> {
-    // `zookeeper-client` needs a process-wide default crypto provider. rustls would pick one
-    // itself, but panics if several are compiled in, so install one here. This does nothing if the
-    // application has already installed a provider.
-    let _ = aws_lc_rs::default_provider().install_default();
-    let roots = match &files.ca {
-        Some(ca) => read_pem_file("tls_ca", ca)?,
-        None => system_root_certificates()?,
-    };
-    let invalid_pem = |option: &str, path: &Path| {
-        Error::invalid(format!("{option} {path:?} contains no usable PEM data"))
-    };
-    let ca = files.ca.as_deref().unwrap_or(Path::new("of the system"));
-    let options = TlsOptions::new().with_pem_ca(&roots).map_err(|_| invalid_pem("tls_ca", ca))?;
-    match (&files.cert, &files.key) {
-        (None, None) => Ok(options),
-        (Some(cert), Some(key)) => options
-            .with_pem_identity(&read_pem_file("tls_cert", cert)?, &read_pem_file("tls_key", key)?)
-            .map_err(|_| invalid_pem("tls_cert or tls_key", cert)),
-        (Some(_), None) => Err(Error::invalid("tls_cert is given without tls_key")),
-        (None, Some(_)) => Err(Error::invalid("tls_key is given without tls_cert")),
+/// The certificates in the TLS files, and the copy that the driver reads when it connects.
+pub(super) struct Certificates {
+    of_files: Reloaded<TlsCerts>,
+    of_driver: TlsDynamicCerts,
+}
+
+impl Certificates {
+    /// Reads the files, or returns `None` if there are none. Does no network I/O.
+    pub(super) fn load_if_given(files: &TlsFiles) -> Result<Option<Self>> {
+        if files.is_empty() {
+            return Ok(None);
+        }
+        // `zookeeper-client` needs a process-wide default crypto provider. rustls would pick one
+        // itself, but panics if several are compiled in, so install one here. This does nothing if
+        // the application has already installed a provider.
+        let _ = aws_lc_rs::default_provider().install_default();
+        let owned_files = files.clone();
+        let of_files = Reloaded::new(files.paths(), move || load(&owned_files))?;
+        Ok(Some(Certificates { of_driver: TlsDynamicCerts::new(of_files.last()), of_files }))
+    }
+
+    /// Reads the files again, for the next connection of every session.
+    pub(super) fn reload(&self) {
+        self.of_driver.update(self.of_files.current());
+    }
+
+    /// Returns the options for a new session.
+    pub(super) fn options(&self) -> TlsOptions {
+        self.reload();
+        TlsOptions::new().with_certs(self.of_driver.clone())
     }
 }
 
-fn read_pem_file(option: &str, path: &Path) -> Result<String> {
-    std::fs::read_to_string(path)
-        .map_err(|error| Error::invalid(format!("{option} {path:?} cannot be read: {error}")))
+fn load(files: &TlsFiles) -> Result<TlsCerts> {
+    let roots = match &files.ca {
+        Some(ca) => read_file("tls_ca", ca)?,
+        None => system_root_certificates()?,
+    };
+    let ca = files.ca.as_deref().unwrap_or(Path::new("of the system"));
+    let invalid_ca = |_| Error::invalid(format!("tls_ca {ca:?} contains no usable PEM data"));
+    let builder = TlsCerts::builder().with_ca(TlsCa::from_pem(&roots).map_err(invalid_ca)?);
+    let builder = match (&files.cert, &files.key) {
+        (None, None) => builder,
+        (Some(cert), Some(key)) => {
+            let identity =
+                parse_identity(&read_file("tls_cert", cert)?, &read_file("tls_key", key)?);
+            builder.with_identity(identity.ok_or_else(|| {
+                Error::invalid(format!(
+                    "tls_cert {cert:?} and tls_key {key:?} aren't a certificate and its key in PEM form"
+                ))
+            })?)
+        }
+        (Some(_), None) => return Err(Error::invalid("tls_cert is given without tls_key")),
+        (None, Some(_)) => return Err(Error::invalid("tls_key is given without tls_cert")),
+    };
+    builder.build().map_err(invalid_ca)
+}
+
+fn parse_identity(cert: &str, key: &str) -> Option<TlsIdentity> {
+    // The driver would only notice at its next session that the two don't match.
+    let chain = CertificateDer::pem_slice_iter(cert.as_bytes()).flatten().collect();
+    let private_key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?;
+    CertifiedKey::from_der(chain, private_key, CryptoProvider::get_default()?).ok()?;
+    TlsIdentity::from_pem(cert, key).ok()
 }
 
 /// Returns the system's root certificates as PEM, the format that `zookeeper-client` needs.
@@ -46,32 +87,10 @@ fn system_root_certificates() -> Result<String> {
         return Err(Error::invalid("the system has no certificate authorities; set tls_ca"));
     }
     let pem = |der: &[u8]| {
-        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", encode_base64(der))
+        let text = BASE64_STANDARD.encode(der);
+        format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
     };
     Ok(found.certs.iter().map(|certificate| pem(certificate)).collect())
-}
-
-fn encode_base64(bytes: &[u8]) -> String {
-    const BASE64_ALPHABET: &[u8; 64] =
-        b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len() * 3 / 2);
-    for (row, group) in bytes.chunks(3).enumerate() {
-        if row > 0 && row % 16 == 0 {
-            text.push('\n');
-        }
-        let mut padded = [0; 4];
-        padded[1..=group.len()].copy_from_slice(group);
-        let value = u32::from_be_bytes(padded);
-        for digit in 0..4_usize {
-            let index = (value >> (18 - 6 * digit)) & 63;
-            text.push(if digit <= group.len() {
-                char::from(BASE64_ALPHABET[index as usize])
-            } else {
-                '='
-            });
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -79,21 +98,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_pads() {
-        for (bytes, text) in
-            [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")]
-        {
-            assert_eq!(encode_base64(bytes.as_bytes()), text);
-        }
-        assert_eq!(encode_base64(&[0xff; 60]).lines().map(str::len).collect::<Vec<_>>(), [64, 16]);
-    }
-
-    #[test]
     fn g10_tls_files_are_checked_before_any_io() {
         let missing = TlsFiles { ca: Some("/nowhere/ca.pem".into()), ..TlsFiles::default() };
         let alone = TlsFiles { cert: Some("/nowhere/cert.pem".into()), ..TlsFiles::default() };
         for files in [missing, alone] {
-            assert_eq!(load_options(&files).unwrap_err().kind().code(), "INVALID_ARGUMENT");
+            assert_eq!(load(&files).unwrap_err().kind().code(), "INVALID_ARGUMENT");
         }
     }
 }

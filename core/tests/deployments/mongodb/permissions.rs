@@ -4,7 +4,7 @@
 //! - With `changeStream`, waiters are notified of a handover. Without it, they poll.
 //! - With `createIndex`, the server deletes documents that weren't used for a day.
 
-use fencelock_testkit::mongodb::MongoReplicaSet;
+use fencelock_testkit::mongodb::{MongoReplicaSet, MongoServer};
 use mongodb::bson::{Document, doc};
 
 use super::*;
@@ -84,4 +84,23 @@ async fn the_minimum_role_is_enough_and_each_missing_permission_is_reported_at_a
     let client = Client::connect(&url).await.unwrap();
     let error = client.lock("b").unwrap().acquire().await.unwrap_err();
     assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_url_of_a_service_whose_user_has_only_its_own_database_works() {
+    let server = tokio::task::block_in_place(|| {
+        let server = MongoServer::start_with_auth();
+        server.create_user("app", "secret", doc! { "role": "readWrite", "db": "shop" });
+        server
+    });
+    let url = |path| format!("mongodb://app:secret@{}/{path}?authSource=admin", server.host());
+    use_all_operations(&url("shop")).await;
+    let client = Client::connect(&url("")).await.unwrap();
+    let error = client.lock("a").unwrap().acquire().await.unwrap_err().to_string();
+    assert!(error.contains("fl.collection") && !error.contains("findAndModify"), "{error}");
+    // This server lacks MONGODB-AWS, so its rejection shows that the driver has tried to log in.
+    let aws = url("").replace("admin", "%24external&authMechanism=MONGODB-AWS");
+    let expected = if cfg!(feature = "mongodb-aws") { "AUTH_FAILED" } else { "UNSUPPORTED" };
+    let error = Client::connect(&aws).await.unwrap_err();
+    assert_eq!(error.kind().code(), expected, "{error}");
 }

@@ -4,6 +4,7 @@ mod cluster;
 mod data_loss;
 mod doctor;
 mod frozen_at_connect;
+mod managed;
 mod quorum;
 mod replicas;
 mod sentinel;

@@ -258,7 +258,7 @@ fn fake_sentinel(primary_port: Arc<AtomicU16>) -> u16 {
                             let port = primary_port.load(Ordering::Relaxed).to_string();
                             format!("*2\r\n$9\r\n127.0.0.1\r\n${}\r\n{port}\r\n", port.len())
                         }
-                        "SETINFO" => "+OK\r\n".to_owned(),
+                        "PING" => "+PONG\r\n".to_owned(),
                         _ => continue,
                     };
                     let _ = writer.write_all(reply.as_bytes());

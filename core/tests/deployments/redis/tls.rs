@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use fencelock::{Client, ClientOptions};
-use fencelock_testkit::CertificateAuthority;
 use fencelock_testkit::redis::{RedisServer, SECOND_PORT};
+use fencelock_testkit::{CertificateAuthority, Port};
 use tokio_rustls::rustls::{ClientConfig, crypto::CryptoProvider};
 
-use crate::common::{expect_soon, ms, spawn_waiter};
+use crate::common::{expect_soon, ms, spawn_waiter, wait_until};
 
 /// Starts a server with TLS on a second port. Returns the server and that port.
 fn start(ca: &Path, (cert, key): &(PathBuf, PathBuf), auth_clients: &str) -> (RedisServer, u16) {
@@ -140,6 +140,72 @@ async fn untrusted_certificates_are_rejected_and_the_error_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_in_tls_ca_is_trusted_for_its_own_host_until_it_expires() {
+    let authority = CertificateAuthority::new("unused");
+    let other = authority.self_signed("other", "localhost", 2100).0;
+    for (own, rejection) in [
+        (authority.self_signed("self-signed", "localhost", 2100), None),
+        (authority.sign("leaf", "localhost", 2100), None),
+        (authority.self_signed("expired", "localhost", 2021), Some("expired")),
+        (authority.self_signed("other-host", "db.example", 2100), Some("not valid for name")),
+    ] {
+        let (_server, port) = start(&own.0, &own, "no");
+        let url = format!("valkeys://localhost:{port}/?ssl_ca_certs={}", own.0.display());
+        match (Client::connect(&url).await, rejection) {
+            (Ok(_), None) => {}
+            (Err(error), Some(text)) => assert!(error.to_string().contains(text), "{error}"),
+            (result, _) => panic!("{own:?}: {:?}", result.err()),
+        }
+        let (code, text) = expect_rejected(&url, ClientOptions::new().tls_ca(&other)).await;
+        assert_eq!(code, "AUTH_FAILED", "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_common_name_counts_only_without_alternative_names() {
+    let authority = CertificateAuthority::new("trusted");
+    for (name, alternative, is_accepted) in
+        [("LocalHost", None, true), ("localhost", Some("db.example"), false), ("db", None, false)]
+    {
+        let signed = authority.sign_common_name(name, alternative);
+        let (_server, port) = start(&authority.ca_file(), &signed, "no");
+        let url = format!("rediss://localhost:{port}/?fl.tls_ca={}", authority.ca_file().display());
+        let error = Client::connect(&url).await.err().map(|error| error.kind().code());
+        assert_eq!(error, (!is_accepted).then_some("AUTH_FAILED"), "{name}, {alternative:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_announces_its_address_may_have_a_certificate_for_the_host_of_the_url() {
+    let authority = CertificateAuthority::new("trusted");
+    let text = |path: &Path| path.display().to_string();
+    let (cert, key) = authority.sign("node", "localhost", 2100);
+    let server = RedisServer::start_with(
+        &[
+            ["--tls-port", SECOND_PORT],
+            ["--tls-cert-file", &text(&cert)],
+            ["--tls-key-file", &text(&key)],
+            ["--tls-ca-cert-file", &text(&authority.ca_file())],
+            ["--tls-auth-clients", "no"],
+            ["--cluster-enabled", "yes"],
+            ["--tls-cluster", "yes"],
+            ["--cluster-announce-ip", "127.0.0.1"],
+            ["--cluster-port", &Port::reserve().number().to_string()],
+        ]
+        .concat(),
+    );
+    server.query::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    let is_up = || async { server.query::<String>(&["CLUSTER", "INFO"]).contains("state:ok") };
+    wait_until("the cluster", is_up).await;
+    let trusting = || ClientOptions::new().tls_ca(authority.ca_file());
+    let url = |host| format!("rediss-cluster://{host}:{}", server.second_port());
+    let client = Client::connect_with(&url("localhost"), trusting()).await.unwrap();
+    client.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap();
+    let (code, text) = expect_rejected(&url("127.0.0.1"), trusting()).await;
+    assert_eq!(code, "AUTH_FAILED", "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_error_explains_a_mixup_of_tls_and_plaintext_ports() {
     let authority = CertificateAuthority::new("trusted");
     let (server, port) =
@@ -175,6 +241,9 @@ async fn g10_unusable_files_and_options_are_rejected_before_any_connection() {
         ("redis://127.0.0.1:1/", options().tls_ca(authority.ca_file())),
         ("memory:", options().tls_ca(authority.ca_file())),
         ("memory:", options().replicas(1)),
+        ("memory:", options().password_file(&empty)),
+        (nowhere, options().password_file("/does/not/exist")),
+        (nowhere, options().password_file("/dev/null")),
         ("redis://127.0.0.1:1/", options().sentinel_password("x")),
         ("redis://127.0.0.1:1/", options().replicas(101)),
     ] {

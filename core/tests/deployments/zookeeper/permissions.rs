@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use fencelock::{Client, LockState};
+use fencelock_testkit::zookeeper::ZooKeeperServer;
 use zookeeper_client as zk;
 
 use crate::common::{expect_soon, lock, ms, spawn_waiter};
@@ -68,7 +69,7 @@ fn documented_setup() -> (&'static str, &'static str, &'static str) {
     (after("addauth digest "), root, permissions)
 }
 
-/// Creates the root as the page expected_text, but with these permissions and in a separate chroot.
+/// Creates the root as the page says, but with these permissions and in a separate chroot.
 async fn create_root(permissions: &str) -> String {
     let (_raw, chroot) = create_node(&[zk::Permission::CREATE]).await;
     let (user, root, _) = documented_setup();
@@ -158,4 +159,27 @@ async fn a_chroot_keeps_locks_apart_and_must_exist() {
     second.release().await.unwrap();
     let missing = Client::connect(&format!("zookeeper://{}/no/such/node", hosts())).await;
     assert_eq!(missing.unwrap_err().kind().code(), "INVALID_ARGUMENT");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_logs_in_with_sasl_if_the_server_or_the_url_asks_for_it() {
+    for (is_required, query) in [(true, ""), (false, "?auth=sasl")] {
+        let start = || ZooKeeperServer::start_with_sasl("app", "secret", is_required);
+        let server = tokio::task::block_in_place(start);
+        let url = |user| format!("zookeeper://{user}{}/{query}", server.host());
+        let client = Client::connect(&url("app:secret@")).await.unwrap();
+        // Each ttl has its own session.
+        for ttl in [ms(30_000), ms(20_000)] {
+            lock(&client, "a", ttl).acquire().await.unwrap().release().await.unwrap();
+        }
+        let sasl = zk::SaslOptions::digest_md5("app", "secret");
+        let raw = zk::Client::connector().with_sasl(sasl).connect(&server.host()).await.unwrap();
+        let (acls, _) = raw.get_acl("/fencelock").await.unwrap();
+        assert_eq!((acls[0].scheme(), acls[0].id()), ("sasl", "app"));
+        for user in ["app:hunter2@"].into_iter().chain(is_required.then_some("")) {
+            let error = Client::connect(&url(user)).await.unwrap_err();
+            assert_eq!(error.kind().code(), "AUTH_FAILED", "{user}: {error}");
+            assert!(error.to_string().contains("SASL"), "{error}");
+        }
+    }
 }

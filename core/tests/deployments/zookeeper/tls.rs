@@ -17,12 +17,7 @@ async fn start(ca: &Path, (cert, key): &(PathBuf, PathBuf)) -> (ZooKeeperServer,
     let both = cert.with_extension("both.pem");
     let [key, cert] = [key, cert].map(|file| std::fs::read_to_string(file).unwrap());
     std::fs::write(&both, key + &cert).unwrap();
-    let lines = [
-        "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned(),
-        format!("secureClientPort={}\nsecureClientPortAddress=127.0.0.1", port.number()),
-        format!("ssl.keyStore.location={}\nssl.keyStore.type=PEM", both.display()),
-        format!("ssl.trustStore.location={}\nssl.trustStore.type=PEM", ca.display()),
-    ];
+    let lines = ZooKeeperServer::tls_config(&port, both.to_str().unwrap(), ca.to_str().unwrap());
     let server = tokio::task::spawn_blocking(move || ZooKeeperServer::start_with(&lines));
     (server.await.unwrap(), port)
 }

@@ -170,12 +170,13 @@ impl Redis {
                 count(0)
             }
             ["INFO", ..] => Frame::Text(self.info()),
+            ["PING"] => Frame::Text("PONG".into()),
             ["DBSIZE"] => count(self.data.len()),
             ["SCAN", ..] => Frame::Array(vec![
                 Frame::Text("0".into()),
                 Frame::texts(self.data.keys().map(|key| &**key)),
             ]),
-            ["CLIENT" | "CONFIG", ..] => error("ERR unknown subcommand"),
+            ["CONFIG", ..] => error("ERR unknown subcommand"),
             _ => panic!("simulator: Redis lacks the command {words:?}"),
         }
     }

@@ -1,6 +1,7 @@
 //! Redis: a single server, a primary with a replica, Sentinel and Cluster.
 
 mod cluster;
+mod command_proxy;
 mod pair;
 pub mod sentinel;
 mod server;
@@ -9,6 +10,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Connection, RedisResult};
 
 pub use self::cluster::RedisCluster;
+pub use self::command_proxy::{Command, CommandProxy};
 pub use self::pair::RedisPair;
 pub use self::sentinel::RedisSentinel;
 pub use self::server::{RedisServer, SECOND_PORT};

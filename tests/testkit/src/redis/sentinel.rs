@@ -42,8 +42,8 @@ impl RedisSentinel {
     fn start_with(replicas: usize, config: &str) -> Self {
         let mut servers = vec![RedisServer::start_with(FAST_REPLICATION)];
         let port = servers[0].port();
-        let primary = format!("127.0.0.1 {port}");
-        let arguments = [FAST_REPLICATION, &["--replicaof", &primary]].concat();
+        let primary = port.to_string();
+        let arguments = [FAST_REPLICATION, &["--replicaof", "127.0.0.1", &primary]].concat();
         servers.extend((0..replicas).map(|_| RedisServer::start_with(&arguments)));
         for replica in &servers[1..] {
             replica.wait_for_replication_info("master_link_status:up");

@@ -44,8 +44,37 @@ impl ZooKeeperServer {
         })
     }
 
+    /// Returns the lines for a TLS port that asks for certificates. The PEM file `identity` has the
+    /// server's key and certificate.
+    pub fn tls_config(port: &Port, identity: &str, authorities: &str) -> [String; 4] {
+        [
+            "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned(),
+            format!("secureClientPort={}\nsecureClientPortAddress=127.0.0.1", port.number()),
+            format!("ssl.keyStore.location={identity}\nssl.keyStore.type=PEM"),
+            format!("ssl.trustStore.location={authorities}\nssl.trustStore.type=PEM"),
+        ]
+    }
+
+    /// Starts a standalone server with one user for SASL. Without `is_required`, clients may skip it.
+    pub fn start_with_sasl(user: &str, password: &str, is_required: bool) -> Self {
+        let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+        let jaas = format!("Server {{ {module} required user_{user}=\"{password}\"; }};");
+        let config = [
+            "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider".to_owned(),
+            format!("sessionRequireClientSASLAuth={is_required}\nfips-mode=false"),
+        ];
+        start_with_retries(|| {
+            let mut server = Self::spawn_with_jaas(1, &config, Some(&jaas));
+            server.wait_until_serving().map(|()| server)
+        })
+    }
+
     /// Starts the member `id` of an ensemble, without waiting for it.
     pub(super) fn spawn(id: usize, config: &[String]) -> Self {
+        Self::spawn_with_jaas(id, config, None)
+    }
+
+    fn spawn_with_jaas(id: usize, config: &[String], jaas: Option<&str>) -> Self {
         let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let (path, number, config) = (dir.path().display(), port.number(), config.join("\n"));
         let config = format!("{BASE_CONFIG}dataDir={path}\nclientPort={number}\n{config}\n");
@@ -53,6 +82,10 @@ impl ZooKeeperServer {
         std::fs::write(&file, config).unwrap();
         std::fs::write(dir.path().join("myid"), id.to_string()).unwrap();
         let mut command = java();
+        if let Some(jaas) = jaas {
+            std::fs::write(dir.path().join("jaas.conf"), jaas).unwrap();
+            command.arg(format!("-Djava.security.auth.login.config={path}/jaas.conf"));
+        }
         command
             // The data needn't survive a crash of the machine, and a killed process loses no write.
             .arg("-Dzookeeper.forceSync=no")

@@ -76,7 +76,7 @@ async fn g1_a_collation_that_mixes_up_names_is_a_conflict() {
     let create = doc! {
         "create": store.collection.as_str(), "collation": { "locale": "en", "strength": 1 },
     };
-    store.database.run_command(create).await.unwrap();
+    store.database().run_command(create).await.unwrap();
     expect_granted(fixture.enqueue(&waiter("name", TTL)).await);
     let error =
         fixture.mongo.acquire(&waiter("NAME", TTL), AcquireMode::Enqueue).await.unwrap_err();

@@ -27,7 +27,8 @@ async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout_sl
 #[tokio::test]
 async fn g4_a_direct_connection_to_a_secondary_is_rejected_slow() {
     let fixture = Fixture::new().await;
-    let hello = fixture.mongo.inner.store.database.run_command(doc! { "hello": 1 }).await.unwrap();
+    let hello =
+        fixture.mongo.inner.store.database().run_command(doc! { "hello": 1 }).await.unwrap();
     let primary = hello.get_str("primary").unwrap().to_owned();
     let hosts = hello.get_array("hosts").unwrap();
     let secondary = hosts.iter().filter_map(Bson::as_str).find(|h| *h != primary).unwrap();

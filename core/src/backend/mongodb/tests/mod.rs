@@ -66,7 +66,7 @@ impl Fixture {
         let collection = format!("protocol.test-{}-{count}", std::process::id());
         let (mongo, registry) = connect(url, &collection).await;
         let store = &mongo.inner.store;
-        let raw = store.database.collection(&store.collection);
+        let raw = store.database().collection(&store.collection);
         Fixture { url: url.to_owned(), collection, mongo, registry, raw }
     }
 
@@ -116,7 +116,8 @@ impl Fixture {
 
     /// Returns the server's time in milliseconds.
     async fn now(&self) -> i64 {
-        let hello = self.mongo.inner.store.database.run_command(doc! { "hello": 1 });
+        let database = self.mongo.inner.store.database();
+        let hello = database.run_command(doc! { "hello": 1 });
         hello.await.unwrap().get_datetime("localTime").unwrap().timestamp_millis()
     }
 

@@ -46,7 +46,7 @@ async fn streams(fixture: &Fixture) -> Vec<i64> {
 
 async fn streams_of(fixture: &Fixture, client: ClientId) -> Vec<i64> {
     let client = client.to_string();
-    let admin = fixture.mongo.inner.driver.database("admin");
+    let admin = fixture.mongo.inner.store.database().client().database("admin");
     let command = doc! {
         "aggregate": 1,
         "pipeline": [
@@ -142,7 +142,7 @@ async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow()
     let kill = doc! {
         "killCursors": fixture.mongo.inner.store.collection.as_str(), "cursors": [cursor],
     };
-    fixture.mongo.inner.store.database.run_command(kill).await.unwrap();
+    fixture.mongo.inner.store.database().run_command(kill).await.unwrap();
     fixture.release(&holder, token).await;
     // Either an event or a read reports the grant.
     let notice = next_notice(&inbox).await;
@@ -181,7 +181,16 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
             "blockTimeMS": 10_000,
         },
     };
-    fixture.mongo.inner.driver.database("admin").run_command(silence).await.unwrap();
+    fixture
+        .mongo
+        .inner
+        .store
+        .database()
+        .client()
+        .database("admin")
+        .run_command(silence)
+        .await
+        .unwrap();
     let waiting = waiter("n", TTL);
     let _inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);

@@ -5,6 +5,8 @@
 -- empty message.
 -- Returns one text for each command that the server rejected.
 local key = KEYS[1]
+-- Some proxies reject a script if a key is in a variable, as it is in the other scripts.
+redis.pcall('EXISTS', key)
 local rejected = {}
 for _, call in ipairs({
   {'TIME'}, {'GET', key}, {'EXISTS', key}, {'PTTL', key}, {'PEXPIRE', key, 1}, {'DEL', key},

@@ -61,11 +61,16 @@ local function first_waiter()
   end
 end
 
+-- Sends a message to a client. A failure doesn't stop the script, because the client also polls.
+local function publish(client, message)
+  redis.pcall('PUBLISH', ARGV[2] .. client, message)
+end
+
 -- Tells a waiter to poll this server.
 local function wake(owner)
   local client = owner and parse_owner(owner)
   if client then
-    redis.call('PUBLISH', ARGV[2] .. client, 'poll ' .. owner)
+    publish(client, 'poll ' .. owner)
   end
 end
 

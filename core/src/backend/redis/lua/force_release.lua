@@ -17,7 +17,7 @@ read_record()
 -- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(value)
 if client then
-  redis.call('PUBLISH', ARGV[2] .. client, 'lost ' .. value)
+  publish(client, 'lost ' .. value)
 end
 if min_limit then
   load_group(min_limit)

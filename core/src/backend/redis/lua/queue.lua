@@ -114,7 +114,7 @@ local function load_group(min_limit)
       write_record(left)
     end
     for _, message in ipairs(group.messages) do
-      redis.call('PUBLISH', unpack(message))
+      publish(unpack(message))
     end
   end
 end
@@ -179,11 +179,11 @@ local function hand_over(caller, caller_ttl, in_cooldown)
       caller_token = grant(caller, caller_ttl, limit)
     elseif alive then
       grant(owner, math.min(ttl, CLAIM_WINDOW), limit)
-      local message = {ARGV[2] .. client, owner .. string.format(' %.0f', token)}
+      local message = {client, owner .. string.format(' %.0f', token)}
       if limit > 1 then
         table.insert(group.messages, message)
       else
-        redis.call('PUBLISH', unpack(message))
+        publish(unpack(message))
       end
     end
     if alive and limit == 1 then

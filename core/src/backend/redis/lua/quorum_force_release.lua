@@ -10,7 +10,7 @@ redis.call('DEL', LOCK)
 -- The token record isn't marked as released, so the holder's own release will report a loss.
 local client = parse_owner(ARGV[1])
 if client then
-  redis.call('PUBLISH', ARGV[2] .. client, 'lost ' .. ARGV[1])
+  publish(client, 'lost ' .. ARGV[1])
 end
 hand_over()
 return 1

@@ -25,7 +25,6 @@ use super::topology::endpoint::Endpoint;
 use super::transport::connector::Connector;
 use super::transport::manager::ConnectionManager;
 use super::transport::subscription::Subscription;
-use super::transport::tls::Tls;
 use super::{RedisInner, Route};
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
@@ -92,15 +91,9 @@ impl Quorum {
         events: Arc<dyn EventSink>,
     ) -> Result<Self> {
         let prefix = Prefix::new(&settings.prefix)?;
-        let deployment = Deployment::parse(target)?;
-        let tls = Tls::from_deployment_if_enabled(&deployment, &settings.tls)?;
+        let deployment = Deployment::parse(target, settings)?;
         let name = ServerName::new(&deployment);
-        let connector = Connector::new(
-            deployment.settings.clone(),
-            deployment.passwords.clone(),
-            tls,
-            settings.connect_timeout,
-        );
+        let connector = Connector::new(&deployment, settings)?;
         let client = ClientId::random();
         let inner = Arc::new_cyclic(|quorum| {
             let new_node = |(node, address)| {

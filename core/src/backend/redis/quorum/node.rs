@@ -217,7 +217,7 @@ pub(super) struct NodeListener {
 }
 
 impl Listener for NodeListener {
-    fn on_subscribed(&self) {
+    fn on_messages_missed(&self) {
         if let Some(quorum) = self.quorum.upgrade() {
             quorum.update_all_ballots(|ballot, now| ballot.poll_node_now(self.node, now));
         }

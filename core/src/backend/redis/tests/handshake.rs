@@ -8,6 +8,9 @@ use crate::ErrorKind;
 use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
 use crate::protocol::timing::Validity;
 
+/// Without one of these permissions, waiters poll.
+const FOR_MESSAGES: [&str; 3] = ["+subscribe", "+publish", "&fencelock:~fl1:w:*"];
+
 /// Returns the minimum permissions, as the page for users lists them.
 fn permissions() -> Vec<&'static str> {
     let page = include_str!("../../../../docs/backends/redis.md");
@@ -71,7 +74,7 @@ async fn g10_a_missing_permission_shows_when_the_client_connects() {
     let server = RedisServer::start();
     // The handshake doesn't need these. `+evalsha` is first needed at the first lock, after the
     // server knows a script.
-    let later = ["+subscribe", "+scan", "+evalsha"];
+    let later = [&FOR_MESSAGES[..], &["+scan", "+evalsha"]].concat();
     let asked_for =
         permissions().into_iter().filter(|permission| permission.starts_with(['+', '~', '&']));
     for missing in asked_for.filter(|permission| !later.contains(permission)) {
@@ -90,16 +93,18 @@ async fn g10_a_missing_permission_shows_when_the_client_connects() {
 }
 
 #[tokio::test]
-async fn g10_locks_work_without_the_permission_to_subscribe() {
-    let server = RedisServer::start();
-    let user = add_user(&server, "no_subscribe", &permissions_without("+subscribe"));
-    let (redis, registry) = connect(&user).await;
-    let fixture = Fixture { raw: raw(server.port()), server, redis, registry };
-    let (holder, token) = fixture.hold(TTL).await;
-    let waiting = waiter("n", TTL);
-    expect_queued(fixture.enqueue(&waiting).await);
-    fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    expect_granted(fixture.poll(&waiting).await);
+async fn g10_locks_work_without_the_permissions_for_messages() {
+    for missing in FOR_MESSAGES {
+        let server = RedisServer::start();
+        let user = add_user(&server, "no_messages", &permissions_without(missing));
+        let (redis, registry) = connect(&user).await;
+        let fixture = Fixture { raw: raw(server.port()), server, redis, registry };
+        let (holder, token) = fixture.hold(TTL).await;
+        let waiting = waiter("n", TTL);
+        expect_queued(fixture.enqueue(&waiting).await);
+        fixture.redis.release(&holder, Some(token), false).await.unwrap();
+        expect_granted(fixture.poll(&waiting).await);
+    }
 }
 
 #[tokio::test]
@@ -248,11 +253,11 @@ fn fake_server(reply: fn(&str) -> String) -> String {
 macro_rules! server_with {
     ($info:expr, $eval:expr) => {
         fake_server(|request| {
-            if request.contains("SETINFO") {
-                "+OK\r\n+OK\r\n".to_owned()
-            } else {
-                let info: &str = $info;
-                format!("${}\r\n{info}\r\n{}\r\n", info.len(), $eval)
+            let info: &str = $info;
+            match request.lines().nth(2) {
+                Some("PING") => "+PONG\r\n".to_owned(),
+                Some("INFO") => format!("${}\r\n{info}\r\n", info.len()),
+                _ => format!("{}\r\n", $eval),
             }
         })
     };
@@ -292,8 +297,19 @@ async fn g10_connecting_to_a_silent_server_times_out_slow() {
 #[tokio::test]
 async fn g10_servers_that_are_too_old_or_lack_commands_are_unsupported() {
     for (url, kind, what) in [
-        (server_with!("redis_version:4.0.14\r\n", "*0"), ErrorKind::Unsupported, "4.0.14"),
-        (server_with!("redis_mode:sentinel\r\n", "*0"), ErrorKind::Unsupported, "Sentinel"),
+        (
+            server_with!(
+                "redis_version:4.0.14\r\n",
+                "*1\r\n+SET: Write commands not allowed after non deterministic commands"
+            ),
+            ErrorKind::Unsupported,
+            "4.0.14",
+        ),
+        (
+            server_with!("redis_mode:sentinel\r\n", "-ERR unknown command 'EVAL'"),
+            ErrorKind::Unsupported,
+            "Sentinel",
+        ),
         (
             server_with!("redis_version:7.0.0", "-ERR unknown command 'EVAL', with args"),
             ErrorKind::Unsupported,

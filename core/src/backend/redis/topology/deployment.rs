@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use crate::config::passwords::Passwords;
-use crate::config::settings::SentinelCredentials;
+use crate::config::settings::{SentinelCredentials, Settings};
 use crate::config::url::BackendUrl;
 use crate::error::{Error, Result};
 
@@ -25,6 +25,7 @@ const IGNORED_OPTIONS: &[&str] = &[
     "dial_timeout",
     "encoding",
     "encoding_errors",
+    "family",
     "health_check_interval",
     "idle_check_frequency",
     "idle_timeout",
@@ -86,7 +87,7 @@ pub(crate) enum DeploymentKind {
 
 impl Deployment {
     /// Parses the URL. Errors never show a part of the URL, because it may hold a password.
-    pub(crate) fn parse(target: &BackendUrl) -> Result<Self> {
+    pub(crate) fn parse(target: &BackendUrl, client: &Settings) -> Result<Self> {
         let scheme = target.scheme.as_str();
         let tls = scheme.starts_with("rediss");
         if tls && target.url.contains('#') {
@@ -131,20 +132,22 @@ impl Deployment {
         if kind == DeploymentKind::Cluster && settings.db() != 0 {
             return Err(invalid_url_error("it names a database, and a cluster has only 0"));
         }
-        if settings.username().is_some() && settings.password().is_none() {
+        let password_file = client.password_file.as_deref();
+        if settings.username().is_some() && settings.password().is_none() && password_file.is_none()
+        {
             // Without a password, the driver would ignore the user name and connect as the default
             // user.
             return Err(invalid_url_error("it has a user name without a password"));
         }
-        let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
-        Ok(Deployment { kind, addresses, settings, tls, passwords: target.passwords() })
+        let passwords = target.passwords().with(client.sentinel.password.as_deref());
+        let passwords = passwords.with_file(password_file)?;
+        Ok(Deployment { kind, addresses, settings, tls, passwords })
     }
 }
 
 /// Returns the settings to connect to the sentinels.
 pub(crate) fn sentinel_settings(user: &SentinelCredentials) -> Result<RedisConnectionInfo> {
     let settings = RedisConnectionInfo::default();
-    let settings = settings.set_lib_name("fencelock", env!("CARGO_PKG_VERSION"));
     Ok(match (&user.user, &user.password) {
         (None, None) => settings,
         (None, Some(password)) => settings.set_password(password),
@@ -285,7 +288,8 @@ mod tests {
     use super::*;
 
     fn parse(url: &str) -> Result<Deployment> {
-        Deployment::parse(&BackendUrl::parse(url)?.0)
+        let (url, options) = BackendUrl::parse(url)?;
+        Deployment::parse(&url, &options.into_settings(url.backend_kind()?)?)
     }
 
     fn address_texts(deployment: &Deployment) -> Vec<String> {
@@ -342,6 +346,7 @@ mod tests {
         for (url, db) in [
             ("redis://h/?db=3", 3),
             ("redis://h?db=3", 3),
+            ("valkey://h/3?family=0", 3),
             // redis-py and go-redis call the option `db`, Lettuce calls it `database`.
             ("redis://h/2?db=3", 3),
             ("redis://h?database=3&timeout=10s", 3),

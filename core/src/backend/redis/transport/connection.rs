@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisResult, Value};
+use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, Pipeline, RedisError, RedisResult, Value};
 
 use super::connector::Connector;
 use super::socket::SocketState;
@@ -82,16 +82,15 @@ impl Connection {
             .set_response_timeout(None)
             .set_connection_timeout(None)
             .set_pipeline_buffer_size(MAX_QUEUED_REQUESTS);
+        let explain = |error: RedisError| match state.certificate_error.get() {
+            Some(certificate_error) => certificate_error.clone(),
+            None if plain && error.is_connection_dropped() => RequestError::ClosedByServer(error),
+            None => RequestError::Redis(error),
+        };
         let (requests, io_future) =
-            MultiplexedConnection::new_with_config(connector.settings(), stream, config)
+            MultiplexedConnection::new_with_config(&connector.settings(), stream, config)
                 .await
-                .map_err(|error| match state.certificate_error.get() {
-                    Some(certificate_error) => certificate_error.clone(),
-                    None if plain && error.is_connection_dropped() => {
-                        RequestError::ClosedByServer(error)
-                    }
-                    None => RequestError::Redis(error),
-                })?;
+                .map_err(explain)?;
         let io_future = {
             // The guard also marks the connection as broken if the future panics.
             let guard = BreakOnDrop(state.clone());
@@ -107,13 +106,20 @@ impl Connection {
         let connection = Arc::new(Connection {
             requests,
             driver,
-            state,
+            state: state.clone(),
             last_used: AtomicU64::new(Instant::now().as_nanos()),
             first_timed_out_request: Mutex::new(None),
             is_suspect: AtomicBool::new(false),
             address,
             initial_replica_count: AtomicUsize::new(0),
         });
+        // Any reply shows that the server speaks the protocol and accepts the client's certificate.
+        let reply = connection.send(&redis::cmd("PING")).await.map_err(explain)?;
+        if let Err(error) = reply.extract_error().map_err(RequestError::from)
+            && error.is_connection_rejected()
+        {
+            return Err(error);
+        }
         if matches!(endpoint, Endpoint::Primary(_)) {
             connection
                 .initial_replica_count

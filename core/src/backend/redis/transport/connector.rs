@@ -8,59 +8,65 @@ use redis::{ConnectionAddr, RedisConnectionInfo};
 use super::socket::Socket;
 use super::tls::Tls;
 use crate::backend::redis::error::RequestError;
+use crate::backend::redis::topology::deployment::Deployment;
 use crate::config::passwords::Passwords;
+use crate::config::settings::Settings;
+use crate::error::Result;
 
-/// The settings to connect to any server of a deployment. Clones share them.
+/// The settings to connect to any server of a deployment.
 #[derive(Clone)]
 pub(crate) struct Connector {
-    inner: Arc<ConnectorSettings>,
-}
-
-struct ConnectorSettings {
-    settings: RedisConnectionInfo,
+    settings: Arc<RedisConnectionInfo>,
     passwords: Passwords,
+    uses_password_file: bool,
     tls: Option<Tls>,
+    /// The timeout for one connection, including its handshakes.
     timeout: Duration,
 }
 
 impl Connector {
-    /// Creates a connector. `timeout` is the timeout for one connection, including its handshakes.
-    pub(crate) fn new(
-        settings: RedisConnectionInfo,
-        passwords: Passwords,
-        tls: Option<Tls>,
-        timeout: Duration,
-    ) -> Self {
-        Connector { inner: Arc::new(ConnectorSettings { settings, passwords, tls, timeout }) }
+    /// Creates the connector for the servers that store locks.
+    pub(crate) fn new(deployment: &Deployment, client: &Settings) -> Result<Self> {
+        Ok(Connector {
+            settings: Arc::new(deployment.settings.clone()),
+            passwords: deployment.passwords.clone(),
+            uses_password_file: true,
+            tls: Tls::from_deployment_if_enabled(deployment, &client.tls)?,
+            timeout: client.connect_timeout,
+        })
+    }
+
+    /// Returns a copy of this connector with the credentials of the sentinels.
+    pub(crate) fn for_sentinels(&self, settings: RedisConnectionInfo) -> Self {
+        Connector { settings: Arc::new(settings), uses_password_file: false, ..self.clone() }
     }
 
     /// Returns a copy of this connector whose timeout is at most `timeout`.
     pub(crate) fn with_max_timeout(&self, timeout: Duration) -> Self {
-        let ConnectorSettings { settings, passwords, tls, .. } = &*self.inner;
-        Connector::new(
-            settings.clone(),
-            passwords.clone(),
-            tls.clone(),
-            timeout.min(self.inner.timeout),
-        )
+        Connector { timeout: timeout.min(self.timeout), ..self.clone() }
     }
 
-    pub(crate) fn settings(&self) -> &RedisConnectionInfo {
-        &self.inner.settings
+    /// Returns the driver's settings for a new connection, with the current password.
+    pub(crate) fn settings(&self) -> RedisConnectionInfo {
+        // Some proxies close the connection when they get CLIENT SETINFO.
+        let settings = RedisConnectionInfo::clone(&self.settings).set_skip_set_lib_name();
+        match self.passwords.read_file().filter(|_| self.uses_password_file) {
+            Some(password) => settings.set_password(password),
+            None => settings,
+        }
     }
 
     pub(crate) fn passwords(&self) -> &Passwords {
-        &self.inner.passwords
+        &self.passwords
     }
 
     pub(crate) fn timeout(&self) -> Duration {
-        self.inner.timeout
+        self.timeout
     }
 
     pub(crate) async fn open(&self, address: &ConnectionAddr) -> Result<Socket, RequestError> {
         // Give the TLS handshake a shorter timeout than the whole connect, so that the user sees
         // the more specific TLS error.
-        let handshake = self.inner.timeout * 4 / 5;
-        Socket::open(address, self.inner.tls.as_ref(), handshake).await
+        Socket::open(address, self.tls.as_ref(), self.timeout * 4 / 5).await
     }
 }

@@ -24,12 +24,9 @@ impl Tls {
         deployment: &Deployment,
         files: &TlsFiles,
     ) -> Result<Option<Self>> {
-        Self::new(files).map(|tls| deployment.tls.then_some(tls))
-    }
-
-    pub(crate) fn new(files: &TlsFiles) -> Result<Self> {
         let text = "tls_ca, tls_cert and tls_key are not supported in WebAssembly; add a private authority to the host, in Node with NODE_EXTRA_CA_CERTS";
-        files.is_empty().then_some(Tls).ok_or_else(|| Error::new(ErrorKind::Unsupported, text))
+        let tls = files.is_empty().then_some(deployment.tls.then_some(Tls));
+        tls.ok_or_else(|| Error::new(ErrorKind::Unsupported, text))
     }
 
     /// Waits up to `limit` for the host's handshake, which flushing the stream completes.

@@ -114,6 +114,17 @@ impl ConnectionManager {
         Ok(replies.into_iter().map(|reply| self.main.check_reply(&connection, reply)).collect())
     }
 
+    /// Sends a command that locks don't need. Returns `None` if the server rejects it.
+    ///
+    /// The command gets its own connection, because some proxies reject by closing the connection.
+    pub(crate) async fn send_optional(&self, command: &Cmd) -> Result<Option<Value>, RequestError> {
+        if matches!(*self.main.state(), ConnectionState::Closed) {
+            return Err(RequestError::Closed);
+        }
+        let reply = self.main.open().await?.send(command).await;
+        Ok(reply.and_then(Value::extract_error).ok())
+    }
+
     /// Closes the connections permanently.
     pub(crate) fn close(&self) {
         *self.main.state() = ConnectionState::Closed;
@@ -203,11 +214,13 @@ impl ConnectionSlot {
         } else {
             drop(previous);
         }
+        Ok(OpenConnection { connection: self.open().await?, confirmed_until })
+    }
+
+    async fn open(&self) -> Result<Arc<Connection>, RequestError> {
+        let limit = self.connector.timeout();
         let opened = with_timeout(limit, Connection::open(&self.endpoint, &self.connector)).await;
-        Ok(OpenConnection {
-            connection: opened.ok_or(RequestError::TimedOut(limit))??,
-            confirmed_until,
-        })
+        opened.ok_or(RequestError::TimedOut(limit))?
     }
 
     async fn run_connect_task(

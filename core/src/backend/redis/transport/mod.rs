@@ -10,7 +10,9 @@ pub(super) mod subscription;
 #[cfg(not(target_family = "wasm"))]
 mod tcp;
 #[cfg_attr(target_family = "wasm", path = "host_tls.rs")]
-pub(super) mod tls;
+mod tls;
+#[cfg(not(target_family = "wasm"))]
+mod verifier;
 
 #[cfg(not(unix))]
 mod portable;

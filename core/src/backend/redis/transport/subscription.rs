@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join;
 use futures_util::stream::{BoxStream, unfold};
 use redis::{
     Cmd, ConnectionAddr, Msg, RedisConnectionInfo, RedisResult, Value, cmd, parse_redis_value_async,
@@ -24,9 +25,8 @@ use crate::runtime::task::OwnedTask;
 
 /// Receives the messages of a subscription.
 pub(crate) trait Listener: Send + Sync {
-    /// Handles the start or restart of the subscription. Messages published before this call may
-    /// have been missed.
-    fn on_subscribed(&self);
+    /// Makes the waiters poll, because the subscription has just started or can't be had.
+    fn on_messages_missed(&self);
 
     fn on_message(&self, message: &[u8]);
 
@@ -40,6 +40,10 @@ pub(crate) trait Listener: Send + Sync {
 /// The initial delay before resubscribing. It doubles after each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The longest delay before subscribing again to a server that has rejected it.
+const MAX_BACKOFF_AFTER_REJECTION: Duration = Duration::from_secs(10);
+/// The time between the polls of waiters that get no messages.
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// The timeout for the repeated SUBSCRIBE that tests a possibly dead connection.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -49,6 +53,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// It sends no pings, so an idle client costs the server no commands. Instead, TCP keepalive probes
 /// the connection. If a waiter learns of a handover by polling instead of by message, fencelock
 /// tests the connection by subscribing again. A lost message delays a waiter by one poll interval.
+///
+/// If the server rejects SUBSCRIBE or PUBLISH, the waiters poll quickly instead.
 pub(crate) struct Subscription {
     inner: Arc<SubscriptionInner>,
     task: Mutex<Option<OwnedTask>>,
@@ -63,6 +69,9 @@ struct SubscriptionInner {
     is_running: AtomicBool,
     is_closed: AtomicBool,
     check_requested: Notify,
+    is_subscribe_rejected: AtomicBool,
+    is_publish_rejected: AtomicBool,
+    poll_requested: Notify,
 }
 
 /// Determines if a handover message grants the lock, or only prompts the waiter to poll.
@@ -92,12 +101,20 @@ impl Subscription {
             is_running: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             check_requested: Notify::new(),
+            is_subscribe_rejected: AtomicBool::new(false),
+            is_publish_rejected: AtomicBool::new(false),
+            poll_requested: Notify::new(),
         };
         Subscription { inner: Arc::new(inner), task: Mutex::default() }
     }
 
-    /// Starts listening, unless the subscription is already running.
+    /// Starts listening, unless the subscription is already running. Call this after each reply
+    /// that leaves a waiter in the queue.
     pub(crate) fn start(&self) {
+        let rejections = [&self.inner.is_subscribe_rejected, &self.inner.is_publish_rejected];
+        if rejections.iter().any(|flag| flag.load(Ordering::Acquire)) {
+            self.inner.poll_requested.notify_one();
+        }
         if self.inner.is_running.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -105,6 +122,16 @@ impl Subscription {
         if !self.inner.is_closed.load(Ordering::Acquire) {
             let running = RunningFlagGuard(self.inner.clone());
             *task = Some(OwnedTask::spawn(async move { running.0.run().await }));
+        }
+    }
+
+    /// Makes waiters poll, because the server has rejected a script's PUBLISH with this error.
+    pub(crate) fn poll_instead(&self, error: &str) {
+        if !self.inner.is_publish_rejected.swap(true, Ordering::AcqRel) {
+            tracing::warn!(
+                error,
+                "scripts cannot publish, so waiters poll; allow this user PUBLISH and the channels that begin with the prefix, or on ElastiCache Serverless use a prefix with a hash tag such as {{fencelock}}:"
+            );
         }
     }
 
@@ -146,12 +173,30 @@ impl Drop for RunningFlagGuard {
 
 impl SubscriptionInner {
     async fn run(&self) {
+        if self.is_publish_rejected.load(Ordering::Acquire) {
+            return self.make_waiters_poll().await;
+        }
+        join(self.keep_subscribed(), self.make_waiters_poll()).await;
+    }
+
+    /// The reply to each poll requests the next one, so a client without waiters stays idle.
+    async fn make_waiters_poll(&self) {
+        loop {
+            self.poll_requested.notified().await;
+            sleep(POLL_INTERVAL).await;
+            self.listener.on_messages_missed();
+        }
+    }
+
+    async fn keep_subscribed(&self) {
         let mut backoff = MIN_BACKOFF;
         loop {
+            let mut max_backoff = MAX_BACKOFF;
             match timeout(self.connector.timeout(), self.subscribe()).await {
                 Ok(Ok((connection, address))) => {
                     backoff = MIN_BACKOFF;
-                    self.listener.on_subscribed();
+                    self.is_subscribe_rejected.store(false, Ordering::Release);
+                    self.listener.on_messages_missed();
                     tokio::select! {
                         // Check for a failover first, so that no grant from the old primary is
                         // delivered.
@@ -161,31 +206,33 @@ impl SubscriptionInner {
                     }
                     tracing::debug!("the wake-up subscription broke; subscribing again");
                 }
-                Ok(Err(error)) => self.log_failure(&error),
-                Err(_) => tracing::debug!("no wake-up subscription within the connect timeout"),
+                Ok(Err(error)) if error.is_rejection() => {
+                    max_backoff = MAX_BACKOFF_AFTER_REJECTION;
+                    self.on_rejection(&error.text());
+                }
+                Ok(Err(error)) => {
+                    tracing::debug!(error = %self.server.translate_error(&error), "cannot subscribe");
+                }
+                Err(_) => self.on_rejection("no reply within the connect timeout"),
             }
             sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            backoff = (backoff * 2).min(max_backoff);
         }
     }
 
     async fn subscribe(&self) -> Result<(Subscriber, ConnectionAddr), RequestError> {
         let address = self.endpoint.address().await?;
         let mut connection = Subscriber::new(self.connector.open(&address).await?);
-        connection.log_in(self.connector.settings()).await?;
+        connection.log_in(&self.connector.settings()).await?;
         connection.subscribe(&self.channel).await?;
         Ok((connection, address))
     }
 
-    /// Logs a failure to subscribe. Without a subscription, waiters still get the lock, but only
-    /// when they poll.
-    fn log_failure(&self, error: &RequestError) {
-        let is_denied = error.is_permission_denied();
-        let error = self.server.translate_error(error);
-        if is_denied {
-            tracing::warn!(%error, channel = self.channel, "cannot subscribe; handovers are slow");
-        } else {
-            tracing::debug!(%error, "cannot subscribe");
+    fn on_rejection(&self, error: &str) {
+        if !self.is_subscribe_rejected.swap(true, Ordering::AcqRel) {
+            self.poll_requested.notify_one();
+            let (server, error) = (&self.server, self.connector.passwords().hide(error));
+            tracing::warn!(%server, error, channel = self.channel, "cannot subscribe, so waiters poll");
         }
     }
 
@@ -272,7 +319,7 @@ impl WaiterNotifier {
 }
 
 impl Listener for WaiterNotifier {
-    fn on_subscribed(&self) {
+    fn on_messages_missed(&self) {
         self.events.on_notifications_missed();
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use redis::ConnectionAddr;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -12,8 +13,10 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error as TlsError, RootCertStore};
 
+use super::verifier::{Verifier, is_leaf};
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::topology::deployment::Deployment;
+use crate::config::reloaded::Reloaded;
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
 use crate::runtime::clock::with_timeout;
@@ -24,7 +27,7 @@ use crate::runtime::host::Stream;
 /// you can't turn this off. Without the check, an attacker on the network could break every lock.
 #[derive(Clone)]
 pub(crate) struct Tls {
-    config: Arc<ClientConfig>,
+    config: Reloaded<Arc<ClientConfig>>,
 }
 
 impl Tls {
@@ -37,7 +40,7 @@ impl Tls {
         files: &TlsFiles,
     ) -> Result<Option<Self>> {
         match (deployment.tls, files.is_empty()) {
-            (true, _) => Self::new(files).map(Some),
+            (true, _) => Self::new(deployment, files).map(Some),
             (false, true) => Ok(None),
             (false, false) => Err(Error::invalid(
                 "TLS options are given, but the URL does not ask for TLS; begin it with rediss",
@@ -46,34 +49,14 @@ impl Tls {
     }
 
     /// Reads the certificate files. It does no network I/O.
-    pub(crate) fn new(files: &TlsFiles) -> Result<Self> {
-        let invalid = |error: TlsError| Error::invalid(format!("TLS cannot be set up: {error}"));
-        // Use the application's default crypto provider, if it has installed one. fencelock never
-        // installs a process-wide default.
-        let provider = CryptoProvider::get_default()
-            .cloned()
-            .unwrap_or_else(|| Arc::new(aws_lc_rs::default_provider()));
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(invalid)?
-            .with_root_certificates(load_root_certificates(files.ca.as_deref())?);
-        let config = match (&files.cert, &files.key) {
-            (None, None) => config.with_no_client_auth(),
-            (Some(cert), Some(key)) => {
-                let chain = load_certificates("tls_cert", cert)?;
-                let private_key = PrivateKeyDer::from_pem_file(key).map_err(|error| {
-                    unreadable_file_error("tls_key", key, "private key", &error)
-                })?;
-                config.with_client_auth_cert(chain, private_key).map_err(|error| {
-                    Error::invalid(format!(
-                        "tls_cert {cert:?} and tls_key {key:?} do not match: {error}"
-                    ))
-                })?
-            }
-            (Some(_), None) => return Err(Error::invalid("tls_cert is given without tls_key")),
-            (None, Some(_)) => return Err(Error::invalid("tls_key is given without tls_cert")),
-        };
-        Ok(Tls { config: Arc::new(config) })
+    fn new(deployment: &Deployment, files: &TlsFiles) -> Result<Self> {
+        let hosts = deployment.addresses.iter().filter_map(|address| match address {
+            ConnectionAddr::Tcp(host, _) => ServerName::try_from(host.clone()).ok(),
+            _ => None,
+        });
+        let (hosts, owned_files): (Arc<[_]>, _) = (hosts.collect(), files.clone());
+        let load = move || load_config(&owned_files, hosts.clone()).map(Arc::new);
+        Ok(Tls { config: Reloaded::new(files.paths(), load)? })
     }
 
     /// Performs the TLS handshake, with `limit` as its timeout. The timeout is needed because a
@@ -87,7 +70,7 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
             RequestError::Certificate("the host is not a valid name for a certificate".into())
         })?;
-        let connecting = TlsConnector::from(self.config.clone()).connect(name, stream);
+        let connecting = TlsConnector::from(self.config.current()).connect(name, stream);
         match with_timeout(limit, connecting).await {
             Some(Ok(stream)) => Ok(Box::new(stream)),
             Some(Err(error)) => Err(certificate_error(&error)
@@ -99,19 +82,52 @@ impl Tls {
     }
 }
 
-/// Loads the root certificates from the `ca` file, or from the system if `ca` is `None`.
-fn load_root_certificates(ca: Option<&Path>) -> Result<RootCertStore> {
-    if let Some(ca) = ca {
-        let mut roots = RootCertStore::empty();
-        for certificate in load_certificates("tls_ca", ca)? {
-            roots.add(certificate).map_err(|error| {
+fn load_config(files: &TlsFiles, url_hosts: Arc<[ServerName<'static>]>) -> Result<ClientConfig> {
+    // Use the application's default crypto provider, if it has installed one. fencelock never
+    // installs a process-wide default.
+    let provider = CryptoProvider::get_default()
+        .cloned()
+        .unwrap_or_else(|| Arc::new(aws_lc_rs::default_provider()));
+    let (roots, private) = match &files.ca {
+        Some(ca) => load_private_roots(ca)?,
+        None => (system_roots(), Vec::new()),
+    };
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Verifier { roots, private, url_hosts, algorithms };
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::invalid(format!("TLS cannot be set up: {error}")))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    match (&files.cert, &files.key) {
+        (None, None) => Ok(config.with_no_client_auth()),
+        (Some(cert), Some(key)) => {
+            let chain = load_certificates("tls_cert", cert)?;
+            let private_key = PrivateKeyDer::from_pem_file(key)
+                .map_err(|error| unreadable_file_error("tls_key", key, "private key", &error))?;
+            config.with_client_auth_cert(chain, private_key).map_err(|error| {
                 Error::invalid(format!(
-                    "tls_ca {ca:?} has a certificate that cannot be used: {error}"
+                    "tls_cert {cert:?} and tls_key {key:?} do not match: {error}"
                 ))
-            })?;
+            })
         }
-        return Ok(roots);
+        (Some(_), None) => Err(Error::invalid("tls_cert is given without tls_key")),
+        (None, Some(_)) => Err(Error::invalid("tls_key is given without tls_cert")),
     }
+}
+
+/// Returns the authorities in `tls_ca`, and all its certificates.
+fn load_private_roots(ca: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>)> {
+    let (mut roots, certificates) = (RootCertStore::empty(), load_certificates("tls_ca", ca)?);
+    for certificate in certificates.iter().filter(|certificate| !is_leaf(certificate)) {
+        roots.add(certificate.clone()).map_err(|error| {
+            Error::invalid(format!("tls_ca {ca:?} has a certificate that cannot be used: {error}"))
+        })?;
+    }
+    Ok((roots, certificates))
+}
+
+fn system_roots() -> RootCertStore {
     // The system's root certificates are cached, because loading them takes about ten milliseconds.
     static SYSTEM_ROOTS: ForkSafeLazy<RootCertStore> = ForkSafeLazy::new(|| {
         let loaded = rustls_native_certs::load_native_certs();
@@ -122,7 +138,7 @@ fn load_root_certificates(ca: Option<&Path>) -> Result<RootCertStore> {
         roots.add_parsable_certificates(loaded.certs);
         roots
     });
-    Ok(SYSTEM_ROOTS.clone())
+    SYSTEM_ROOTS.clone()
 }
 
 fn load_certificates(option: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>> {
@@ -163,7 +179,7 @@ pub(crate) fn certificate_error(error: &io::Error) -> Option<RequestError> {
     };
     match error {
         TlsError::InvalidCertificate(_) | TlsError::NoCertificatesPresented => Some(
-            RequestError::Certificate(format!("its certificate is not accepted: {error}").into()),
+            RequestError::Certificate(format!("its certificate is not accepted: {error}; the URL needs a host that the certificate names, and tls_ca needs its authority or the certificate itself").into()),
         ),
         TlsError::AlertReceived(alert) if is_client_rejected(alert) => {
             Some(RequestError::Certificate(

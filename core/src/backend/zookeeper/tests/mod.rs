@@ -61,6 +61,7 @@ impl Fixture {
         let registry = Arc::<Registry>::default();
         let connecting = ZooKeeper::connect(&target, &settings, registry.clone());
         let zookeeper = expect_soon("a session", connecting).await.unwrap();
+        proxy.take_frames();
         let raw =
             zk::Client::connector().with_session_timeout(TTL).connect(&server()).await.unwrap();
         Fixture { proxy, zookeeper, registry, raw, root }

@@ -106,6 +106,26 @@ async fn g1_another_session_after_a_reconnect_is_abandoned() {
     assert_ne!(fixture.heartbeat(&next).session.id(), heartbeat.session.id());
 }
 
+/// Servers before 3.6 reject `getEphemerals`, and then disconnect.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_a_request_that_the_server_lacks_is_not_sent_after_the_next_reconnect() {
+    const UNIMPLEMENTED: i32 = -6;
+    let fixture = Fixture::new().await;
+    let (holder, _) = fixture.hold(TTL).await;
+    fixture.proxy.edit(|frame, body| {
+        if frame == Frame::Reply(Op::Ephemerals) {
+            body[12..16].copy_from_slice(&UNIMPLEMENTED.to_be_bytes());
+        }
+    });
+    let mut reconnects = fixture.heartbeat(&holder).subscribe_to_reconnects();
+    for _ in 0..3 {
+        fixture.proxy.close_connections();
+        expect_soon("the reconnect", reconnects.changed()).await.unwrap();
+    }
+    let requests = fixture.proxy.take_requests();
+    assert_eq!(requests.iter().filter(|op| **op == Op::Ephemerals).count(), 1, "{requests:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
     let fixture = Fixture::new().await;

@@ -1,0 +1,120 @@
+//! Passwords and certificates in files that change while a client runs.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::error::{Error, Result};
+
+/// A value that is made from files, and made again when they change. Clones share it.
+///
+/// If the files become unusable, the last value stays. A program that renews them may be between a
+/// certificate and its key, and a program that has passed them may have deleted them.
+#[derive(Clone)]
+pub(crate) struct Reloaded<T>(Arc<Inner<T>>);
+
+struct Inner<T> {
+    files: Vec<PathBuf>,
+    load: Box<dyn Fn() -> Result<T> + Send + Sync>,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    /// The contents of the files before the last call of `load`. An unreadable file has none.
+    contents: Vec<Option<Vec<u8>>>,
+    value: T,
+}
+
+impl<T: Clone> Reloaded<T> {
+    /// Calls `load`, which reads these files, and returns its error.
+    pub(crate) fn new<'a>(
+        files: impl IntoIterator<Item = &'a Path>,
+        load: impl Fn() -> Result<T> + Send + Sync + 'static,
+    ) -> Result<Self> {
+        let files: Vec<_> = files.into_iter().map(Path::to_owned).collect();
+        let state = Mutex::new(State { contents: read_all(&files), value: load()? });
+        Ok(Reloaded(Arc::new(Inner { files, load: Box::new(load), state })))
+    }
+
+    /// Reads the files, and returns the value for their contents.
+    pub(crate) fn current(&self) -> T {
+        let mut state = self.state();
+        let contents = read_all(&self.0.files);
+        if contents != state.contents && contents.iter().all(Option::is_some) {
+            match (self.0.load)() {
+                Ok(value) => state.value = value,
+                Err(error) => tracing::warn!(%error, "the previous credentials stay in use"),
+            }
+        }
+        state.contents = contents;
+        state.value.clone()
+    }
+
+    /// Makes the next call of [`current`](Self::current) load the value again.
+    #[cfg(feature = "mongodb")]
+    pub(crate) fn expire(&self) {
+        self.state().contents.clear();
+    }
+
+    /// Returns the last value, without reading the files.
+    pub(crate) fn last(&self) -> T {
+        self.state().value.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<T>> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn read_all(files: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
+    files.iter().map(|file| read(file).ok()).collect()
+}
+
+fn read(file: &Path) -> io::Result<Vec<u8>> {
+    // Reading a pipe may block, and only works once.
+    if !std::fs::metadata(file)?.is_file() {
+        return Err(io::Error::other("it isn't a regular file"));
+    }
+    std::fs::read(file)
+}
+
+/// Makes a path absolute, so that it still names the same file after a change of directory.
+pub(crate) fn anchor(file: Option<PathBuf>) -> Option<PathBuf> {
+    file.map(|file| std::path::absolute(&file).unwrap_or(file))
+}
+
+/// Reads the text of the file that `option` names.
+pub(crate) fn read_file(option: &str, file: &Path) -> Result<String> {
+    read(file)
+        .and_then(|bytes| String::from_utf8(bytes).map_err(io::Error::other))
+        .map_err(|error| Error::invalid(format!("{option} {file:?} cannot be read: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn g10_only_a_regular_file_is_read() {
+        let error = read_file("number", &std::env::temp_dir()).unwrap_err();
+        assert!(error.to_string().contains("regular file"), "{error}");
+    }
+
+    #[test]
+    fn the_value_follows_its_file_and_stays_while_the_file_is_unusable() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("number");
+        let load = {
+            let file = file.clone();
+            move || read_file("number", &file)?.parse().map_err(|_| Error::invalid("no number"))
+        };
+        assert!(Reloaded::<u8>::new([&*file], load.clone()).is_err());
+        std::fs::write(&file, "1").unwrap();
+        let number = Reloaded::<u8>::new([&*file], load).unwrap();
+        for (text, expected) in [(Some("2"), 2), (Some(""), 2), (None, 2), (Some("3"), 3)] {
+            text.map_or_else(|| std::fs::remove_file(&file), |text| std::fs::write(&file, text))
+                .unwrap();
+            assert_eq!((number.current(), number.last()), (expected, expected), "{text:?}");
+        }
+    }
+}
