@@ -402,7 +402,8 @@ void fencelock_client_options_set_prefix(fencelock_client_options *options, cons
 /**
  * Sets the database and collection for the locks (MongoDB).
  *
- * @param collection UTF-8, copied: "database.collection"; default "fencelock.locks".
+ * @param collection UTF-8, copied: "database.collection". The default is "fencelock_locks" in
+ *        the URL's database, or else "fencelock.locks".
  */
 void fencelock_client_options_set_collection(fencelock_client_options *options,
                                              const char *collection);
@@ -422,6 +423,15 @@ void fencelock_client_options_set_root(fencelock_client_options *options, const 
  */
 void fencelock_client_options_set_node_layout(fencelock_client_options *options,
                                               const char *node_layout);
+
+/**
+ * Sets a file with the password, which replaces a password in the URL. Each new connection reads
+ * it again, like the TLS files.
+ *
+ * @param file UTF-8, copied: the path.
+ */
+void fencelock_client_options_set_password_file(fencelock_client_options *options,
+                                                const char *file);
 
 /**
  * Sets a PEM file with the authorities that may have signed the server's certificate. They replace

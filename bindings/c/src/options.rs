@@ -200,7 +200,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
 
 /// Sets the database and collection for the locks (MongoDB).
 ///
-/// @param collection UTF-8, copied: "database.collection"; default "fencelock.locks".
+/// @param collection UTF-8, copied: "database.collection". The default is "fencelock_locks" in
+///        the URL's database, or else "fencelock.locks".
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_client_options_set_collection(
     options: *mut fencelock_client_options,
@@ -236,6 +237,20 @@ pub unsafe extern "C" fn fencelock_client_options_set_node_layout(
     // SAFETY: see the header's preamble on strings.
     let layout = unsafe { StrArg::new(node_layout) };
     set(options, |o: ClientOptions| Ok(o.node_layout(layout.required("node_layout")?.parse()?)));
+}
+
+/// Sets a file with the password, which replaces a password in the URL. Each new connection reads
+/// it again, like the TLS files.
+///
+/// @param file UTF-8, copied: the path.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_client_options_set_password_file(
+    options: *mut fencelock_client_options,
+    file: *const c_char,
+) {
+    // SAFETY: see the header's preamble on strings.
+    let file = unsafe { StrArg::new(file) };
+    set(options, |o: ClientOptions| Ok(o.password_file(file.required("password_file")?)));
 }
 
 /// Sets a PEM file with the authorities that may have signed the server's certificate. They replace

@@ -17,6 +17,7 @@ const CLIENT_OPTIONS = {
   collection: check.text,
   root: check.text,
   nodeLayout: check.text,
+  passwordFile: check.text,
   tlsCa: check.text,
   tlsCert: check.text,
   tlsKey: check.text,

@@ -29,7 +29,7 @@ export interface ClientOptions {
    * default 30 000.
    */
   longestTtl?: number
-  /** The collection with the locks (MongoDB), default `fencelock.locks`. */
+  /** The collection with the locks (MongoDB), as `database.collection`. */
   collection?: string
   /** The node below which the locks are (ZooKeeper), default `/fencelock`. */
   root?: string
@@ -38,6 +38,8 @@ export interface ClientOptions {
    * fencelock's exclude each other.
    */
   nodeLayout?: 'curator' | 'kazoo' | 'curator-rw' | 'kazoo-rw' | 'plain'
+  /** A file with the password. Each new connection reads it again, like the TLS files. */
+  passwordFile?: string
   /** A PEM file with certificate authorities, instead of the system's (Redis, ZooKeeper). */
   tlsCa?: string
   /** A PEM file with the client's certificate (Redis, ZooKeeper). */

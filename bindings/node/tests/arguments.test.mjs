@@ -56,6 +56,7 @@ test('g10 an unknown option is rejected', async () => {
     tlsCa: 'x',
     tlsCert: 'x',
     tlsKey: 'x',
+    passwordFile: 'x',
     sentinelUser: 'x',
     sentinelPassword: 'x',
   }

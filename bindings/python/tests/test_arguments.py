@@ -150,7 +150,7 @@ def test_g10_urls(monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(TypeError):
             fencelock.connect("memory:", **{option: "1"})  # type: ignore[arg-type]
 
-    texts = ("prefix", "tls_ca", "sentinel_user", "sentinel_password")
+    texts = ("prefix", "password_file", "tls_ca", "sentinel_user", "sentinel_password")
     numbers = [("replicas", 1, "1"), ("longest_ttl", 5.0, "5")]
     cases: list[tuple[str, object, object]] = [*numbers, *((n, "x", 1) for n in texts)]
     for key, right, wrong in cases:

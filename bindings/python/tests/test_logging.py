@@ -4,10 +4,11 @@ import logging
 import threading
 
 import pytest
+import redis
 
 import fencelock
 from fencelock import Client
-from support import HANG_TIMEOUT, wait_until
+from support import HANG_TIMEOUT, RedisServer, wait_until
 
 
 @pytest.mark.slow_on_redis
@@ -58,3 +59,15 @@ def test_a_panic_in_native_code_is_an_internal_error(caplog: pytest.LogCaptureFi
         with pytest.raises(fencelock.Internal, match="asked for by a test"):
             fencelock._native.panic_for_test().wait()
         wait_until(lambda: any("asked for by a test" in r.getMessage() for r in caplog.records))
+
+
+def test_a_rejected_subscription_is_one_warning(
+    own_redis: RedisServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    with redis.Redis.from_url(own_redis.url) as admin, fencelock.connect(own_redis.url) as client:
+        admin.execute_command("ACL SETUSER default -subscribe")
+        with caplog.at_level(logging.WARNING, "fencelock"), client.lock("a").acquire():
+            with pytest.raises(fencelock.LockTimeout):
+                client.lock("a").acquire(timeout=2)
+            wait_until(lambda: "cannot subscribe" in caplog.text)
+    assert caplog.text.count("cannot subscribe") == 1

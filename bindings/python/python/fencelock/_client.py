@@ -37,12 +37,15 @@ class ClientOptions(TypedDict, total=False):
     longest_ttl: float | None
     """Experimental Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
     collection: str | None
-    """MongoDB: the collection with the locks. Default ``fencelock.locks``."""
+    """MongoDB: the collection with the locks. Default ``fencelock_locks`` in the URL's database,
+    or else ``fencelock.locks``."""
     root: str | None
     """ZooKeeper: the node below which the locks are. Default ``/fencelock``."""
     node_layout: str | None
     """ZooKeeper: the lock library that your other services use. Its locks and fencelock's exclude
     each other. ``curator``, ``kazoo``, ``curator-rw``, ``kazoo-rw`` or ``plain``."""
+    password_file: str | None
+    """A file with the password. Each new connection reads it again, like the TLS files."""
     tls_ca: str | None
     """Redis, ZooKeeper: a PEM file with certificate authorities, instead of the system's."""
     tls_cert: str | None

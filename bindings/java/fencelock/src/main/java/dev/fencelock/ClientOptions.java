@@ -163,6 +163,17 @@ public final class ClientOptions {
     }
 
     /**
+     * Sets a file with the password, which replaces a password in the URL. Each new connection reads
+     * it again, like the TLS files.
+     *
+     * @param file the path of the file
+     * @return these options with this file
+     */
+    public ClientOptions passwordFile(String file) {
+        return with("password_file", file);
+    }
+
+    /**
      * Sets the user and the password for the sentinels (Redis). The user and the password in the
      * URL are for the Redis servers themselves.
      *

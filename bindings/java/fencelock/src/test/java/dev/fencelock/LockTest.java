@@ -457,8 +457,8 @@ class LockTest {
         Support.awaitQueued(client, "a", 3);
         assertTrue(cancelled.cancel(true));
         timed.orTimeout(1, TimeUnit.MILLISECONDS);
-        Support.awaitQueued(other, "a", 1);
-        assertTrue(timed.isCompletedExceptionally());
+        Support.awaitTrue(timed::isCompletedExceptionally);
+        Support.awaitQueued(client, "a", 1);
         lease.releaseAsync().get(20, TimeUnit.SECONDS);
         // Calling {@code get()} too early would run the callback on this thread.
         Support.awaitTrue(() -> ranOn.get() != null);

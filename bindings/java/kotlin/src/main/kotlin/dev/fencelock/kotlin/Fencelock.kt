@@ -160,6 +160,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
          * @param root the parent node of the locks, an absolute path (ZooKeeper)
          * @param nodeLayout the naming scheme for the nodes of waiters: `curator`, `kazoo`,
          *   `curator-rw`, `kazoo-rw` or `plain` (ZooKeeper)
+         * @param passwordFile a file with the password, which each new connection reads again
          * @param tlsCa a PEM file with trusted authorities, which replace those of the system
          *   (Redis, ZooKeeper)
          * @param tlsCert a PEM file with the client's certificate (Redis, ZooKeeper)
@@ -183,6 +184,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             collection: String? = null,
             root: String? = null,
             nodeLayout: String? = null,
+            passwordFile: String? = null,
             tlsCa: String? = null,
             tlsCert: String? = null,
             tlsKey: String? = null,
@@ -198,6 +200,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
                 "collection" to collection,
                 "root" to root,
                 "node_layout" to nodeLayout,
+                "password_file" to passwordFile,
                 "tls_ca" to tlsCa,
                 "tls_cert" to tlsCert,
                 "tls_key" to tlsKey,

@@ -99,7 +99,9 @@ final class ClientFactory {
             }
             boolean isBoot4 = isPresent("org.springframework.boot.mongodb.autoconfigure.MongoProperties");
             String prefix = isBoot4 ? "spring.mongodb" : "spring.data.mongodb";
-            return MongoBackend.of(bean, () -> certificates(name, CHANGES_MONGODB, prefix));
+            // A client doesn't know its database. Services in other languages take it from the same URL.
+            String database = MongoBackend.database(property(prefix + ".uri"), property(prefix + ".database"));
+            return MongoBackend.of(bean, database, () -> certificates(name, CHANGES_MONGODB, prefix));
         } catch (UnusableSetting error) {
             throw needsUrl("The bean \"" + name + "\" uses " + error.getMessage() + ", which fencelock can't copy");
         } catch (UnsupportedException error) {
@@ -118,12 +120,16 @@ final class ClientFactory {
                     hasType(name, changesContext) && !isFromSpringBoot(name),
                     "an SSLContext that may come from the bean \"" + name + "\"");
         }
-        String bundle = Binder.get(environment).bind(prefix + ".ssl.bundle", String.class).orElse("");
+        String bundle = property(prefix + ".ssl.bundle");
         if (bundle.isEmpty()) {
             return Certificates.ofJvm();
         }
         Class<?> type = ClassUtils.resolveClassName("org.springframework.boot.ssl.SslBundles", loader());
         return Certificates.ofBundle(Reflection.call(beans.getBean(type), "getBundle", bundle));
+    }
+
+    private String property(String name) {
+        return Binder.get(environment).bind(name, String.class).orElse("");
     }
 
     private boolean hasType(String name, Pattern simpleNames) {

@@ -12,21 +12,25 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.function.Supplier;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
 /** Reads the settings of a blocking or a reactive {@code MongoClient}. */
 final class MongoBackend {
     private static final List<String> MECHANISMS =
             Arrays.asList(null, "SCRAM-SHA-1", "SCRAM-SHA-256", "MONGODB-X509", "PLAIN");
+    private static final Pattern PATH = Pattern.compile("^[^/]*//[^/?]*/([^?.]+)");
 
     private MongoBackend() {}
 
     /**
      * Returns the deployment of the client.
      *
+     * @param database the database of the locks, or an empty text for the default
      * @param ofSpringBoot returns the certificates from which Spring Boot made an {@code SSLContext}
      */
-    static Backend of(Object client, Supplier<Certificates> ofSpringBoot) {
+    static Backend of(Object client, String database, Supplier<Certificates> ofSpringBoot) {
         // The driver's classes have this getter, but their interfaces don't.
         Object found = Reflection.get(MongoProxy.unwrap(client), "getSettings");
         rejectIf(!(found instanceof MongoClientSettings), "the class " + client.getClass().getName());
@@ -39,8 +43,15 @@ final class MongoBackend {
         options.add(Backend.option("tls", settings.getSslSettings().isEnabled()));
         ClusterSettings cluster = settings.getClusterSettings();
         String scheme = cluster.getSrvHost() == null ? "mongodb://" : "mongodb+srv://";
-        String url = scheme + credentials(settings.getCredential(), options) + hosts(cluster, options) + "/";
+        String url = scheme + credentials(settings.getCredential(), options) + hosts(cluster, options);
+        url += "/" + Backend.encoded(database);
         return new Backend(Backend.withOptions(url, options), certificates(settings, ofSpringBoot));
+    }
+
+    /** Returns the database that a URL names. Without a URL, returns the property {@code database}. */
+    static String database(String url, String property) {
+        Matcher path = PATH.matcher(url);
+        return url.isEmpty() ? property : path.find() ? path.group(1) : "";
     }
 
     /** Returns the text before the hosts, and adds the options that belong to it. */

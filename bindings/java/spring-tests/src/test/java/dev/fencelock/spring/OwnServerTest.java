@@ -262,10 +262,14 @@ class OwnServerTest {
 
     /** Checks that the application's own client sees the document of a lock. */
     private static void assertLocksInMongoDb(App prepared) {
+        assertLocksInMongoDb("fencelock", "locks", prepared);
+    }
+
+    private static void assertLocksInMongoDb(String database, String collection, App prepared) {
         String name = UUID.randomUUID().toString();
         try (App app = prepared.start()) {
             MongoCollection<Document> locks =
-                    app.bean(MongoClient.class).getDatabase("fencelock").getCollection("locks");
+                    app.bean(MongoClient.class).getDatabase(database).getCollection(collection);
             assertEquals(0, locks.countDocuments(new Document("_id", name)));
             try (RustLock held = app.bean(Fencelock.class).acquire(name)) {
                 assertEquals(1, locks.countDocuments(new Document("_id", name)));
@@ -290,7 +294,8 @@ class OwnServerTest {
             admin.getDatabase(database).runCommand(user.append("roles", Collections.emptyList()));
             String[] settings = {"host=127.0.0.1", "port=" + URI.create(url).getPort(), "database=" + database};
             App app = app("Mongo", MONGODB, settings);
-            assertLocksInMongoDb(app.set(MONGODB + "username=sh@p", MONGODB + "password=" + password));
+            app.set(MONGODB + "username=sh@p", MONGODB + "password=" + password);
+            assertLocksInMongoDb(database, "fencelock_locks", app);
 
             // This server accepts clients without credentials, so only a wrong password shows that they are sent.
             app = app("Mongo", MONGODB, settings).set(MONGODB + "username=sh@p", MONGODB + "password=wrong");

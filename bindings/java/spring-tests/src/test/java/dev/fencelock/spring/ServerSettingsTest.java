@@ -90,6 +90,13 @@ class ServerSettingsTest {
     }
 
     @Test
+    void theDatabaseOfAMongoDbUrlComesFirst() {
+        assertEquals("shop", MongoBackend.database("mongodb://u:p%2F@a,b/shop?tls=true", "other"));
+        assertEquals("", MongoBackend.database("mongodb://a/?tlsCAFile=/ca", "other"));
+        assertEquals("other", MongoBackend.database("", "other"));
+    }
+
+    @Test
     void mongoDbFoundByDns() {
         MongoClientSettings settings =
                 MongoClientSettings.builder().applyToClusterSettings(cluster -> cluster.srvHost("a.b.invalid")).build();
@@ -99,7 +106,7 @@ class ServerSettingsTest {
     }
 
     private static void assertValidMongoUrl(String url, MongoClient client) {
-        assertEquals(url, MongoBackend.of(client, null).url);
+        assertEquals(url, MongoBackend.of(client, "", null).url);
         new Backend(url, null).connect().close();
     }
 
