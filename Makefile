@@ -26,7 +26,7 @@ PIP := $(VENV)/uv pip install --quiet --system-certs --compile-bytecode --python
 MVN := mvn -B -ntp -q -f bindings/java
 NODE_MODULES := bindings/node/node_modules/.package-lock.json
 
-.PHONY: $(shell sed -n 's/^\([a-z][a-z-]*\):.*/\1/p' Makefile tests/tests.mk)
+.PHONY: $(shell sed -n 's/^\([a-z][a-z-]*\):.*/\1/p' Makefile tests/*.mk)
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -170,4 +170,4 @@ site: tools-rust $(NODE_MODULES) .venv/.ready ## the pages as a website with sea
 	cd target/tools && tar -xzf "$$(npm pack --silent mermaid@13.0.0)" package/dist/mermaid.min.js
 	$(VENV)/python tests/scripts/build_site.py
 
-include tests/tests.mk
+include tests/tests.mk tests/versions.mk

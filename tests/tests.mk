@@ -65,7 +65,7 @@ endif
 needs = $(if $(BUILT),,testkit $(1))
 
 # Builds a binding for the tests: unoptimised, and apart from the builds that the README installs.
-dev-% test-% chaos: export FENCELOCK_NODE_MODULE := test.node
+dev-% test-% chaos soak: export FENCELOCK_NODE_MODULE := test.node
 dev-%:
 	@$(MAKE) $* PROFILE=dev PREFIX=$(DEV_PREFIX) MVN_GOAL=package
 
@@ -212,6 +212,9 @@ chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java inter
 	$(WITH_POSTGRESQL),mariadb $(VENV)/python tests/e2e/transactions/chaos.py
 	$(C_LIBRARY)
 	$(SERVERS) redis $(CTEST) valgrind -j 2
+
+soak: $(call needs,dev-python dev-node dev-java interop) ## three languages sell together under faults for MINUTES=30
+	$(SERVERS) redis,postgresql $(VENV)/python tests/e2e/transactions/soak.py $(MINUTES)
 
 mutants: testkit ## break one rule of core at a time; a test must catch each. K selects by name
 	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')

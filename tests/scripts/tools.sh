@@ -3,6 +3,7 @@
 #
 # usage: tests/scripts/tools.sh GROUP...
 #        tests/scripts/tools.sh conda FOLDER PACKAGE...    (makes a conda-forge environment, unless it exists)
+#        tests/scripts/tools.sh zookeeper-jars FOLDER -Dzookeeper.version=VERSION
 #        tests/scripts/tools.sh jdk VERSION                (prints the path of `java` in a JDK such as 8 or 25)
 #
 # A tool on PATH is used as it is. For root on Debian, apt installs the others. Otherwise they come
@@ -150,13 +151,13 @@ complaint() { # PROGRAMS DEBIAN CONDA
 }
 
 # The jars get their final folder in one step, so an interrupted download never looks complete.
-fetch_zookeeper() {
-    [[ " $groups " == *" zookeeper "* && ! -d $tools/zookeeper ]] || return 0
+fetch_zookeeper() { # FOLDER [OPTION OF MAVEN]
+    [[ ! -d $1 ]] || return 0
     echo "fetching ZooKeeper with Maven"
-    rm -rf "$tools/zookeeper.partial"
-    mvn -B -q -f tests/scripts/zookeeper-pom.xml -DoutputDirectory="$tools/zookeeper.partial" \
+    rm -rf "$1.partial"
+    mvn -B -q -f tests/scripts/zookeeper-pom.xml -DoutputDirectory="$1.partial" "${@:2}" \
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
-    mv "$tools/zookeeper.partial" "$tools/zookeeper"
+    mv "$1.partial" "$1"
 }
 
 resolve() { # FILE: prints its path without links
@@ -190,6 +191,9 @@ exec </dev/null >&2
 if [[ $1 == conda ]]; then
     conda_create "${@:2}"
     exit
+elif [[ $1 == zookeeper-jars ]]; then
+    fetch_zookeeper "${@:2}"
+    exit
 fi
 
 groups=$*
@@ -206,4 +210,4 @@ if [[ $(action=complaint table) ]]; then
         exit 1
     fi
 fi
-fetch_zookeeper
+[[ " $groups " != *" zookeeper "* ]] || fetch_zookeeper "$tools/zookeeper"

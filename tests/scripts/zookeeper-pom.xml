@@ -9,11 +9,15 @@
   <version>1</version>
   <packaging>pom</packaging>
 
+  <properties>
+    <zookeeper.version>3.8.6</zookeeper.version>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>org.apache.zookeeper</groupId>
       <artifactId>zookeeper</artifactId>
-      <version>3.8.6</version>
+      <version>${zookeeper.version}</version>
       <exclusions>
         <!-- Without a configuration, Logback logs every request. -->
         <exclusion>

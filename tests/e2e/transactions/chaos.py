@@ -74,7 +74,7 @@ def play(kind: str, end: float, log: IO[str]) -> tuple[str, Sales]:
     sales: Sales = defaultdict(list)
     with new_shop(kind) as shop, ExitStack() as stack:
         crowds = {
-            one: stack.enter_context(closing(Crowd(one, shop, locks, log))) for one in LANGUAGES
+            one: stack.enter_context(closing(Crowd((one,), shop, locks, log))) for one in LANGUAGES
         }
         while not sales or time.monotonic() < end:
             for row, way, language in turn:

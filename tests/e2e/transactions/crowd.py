@@ -52,14 +52,17 @@ class Round:
 
 @dataclass
 class Crowd:
-    """Buyer processes in one language. Their faults empty the Redis database of ``locks``."""
+    """Buyer processes. Their faults empty the Redis database of ``locks``."""
 
-    language: str
+    languages: tuple[str, ...]
     shop: Engine
     locks: str
     log: IO[str] | None = None
     size: int = BUYERS
+    spared: int = 0
+    """The number of buyers that are never killed. They are the first ones."""
     buyers: list[Process] = field(default_factory=list)
+    started: int = 0
 
     def sell_out(self, way: str, has_faults: bool) -> Round:
         self.buyers += [self.start() for _ in range(self.size - len(self.buyers))]
@@ -74,7 +77,7 @@ class Crowd:
                 sales = [threads.submit(ask, buyer, "", "done") for buyer in self.buyers]
                 end = time.monotonic() + HANG
                 while wait(sales, timeout=random.uniform(0, 0.05)).not_done:
-                    assert time.monotonic() < end, f"{self.language}, {way}: the sale hangs"
+                    assert time.monotonic() < end, f"{self.languages}, {way}: the sale hangs"
                     if has_faults:
                         self.disturb(outcome.faults)
                 for sale in sales:
@@ -88,7 +91,9 @@ class Crowd:
         return outcome
 
     def start(self) -> Process:
-        command = program(self.language, self.shop.url, self.locks, ATTEMPTS)
+        language = self.languages[self.started % len(self.languages)]
+        self.started += 1
+        command = program(language, self.shop.url, self.locks, ATTEMPTS)
         pipe = subprocess.PIPE
         return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=self.log, text=True)
 
@@ -96,7 +101,7 @@ class Crowd:
         victim = random.choice([buyer for buyer in self.buyers if buyer.poll() is None])
         chance = random.random()
         # One kill at most leaves buyers to finish the sale.
-        if chance < 0.02 and not faults["kill"]:
+        if chance < 0.02 and not faults["kill"] and victim not in self.buyers[: self.spared]:
             victim.kill()
             victim.wait()
             faults["kill"] += 1
@@ -109,6 +114,11 @@ class Crowd:
             with redis.Redis.from_url(self.locks) as server:
                 server.flushdb()
             faults["flush"] += 1
+        # A cut would hit the buyers of another database too. Only the long sale has no such buyers.
+        elif chance < 0.7 and self.spared:
+            with redis.Redis.from_url(self.locks) as server:
+                server.client_kill_filter(user="default")
+            faults["cut"] += 1
 
     def close(self) -> None:
         for buyer in self.buyers:

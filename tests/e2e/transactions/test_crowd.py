@@ -11,7 +11,7 @@ from sqlalchemy import text
 
 def sale(language: str, damage: str = "SELECT 1", way: str = "transaction") -> Round:
     locks = os.environ["FENCELOCK_TEST_REDIS_URL"]
-    with new_shop("postgresql") as shop, closing(Crowd(language, shop, locks, size=2)) as crowd:
+    with new_shop("postgresql") as shop, closing(Crowd((language,), shop, locks, size=2)) as crowd:
         with shop.begin() as connection:
             connection.execute(text(damage))
         return crowd.sell_out(way, has_faults=False)

@@ -1,0 +1,65 @@
+# `make test-versions`: the oldest and the newest servers and runtimes that conda-forge and Maven
+# Central have, within the versions that fencelock supports. VERSIONS=redis-7.4.7 selects others.
+
+VERSIONS := redis-6.2.5 redis-8.8.0 valkey-9.0.3 valkey-9.1.0 mongodb-5.0.3 mongodb-8.3.7 \
+	zookeeper-3.6.0 zookeeper-3.9.6 python-3.10.0 python-3.15.1 node-20.9.0 node-26.10.0 java-8 java-25
+VERSION_STEPS = $(VERSIONS:%=version-%)
+VERSION_FOLDER = $(CURDIR)/target/tools/$@
+
+test-versions: tools-redis tools-postgresql tools-zookeeper $(call needs,rust-tests dev-python dev-node dev-java) ## the oldest and newest servers and runtimes
+	@mkdir -p $(LOGS) && rm -rf $(LOGS)/version-*
+	@$(MAKE) -j2 $(VERSION_STEPS:%=logged-%)
+	@tests/scripts/summary.py $(LOGS) $(VERSION_STEPS)
+
+version-%: export FENCELOCK_TEST_TIER := quick
+version-%: export FENCELOCK_NODE_MODULE := test.node
+fetch-version = tests/scripts/tools.sh conda $(VERSION_FOLDER) $(1)=$*
+
+conformance = $(SERVERS) $(1) cargo test $(CRATES) --test conformance -- '[$(1)]'
+# Runs the conformance cases of a backend, and kills its primary: $(call try-server,BACKEND,TEST)
+define try-server
+	$(conformance)
+	cargo test $(CRATES) --test deployments -- --list | grep '^deployments::$(1)::$(2):'
+	cargo test $(CRATES) --test deployments -- --exact deployments::$(1)::$(2)
+endef
+REDIS_FAILOVER := sentinel::g1_g4_holders_and_waiters_survive_the_death_of_the_primary
+
+version-redis-%: export FENCELOCK_TEST_REDIS_SERVER = $(VERSION_FOLDER)/bin/redis-server
+version-redis-%:
+	$(call fetch-version,redis-server)
+	$(call try-server,redis,$(REDIS_FAILOVER))
+
+version-valkey-%: export FENCELOCK_TEST_REDIS_SERVER = $(VERSION_FOLDER)/bin/valkey-server
+version-valkey-%:
+	$(call fetch-version,valkey-server)
+	$(call try-server,redis,$(REDIS_FAILOVER))
+
+version-mongodb-%: export FENCELOCK_TEST_MONGOD = $(VERSION_FOLDER)/bin/mongod
+version-mongodb-%:
+	$(call fetch-version,mongodb)
+	$(call try-server,mongodb,failover::g1_g2_g4_leases_and_waiters_survive_a_killed_primary)
+
+# In the network of the test kit, an ensemble of 3.6.0 commits no write after an election.
+version-zookeeper-%: export FENCELOCK_TEST_ZOOKEEPER_CLASSPATH = $(VERSION_FOLDER)/*
+version-zookeeper-%:
+	tests/scripts/tools.sh zookeeper-jars $(VERSION_FOLDER) -Dzookeeper.version=$*
+	$(call $(if $(filter 3.6.0,$*),conformance,try-server),zookeeper,partitions::g2_a_lease_and_a_waiter_outlive_the_death_of_the_leader)
+
+# The other Python tests need libraries that not every version has. pytest 9 fails on Python 3.10.0.
+version-python-%:
+	$(call fetch-version,python)
+	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
+		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis anyio trio asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
+	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml \
+		$(patsubst %,tests/test_%.py,asyncio block conformance decorator lock transaction)
+
+version-node-%:
+	$(call fetch-version,nodejs)
+	@mkdir -p $(REPORTS)
+	PATH="$(VERSION_FOLDER)/bin:$$PATH" $(SERVERS) redis,postgresql bindings/node/tests/run.sh \
+		--test-reporter=junit --test-reporter-destination=$(REPORTS)/node.xml
+
+# The binding's own tests need Java 17, so this uses the starter's tests, on a fitting Spring Boot.
+version-java-%:
+	$(SERVERS) redis,postgresql $(MVN_TEST) -Dmaven.main.skip -DskipTests $(call on-jdk,$*) \
+		-Pspring-tests,boot$(if $(filter 8 11,$*),2,4) test
