@@ -1,6 +1,7 @@
 """A lock decorates functions. Each call runs in its own block."""
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -45,7 +46,7 @@ def test_g1_a_decorated_coroutine_function_runs_under_the_lock(client: Client, n
         sums = await asyncio.gather(*(add(number, second=1) for number in range(12)))
         assert sums == list(range(1, 13))
 
-    assert asyncio.iscoroutinefunction(add)
+    assert inspect.iscoroutinefunction(add)
     asyncio.run(main())
 
 
