@@ -27,9 +27,11 @@ FIXED_HEAPS = {
 
 
 def usage(pid: int) -> tuple[float, int]:
-    """Returns the resident memory of a process in MiB, and the number of its descriptors."""
+    """Returns the anonymous memory of a process in MiB, and the number of its descriptors."""
     process = Path(f"/proc/{pid}")
-    pages = int((process / "statm").read_text().split()[1])
+    # The kernel may drop the pages of files, which would hide a leak.
+    resident, of_files = (process / "statm").read_text().split()[1:3]
+    pages = int(resident) - int(of_files)
     return pages * os.sysconf("SC_PAGESIZE") / 2**20, len(list((process / "fd").iterdir()))
 
 
