@@ -61,6 +61,16 @@ async fn g4_handovers_are_quick_without_a_command_that_locks_do_not_need() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_handovers_are_quick_if_subscribe_gets_no_reply() {
+    let server = RedisServer::start();
+    let proxy = CommandProxy::to(server.port(), |words| {
+        let wait_forever = ["BLPOP", "nothing", "0"].map(str::to_owned).into();
+        Some(if words[0] == "SUBSCRIBE" { wait_forever } else { words })
+    });
+    assert_quick_handovers(&format!("{}?fl.connect_timeout_ms=1000", proxy.url())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g4_a_quorum_hands_over_quickly_without_messages() {
     for command in ["SUBSCRIBE", "PUBLISH"] {
         let servers = [(); 3].map(|()| server_without(command));
