@@ -114,7 +114,7 @@ cli: tools-rust ## build the command and install it in PREFIX, with manual and c
 # The platforms of `make dist`, beginning with this machine's. bindings/build.sh describes them.
 TARGETS = $(shell rustc -vV | sed -n 's/^host: //p') wasm32-wasip2
 dist: export PATH := $(VENV):$(PATH)
-dist: .venv/.zig dev-uniffi ## the packages to publish, with checksums and sizes, below target/packages
+dist: tools-node .venv/.zig dev-uniffi ## the packages to publish, with checksums and sizes, below target/packages
 	$(call cargo-tool,cargo-cyclonedx,0.5.9)
 	$(call cargo-tool,cargo-bundle-licenses,5.0.0)
 	$(if $(BUILT),,for target in $(TARGETS); do bindings/build.sh $$target $(PROFILE); done)
