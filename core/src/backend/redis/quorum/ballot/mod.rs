@@ -304,10 +304,18 @@ impl Ballot {
     /// Returns the nodes that may have a vote or a queue entry of this waiter. Each node's flag is
     /// true if a vote request may still be on its way. The release must then leave a tombstone, so
     /// that the node rejects that request.
+    ///
+    /// A lease's release needs the replies of a majority, also if one of its voters has failed. So
+    /// it also goes to the nodes that turned its try away.
     pub(super) fn nodes_to_release(&self) -> Vec<(usize, bool)> {
-        let leftovers = self.nodes.iter().map(NodeState::leftover_if_unanswered).enumerate();
-        let leftovers = leftovers.filter(|(_, leftover)| *leftover != Leftover::None);
-        leftovers.map(|(index, leftover)| (index, leftover == Leftover::Unanswered)).collect()
+        let is_lease = self.lease_token().is_some();
+        let to_release = |(index, node): (usize, &NodeState)| {
+            let leftover = node.leftover_if_unanswered();
+            let is_spare = is_lease && matches!(node.standing, Standing::Taken { .. });
+            let needs_tombstone = leftover == Leftover::Unanswered;
+            (leftover != Leftover::None || is_spare).then_some((index, needs_tombstone))
+        };
+        self.nodes.iter().enumerate().filter_map(to_release).collect()
     }
 
     /// Returns true if the node's first reply, or the reply to its current request, is overdue.

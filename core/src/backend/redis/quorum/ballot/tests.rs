@@ -404,6 +404,16 @@ fn g7_a_release_goes_to_every_node_that_may_know_the_waiter() {
     assert_eq!(ballot.nodes_to_release(), [(0, false), (1, true)], "also after a later reply");
 }
 
+#[test]
+fn g7_the_release_of_a_try_can_reach_a_majority_without_one_of_its_voters() {
+    let mut ballot = new_try();
+    ballot.on_reply(0, NodeReply::Vote(7), at(1));
+    ballot.on_reply(2, NodeReply::Vote(7), at(1));
+    ballot.on_reply(1, TAKEN_BY_EARLIER, at(2));
+    assert_eq!(won(&ballot, 2), Some(7));
+    assert_eq!(ballot.nodes_to_release(), [(0, false), (1, false), (2, false)]);
+}
+
 /// Returns a lease that nodes 0 and 2 renewed for 30 s. Node 2 has pushed its vote, and still owes
 /// a reply.
 fn renewed_before_a_reply() -> Ballot {
