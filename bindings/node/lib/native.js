@@ -36,7 +36,7 @@ function loadPlatformPackage() {
     }
   } catch (cause) {
     throw new Error(
-      `the native module of fencelock for ${platform} cannot be loaded: reinstall the package with its optional dependencies, or run \`make node\` in a clone`,
+      `the native module of fencelock for ${platform} cannot be loaded: install the optional dependency fencelock-${platform} too, or run \`make node\` in a clone`,
       { cause },
     )
   }

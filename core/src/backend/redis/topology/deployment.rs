@@ -198,7 +198,7 @@ fn apply_query_options(
             // unescaped `&`, the name is part of that password.
             _ => {
                 return Err(invalid_url_error(
-                    "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore",
+                    "an option behind ? is neither db, username, password or protocol, nor one that a lock can ignore; the options of fencelock begin with fl., as in fl.password_file",
                 ));
             }
         }
