@@ -43,6 +43,8 @@ struct Differences {
     expects_late_requests: bool,
     /// A client that misses a handover loses its other waiters too.
     evicts_silent_clients: bool,
+    /// A queue of this length may turn a new waiter away, depending on the time of its last change.
+    long_queue: usize,
     /// A lease has no expiry and no cooldown. The client learns of a change with a delay, and
     /// forgets a lease after its release.
     uses_sessions: bool,
@@ -54,6 +56,7 @@ impl Differences {
             notices_dead_clients: matches!(kind, File | ZooKeeper),
             expects_late_requests: matches!(kind, Redis | MongoDb),
             evicts_silent_clients: kind == MongoDb,
+            long_queue: if kind == MongoDb { 8 } else { usize::MAX },
             uses_sessions: kind.uses_sessions(),
         }
     }
@@ -196,6 +199,10 @@ impl Run<'_> {
 
     async fn acquire(&mut self, owner: OwnerId, mode: AcquireMode) -> Outcome {
         let waiter = self.waiters[&owner].clone();
+        let queue = &self.locks[waiter.lock].record.queue;
+        let may_be_crowded = queue.len() >= self.differences.long_queue
+            && queue.iter().all(|entry| entry.owner.id != owner);
+        let mode = if mode == Enqueue && may_be_crowded { Try } else { mode };
         let backend = self.log(&waiter, format!("{mode:?}"));
         let record = &mut self.locks[waiter.lock].record;
         let requester = Owner::new(&waiter.request, self.clients[waiter.client].0);
