@@ -154,6 +154,8 @@ MUTANTS = [
      '{ "$eq": ["$$e.v.c", "$$h.v.c"] },', '{ "$eq": ["$$e.v.c", ""] },'),
     ("mongodb: a claimed lease that expires evicts waiters too", MONGODB + "pipeline.rs",
      '        { "$eq": ["$$h.v.k", "hand"] },\n        { "$ne"', '        { "$ne"'),
+    ("mongodb: a revoked handover evicts waiters too", MONGODB + "pipeline.rs",
+     '        { "$lte": ["$$h.v.u", "$$NOW"] },\n    ] } } };', "    ] } } };"),
     ("mongodb: a client's update evicts its own waiters", MONGODB + "pipeline.rs",
      '        { "$ne": ["$$h.v.c", "$_client"] },\n', ""),
     ("mongodb: the queue without bound", MONGODB + "pipeline.rs",

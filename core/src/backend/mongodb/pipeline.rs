@@ -189,6 +189,8 @@ fn drop_expired_leases_stages() -> [Document; 3] {
     let unclaimed = doc! { "$filter": { "input": "$_expired", "as": "h", "cond": { "$and": [
         { "$eq": ["$$h.v.k", "hand"] },
         { "$ne": ["$$h.v.c", "$_client"] },
+        // A handover that was revoked in its claim window says nothing about its client.
+        { "$lte": ["$$h.v.u", "$$NOW"] },
     ] } } };
     let is_evicted = doc! { "$map": { "input": "$$unclaimed", "as": "h", "in": { "$and": [
         { "$eq": ["$$e.v.c", "$$h.v.c"] },

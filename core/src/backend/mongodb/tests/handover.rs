@@ -167,6 +167,22 @@ async fn g4_a_claimed_lease_that_expires_evicts_no_waiter() {
 }
 
 #[tokio::test]
+async fn g5_a_revoked_handover_evicts_no_waiter() {
+    let fixture = Fixture::new().await;
+    let other = fixture.client().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let [first, second] = [0; 2].map(|_| waiter("n", TTL));
+    for waiter in [&first, &second] {
+        expect_queued(fixture.enqueue(waiter).await);
+    }
+    fixture.release(&holder, token).await;
+    // The claim window stays open, however slow the test is.
+    fixture.set_time(&format!("h.o{}.u", first.owner), 60_000).await;
+    assert!(other.force_release(&first.name).await.unwrap());
+    assert_eq!(fixture.holder().await, Some(second.owner.to_string()));
+}
+
+#[tokio::test]
 async fn g4_an_attempt_evicts_no_waiter_of_its_own_client() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
