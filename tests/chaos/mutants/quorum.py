@@ -77,7 +77,8 @@ MUTANTS = [
     # Releases
     ("quorum: no tombstone", RELEASE, "if ARGV[4] == '1' then", "if ARGV[4] == '2' then"),
     ("quorum: only servers that replied get the release", BALLOT,
-     ".map(NodeState::leftover_if_unanswered)", ".map(|node| node.leftover)"),
+     "= node.leftover_if_unanswered();", "= node.leftover;"),
+    ("quorum: only the voters of a try get its release", BALLOT, "is_spare = is_lease &&", "is_spare = false &&"),
     ("quorum: a failed acquire lives on", QUORUM + "mod.rs", "Err(error) => !error.is_transient(),", "Err(_) => false,"),
     ("quorum: a vote has no cooldown", RELEASE, "if is_holder and cooldown > 0 then", "if false then"),
     ("quorum: a cooldown wakes no waiter", RELEASE, "when to poll.\n  wake(first_live_waiter())", "when to poll."),
