@@ -35,7 +35,7 @@ def quick_start(language: str, page: str, folder: Path) -> str:
 def test_wheel(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     programs.run(workdir, sys.executable, "-m", "venv", "venv")
     python = workdir / "venv" / "bin" / "python"
-    wheel = one(dist, "fencelock-*.whl")
+    wheel = one(dist, "*-abi3-*.whl")
     programs.run(workdir, python, "-m", "pip", "install", "--quiet", "--no-index", wheel)
     monkeypatch.setattr(programs, "INTERPRETER", python)
     quick_start("python", "bindings/python/README.md", workdir)
