@@ -50,6 +50,8 @@ MUTANTS = [
     ("token: falls at a new primary that is behind", LUA + "queue.lua", "highest_seen + 1, ", ""),
     ("acquire_fast: tokens fall at a new primary that is behind", LUA + "acquire_fast.lua",
            "if token <= ARGV[5] then", "if false then"),
+    ("token: a damaged one uses up the tokens of other names", REDIS + "mod.rs",
+           "token < Token::LIMIT / 2", "token < Token::LIMIT"),
     ("token: rounded when stored", LUA + "common.lua",
            "'%016.0f %s %016.0f'", "'%s %s %s'"),
     ("record: lost = 0 after loss of the data", LUA + "queue.lua",

@@ -416,10 +416,11 @@ impl RedisInner {
         (call, keys.slot)
     }
 
-    /// Updates `highest_token` if `token` is higher. It ignores a damaged token, which would
-    /// otherwise spread to all names.
+    /// Updates `highest_token` if `token` is higher. All names continue from that token, so this
+    /// ignores a damaged one that would leave them no room to rise. A clock reaches half of the
+    /// limit in the year 2112.
     fn observe_token(&self, token: u64) {
-        if token < Token::LIMIT {
+        if token < Token::LIMIT / 2 {
             self.highest_token.fetch_max(token, Ordering::Relaxed);
         }
     }
