@@ -44,6 +44,7 @@ struct Differences {
     /// A client that misses a handover loses its other waiters too.
     evicts_silent_clients: bool,
     /// A queue of this length may turn a new waiter away, depending on the time of its last change.
+    /// Expired entries count too, because they stay until a grant passes them.
     long_queue: usize,
     /// A lease has no expiry and no cooldown. The client learns of a change with a delay, and
     /// forgets a lease after its release.
@@ -95,6 +96,8 @@ struct Lock {
     /// The backend's token for each of the table's tokens.
     tokens: BTreeMap<Token, Token>,
     released: BTreeSet<Token>,
+    /// The number of queue entries that have expired. The backend may still store them.
+    expired_entries: usize,
 }
 
 #[derive(Clone)]
@@ -199,9 +202,9 @@ impl Run<'_> {
 
     async fn acquire(&mut self, owner: OwnerId, mode: AcquireMode) -> Outcome {
         let waiter = self.waiters[&owner].clone();
-        let queue = &self.locks[waiter.lock].record.queue;
-        let may_be_crowded = queue.len() >= self.differences.long_queue
-            && queue.iter().all(|entry| entry.owner.id != owner);
+        let Lock { record, expired_entries, .. } = &self.locks[waiter.lock];
+        let may_be_crowded = record.queue.len() + expired_entries >= self.differences.long_queue
+            && record.queue.iter().all(|entry| entry.owner.id != owner);
         let mode = if mode == Enqueue && may_be_crowded { Try } else { mode };
         let backend = self.log(&waiter, format!("{mode:?}"));
         let record = &mut self.locks[waiter.lock].record;
@@ -303,6 +306,7 @@ impl Run<'_> {
             holder.until = now;
         } else if let Some(entry) = record.queue.iter_mut().find(|entry| entry.owner.id == owner) {
             entry.alive_until = now;
+            self.locks[waiter.lock].expired_entries += 1;
             self.waiters.remove(&owner);
         }
         self.log(&waiter, "expires".to_owned());
@@ -470,6 +474,7 @@ async fn compare_with_the_table(store: Store) {
             record: LockRecord::default(),
             tokens: BTreeMap::new(),
             released: BTreeSet::new(),
+            expired_entries: 0,
         });
         let mut run = Run {
             store: &store,
