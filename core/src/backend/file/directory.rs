@@ -8,8 +8,11 @@ use std::time::Duration;
 use super::system::{DirectoryFiles, LockedFile};
 use crate::error::{Error, Result};
 
-/// The delay between two attempts to lock a file. It is short, because other clients hold the lock
-/// for only one operation.
+/// The first delays between attempts to lock a file. Another client holds that lock for only one
+/// operation, which is far shorter than the runtime's timers. So these delays block the thread, as
+/// the operation itself does.
+const SHORT_RETRY_DELAYS: [Duration; 2] = [Duration::from_micros(50), Duration::from_micros(150)];
+/// The delay between later attempts, which doesn't block the thread.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// A directory of locks.
@@ -55,9 +58,13 @@ impl Directory {
         let attempt = |files: &DirectoryFiles| {
             files.try_lock(name)?.map(|file| operation(files, &file)).transpose()
         };
+        let mut short_delays = SHORT_RETRY_DELAYS.into_iter();
         loop {
-            match self.with_files(attempt)? {
-                Some(result) => return Ok(result),
+            if let Some(result) = self.with_files(attempt)? {
+                return Ok(result);
+            }
+            match short_delays.next() {
+                Some(delay) => std::thread::sleep(delay),
                 None => tokio::time::sleep(LOCK_RETRY_DELAY).await,
             }
         }
