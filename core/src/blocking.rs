@@ -14,10 +14,10 @@
 
 use std::time::Duration;
 
+use crate::fence::adapter::{self, Fenced};
 use crate::fence::{DatabaseError, Dialect, Statement};
 use crate::runtime::clock;
 use crate::runtime::engine::Engine;
-use crate::transaction::{self, Fenced};
 use crate::{
     ClientOptions, Deadlock, Error, Guarantee, LeaseEnd, LockInfo, LockOptions, Result, Stats,
     Token, TransactionOptions,
@@ -191,7 +191,7 @@ impl Lock {
         let (lease, mut fenced) = engine.block_on(entry).map(|(lease, it)| (Lease(lease), it))?;
         let result = work(&mut fenced.transaction, &lease);
         let result = engine.block_on(fenced.finish(result));
-        engine.block_on(transaction::release(&lease.0));
+        engine.block_on(adapter::release(&lease.0));
         result
     }
 }

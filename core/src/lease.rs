@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::fence::adapter::{Adapter, Fenced, TransactionOptions};
 use crate::leases::guard::LeaseGuard;
 use crate::leases::held_lease::LeaseEnd;
 use crate::leases::lease_set::LeaseSet;
@@ -12,7 +13,6 @@ use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
 use crate::token::Token;
-use crate::transaction::{Adapter, Fenced, TransactionOptions};
 
 /// A held lock: the value that `acquire` returns. You can release it from any thread or task.
 ///

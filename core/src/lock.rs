@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
+use crate::fence::adapter::{self, Adapter, Fenced, TransactionOptions};
 use crate::lease::Lease;
 use crate::leases::acquire::LockSpec;
 use crate::leases::client_handle::ClientHandle;
@@ -14,7 +15,6 @@ use crate::options::{CallTimeout, LockOptions, check_timeout};
 use crate::protocol::messages::AcquireMode;
 use crate::runtime::caller::Caller;
 use crate::runtime::engine::Engine;
-use crate::transaction::{self, Adapter, Fenced, TransactionOptions};
 
 /// A lock: a name plus options. Creating one doesn't acquire anything.
 ///
@@ -260,7 +260,7 @@ impl Lock {
         let (lease, mut fenced) = Fenced::enter_lock::<E>(self, &mut adapter, options).await?;
         let result = work(&mut fenced.transaction, &lease).await;
         let result = fenced.finish(result).await;
-        transaction::release(&lease).await;
+        adapter::release(&lease).await;
         result
     }
 

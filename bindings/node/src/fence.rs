@@ -1,4 +1,4 @@
-//! The core's protocol of a fenced transaction. `lib/transaction.js` carries out its actions.
+//! The core's protocol of a fenced transaction. `lib/fence/` carries out its actions.
 
 use fencelock::Result;
 use fencelock::fence::{self, DatabaseError, Options};
@@ -70,17 +70,16 @@ impl Fence {
         to_js(dialect.parse().and_then(|dialect| self.0.check_join(dialect)))
     }
 
-    /// Starts to raise the fence. `start` is `own`, `foreign`, `late` or `joined`.
+    /// Starts to write the fence. `start` is `own`, `unverified` or `joined`.
     #[napi(catch_unwind)]
-    pub fn raise(
+    pub fn write(
         &mut self,
         lease: &Lease,
         dialect: String,
         start: String,
-        depth: u32,
     ) -> Result<Action, NativeError> {
         let start = javascript::start(&start).map_err(|e| to_native_error(&e))?;
-        to_js(dialect.parse().and_then(|dialect| self.0.raise(lease.core(), dialect, start, depth)))
+        to_js(dialect.parse().and_then(|dialect| self.0.write(lease.core(), dialect, start)))
     }
 
     /// Starts the check before the commit. No driver of Node reports an idle connection.

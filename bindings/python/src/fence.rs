@@ -1,4 +1,4 @@
-//! The native part of a fenced transaction. `_fence.py` carries out its actions.
+//! The native part of a fenced transaction. `fencelock.fence` carries out its actions.
 
 use fencelock::fence::{self, Action, DatabaseError, Failure, Options, Start};
 use pyo3::exceptions::PyValueError;
@@ -79,19 +79,14 @@ impl Fence {
         step(self.0.check_join(dialect.parse()?))
     }
 
-    fn check_no_writes(&mut self, dialect: &str) -> NextStep {
-        step(self.0.check_no_writes(dialect.parse()?))
-    }
-
-    fn raise_(&mut self, lease: &Lease, dialect: &str, start: &str, depth: u32) -> NextStep {
+    fn write(&mut self, lease: &Lease, dialect: &str, start: &str) -> NextStep {
         let start = match start {
             "own" => Start::Own,
-            "foreign" => Start::Foreign,
-            "late" => Start::Late,
+            "unverified" => Start::Unverified,
             "joined" => Start::Joined,
             _ => return Err(PyValueError::new_err(format!("unknown start {start:?}")).into()),
         };
-        step(self.0.raise(&lease.0, dialect.parse()?, start, depth))
+        step(self.0.write(&lease.0, dialect.parse()?, start))
     }
 
     fn verify(&mut self, is_idle: bool) -> NextStep {

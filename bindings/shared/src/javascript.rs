@@ -73,7 +73,7 @@ pub fn timeout(millis: Option<f64>) -> Result<Option<Duration>> {
     Ok(limit)
 }
 
-/// Reads the word with which `lib/transaction.js` names the start of a fence.
+/// Reads the word with which `lib/fence/` names the start of a fence.
 ///
 /// # Errors
 ///
@@ -81,14 +81,13 @@ pub fn timeout(millis: Option<f64>) -> Result<Option<Duration>> {
 pub fn start(word: &str) -> Result<Start> {
     match word {
         "own" => Ok(Start::Own),
-        "foreign" => Ok(Start::Foreign),
-        "late" => Ok(Start::Late),
+        "unverified" => Ok(Start::Unverified),
         "joined" => Ok(Start::Joined),
         other => Err(unknown(other)),
     }
 }
 
-/// Reads the word with which `lib/transaction.js` names a failure.
+/// Reads the word with which `lib/fence/` names a failure.
 ///
 /// # Errors
 ///

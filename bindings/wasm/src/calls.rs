@@ -62,7 +62,7 @@ pub(crate) enum Call {
     PoolTimeout((Handle,)),
     ThrowError(Handle, String),
     CheckJoin(Handle, String),
-    Raise(Handle, Handle, String, String, u32),
+    Write(Handle, Handle, String, String),
     Verify((Handle,)),
     Executed(Handle, Option<String>),
     Failed(Handle, Option<String>, Option<i64>, String),
@@ -160,9 +160,9 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         Call::CheckJoin(of, dialect) => {
             action(fence(of).borrow_mut().check_join(dialect.parse()?)?)
         }
-        Call::Raise(of, held, dialect, start, depth) => {
+        Call::Write(of, held, dialect, start) => {
             let (dialect, start) = (dialect.parse()?, javascript::start(&start)?);
-            action(fence(of).borrow_mut().raise(&lease(held), dialect, start, depth)?)
+            action(fence(of).borrow_mut().write(&lease(held), dialect, start)?)
         }
         Call::Verify((of,)) => action(fence(of).borrow_mut().verify(false)?),
         Call::Executed(of, value) => action(fence(of).borrow_mut().executed(value.as_deref())?),

@@ -7,5 +7,4 @@ pub(crate) mod messages;
 pub(crate) mod owner;
 pub(crate) mod table;
 pub(crate) mod timing;
-pub(crate) mod transaction;
 pub(crate) mod waiter;

@@ -51,7 +51,8 @@ def test_imports_point_down() -> None:
 
 def test_the_protocol_has_no_io_clock_or_randomness() -> None:
     impure = files_with(r"tokio|std::(fs|io|net|thread)|::(now|random|with_ticket)\b")
-    assert [path for path in impure if module_of(path) == "protocol"] == []
+    pure = {SRC / "protocol", SRC / "fence" / "machine"}
+    assert [path for path in impure if pure & set(path.parents)] == []
 
 
 def test_simulated_code_takes_timers_and_tasks_from_the_runtime() -> None:

@@ -54,7 +54,7 @@ impl Database {
         self.session_ended.notify_waiters();
     }
 
-    async fn raise(&self, session: u64, values: &[String]) -> Result<String, SqlError> {
+    async fn write(&self, session: u64, values: &[String]) -> Result<String, SqlError> {
         let number = |index: usize| values[index].parse::<u64>().expect("a number");
         let (name, token) = (&values[0], number(1));
         let unlocked = async {
@@ -149,7 +149,7 @@ impl Adapter for Pool {
         let (sql, values) = (statement.sql(), statement.values());
         let row = database.row(&values[0]);
         Ok(if sql.starts_with("INSERT INTO fencelock_fence") {
-            Some(database.raise(transaction.session, values).await?)
+            Some(database.write(transaction.session, values).await?)
         } else if sql.contains("txid_status") {
             Some("open".into())
         } else if sql.contains("pg_terminate_backend") {

@@ -16,7 +16,7 @@ use crate::bytes;
 use crate::call::{get, handle, run_sync, run_sync_text};
 
 /// The values of `FencedTransaction.Start`, by their ordinal.
-const STARTS: [Start; 4] = [Start::Own, Start::Foreign, Start::Late, Start::Joined];
+const STARTS: [Start; 3] = [Start::Own, Start::Unverified, Start::Joined];
 
 struct SharedFence(Mutex<Fence>);
 
@@ -118,35 +118,18 @@ extern "system" fn Java_dev_fencelock_Native_fenceCheckJoin<'l>(
 }
 
 #[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_fenceRaise<'l>(
+extern "system" fn Java_dev_fencelock_Native_fenceWrite<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
     fence: jlong,
     lease: jlong,
     database: JByteArray<'l>,
     start: jint,
-    depth: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     run_sync_text(&mut env, &out, |env| {
         let (lease, dialect) = (get::<Lease>(lease)?, dialect(env, &database)?);
-        next_action(fence, |fence| {
-            fence.raise(&lease, dialect, STARTS[start as usize], depth as u32)
-        })
-    })
-}
-
-#[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_fenceWatch<'l>(
-    mut env: EnvUnowned<'l>,
-    _: JClass<'l>,
-    fence: jlong,
-    database: JByteArray<'l>,
-    depth: jint,
-    out: JLongArray<'l>,
-) -> JByteArray<'l> {
-    run_sync_text(&mut env, &out, |env| {
-        next_action(fence, |fence| fence.watch(dialect(env, &database)?, depth as u32))
+        next_action(fence, |fence| fence.write(&lease, dialect, STARTS[start as usize]))
     })
 }
 

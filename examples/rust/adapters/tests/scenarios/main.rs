@@ -1,4 +1,4 @@
-//! Runs the scenarios of `core/docs/databases.md`, and expects the outcomes in that page's table.
+//! Runs the seven scenarios of `tests/README.md` on both adapters.
 
 // A test that can't continue has failed. The lint's own exception covers only #[test] functions.
 #![allow(clippy::unwrap_used)]
@@ -13,10 +13,9 @@ use fencelock::{ErrorKind, TransactionOptions};
 use crate::buyer::{Entry, Outcome, Sql};
 use crate::shop::Shop;
 
-const PAGE: &str = include_str!("../../../../../core/docs/databases.md");
 const ONE_SECOND: Duration = Duration::from_secs(1);
 
-/// A scenario runs on a shop with one unit in stock, and returns the outcome for the table.
+/// A scenario runs on a shop with one unit in stock, and returns the outcome of the buyer under test.
 type Scenario = fn(&Shop) -> Outcome;
 
 const SCENARIOS: [(&str, Scenario); 7] = [
@@ -30,18 +29,18 @@ const SCENARIOS: [(&str, Scenario); 7] = [
 ];
 
 #[test]
-fn g11_rusqlite_has_the_outcomes_of_the_table_slow() {
-    check_row("rusqlite", "SQLite");
+fn g11_rusqlite_sells_once_or_fails_slow() {
+    check_scenarios("SQLite");
 }
 
 #[test]
-fn g11_tokio_postgres_has_the_outcomes_of_the_table_slow() {
-    check_row("tokio-postgres", "PostgreSQL");
+fn g11_tokio_postgres_sells_once_or_fails_slow() {
+    check_scenarios("PostgreSQL");
 }
 
 #[test]
-fn g11_tokio_postgres_has_the_outcomes_of_the_table_behind_pgbouncer_slow() {
-    check_row("tokio-postgres", "PgBouncer");
+fn g11_tokio_postgres_sells_once_or_fails_behind_pgbouncer_slow() {
+    check_scenarios("PgBouncer");
 }
 
 #[test]
@@ -68,26 +67,23 @@ fn g11_a_cancelled_transaction_rolls_back_and_frees_its_connection_slow() {
     assert_eq!(shop.audit(), (1, 0));
 }
 
-fn check_row(target: &str, database: &str) {
-    let section = PAGE.split_once("## Scenarios").unwrap().1;
-    let mut rows = section
-        .lines()
-        .filter(|line| line.starts_with('|'))
-        .map(|line| line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>());
-    assert_eq!(rows.next().unwrap()[2..], SCENARIOS.map(|(title, _)| title));
-    let row = rows
-        .find(|row| row[0].contains(target) && row[1].split(", ").any(|name| name == database))
-        .unwrap_or_else(|| panic!("the table has no row for {target} on {database}"));
-    assert_eq!(row.len(), 2 + SCENARIOS.len());
-    for ((title, scenario), expected) in SCENARIOS.into_iter().zip(&row[2..]) {
+fn check_scenarios(database: &str) {
+    for (title, scenario) in SCENARIOS {
+        let expected = match title {
+            "Commit inside" => "UNFENCED",
+            "Caught failure inside" if database != "SQLite" => "UNFENCED",
+            "Open transaction" => "driver's error",
+            "Frozen holder" => "TIMEOUT",
+            _ => "sold once",
+        };
         let shop = Shop::open(database);
         let outcome = scenario(&shop);
         let actual = match &outcome {
             Ok(()) if shop.audit() == (1, 0) => "sold once".to_owned(),
             Ok(()) => format!("orders and stock are {:?}", shop.audit()),
-            Err(_) => kind(&outcome).map_or("driver's error".into(), |kind| format!("`{kind}`")),
+            Err(_) => kind(&outcome).map_or("driver's error".into(), |kind| kind.to_string()),
         };
-        assert_eq!(actual, *expected, "{title}: {outcome:?}");
+        assert_eq!(actual, expected, "{title}: {outcome:?}");
     }
 }
 

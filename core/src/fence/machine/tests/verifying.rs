@@ -1,6 +1,6 @@
 //! The checks before a join, and before the commit.
 
-use super::super::Dialect::{Mongodb, Mysql, Postgresql, Sqlite};
+use super::super::Dialect::{Mariadb, Mongodb, Mysql, Postgresql, Sqlite};
 use super::super::*;
 use super::script::*;
 
@@ -10,7 +10,7 @@ const LAST_WRITER: &str = "FROM fencelock_fence WHERE name";
 fn fenced(dialect: Dialect, names: &'static [&'static str]) -> Script {
     let mut script = Script::new(dialect);
     script.names = names;
-    assert_eq!(script.raise(Start::Own).unwrap(), Action::Done);
+    assert_eq!(script.write(Start::Unverified).unwrap(), Action::Done);
     script
 }
 
@@ -53,19 +53,6 @@ fn g11_an_open_transaction_is_only_joined_without_a_snapshot() {
 }
 
 #[test]
-fn g11_a_block_never_commits_writes_that_came_before_it() {
-    let check = |has| Script::new(Postgresql).on("if_assigned", value(has)).check_no_writes();
-    assert_eq!(check("false").unwrap(), Action::Done);
-    let empty = Script::new(Mysql).on(MYSQL_IN_TRANSACTION, Ok(None)).check_no_writes();
-    assert_eq!(empty.unwrap(), Action::Done);
-    for result in
-        [check("true"), Script::new(Mysql).check_no_writes(), Script::new(Sqlite).check_no_writes()]
-    {
-        assert_fails(result, ErrorKind::InvalidArgument, "Commit or roll back");
-    }
-}
-
-#[test]
 fn g11_the_fenced_transaction_may_commit_even_after_the_lease_is_lost() {
     for dialect in DIALECTS {
         let mut script = fenced(dialect, &["x"]);
@@ -78,7 +65,7 @@ fn g11_the_fenced_transaction_may_commit_even_after_the_lease_is_lost() {
 fn g11_a_block_that_ignores_an_error_of_its_fence_cannot_commit() {
     for dialect in DIALECTS {
         let mut script = fenced(dialect, &["x"]);
-        script.reject().raise(Start::Late).unwrap_err();
+        script.reject().write(Start::Joined).unwrap_err();
         assert_fails(script.verify(false), ErrorKind::Unfenced, "after an error of its fence");
     }
 }
@@ -108,17 +95,19 @@ fn g11_a_commit_inside_succeeds_only_if_nothing_ran_afterwards() {
 }
 
 #[test]
-fn g11_mysql_is_not_idle_in_autocommit() {
-    let verify = |autocommit| {
-        fenced(Mysql, &["x"])
-            .end("committed")
-            .on(MYSQL_IN_TRANSACTION, Ok(None))
-            .on("@@autocommit", value(autocommit))
-            .on(LAST_WRITER, own_row(Mysql))
-            .verify(false)
-    };
-    assert_eq!(verify("off").unwrap(), Action::Done);
-    assert_ended(verify("on"));
+fn g11_without_a_savepoint_mysql_finds_a_rollback_or_a_later_holder_in_any_row() {
+    let rolled_back = value(&format!("{TOKEN} {}", OwnerId::from_bits(1)));
+    for (dialect, locked) in [(Mysql, code(3572)), (Mariadb, code(1205))] {
+        for second_row in [rolled_back.clone(), Ok(None), value("60 other"), locked] {
+            for start in [Start::Own, Start::Joined] {
+                let mut script = Script::new(dialect);
+                script.names = &["x", "y"];
+                script.write(start).unwrap();
+                script.on(LAST_WRITER, own_row(Mysql)).on(LAST_WRITER, second_row.clone());
+                assert_ended(script.verify(false));
+            }
+        }
+    }
 }
 
 #[test]
@@ -144,7 +133,7 @@ fn g11_a_rollback_does_not_pass_for_a_commit() {
     assert_ended(fenced(Mysql, &["x"]).end("").on(LAST_WRITER, earlier_attempt).verify(true));
 
     let mut script = Script::new(Sqlite);
-    script.on("changes()", value("0")).raise(Start::Own).unwrap();
+    script.on("changes()", value("0")).write(Start::Own).unwrap();
     assert_ended(script.end("").on(LAST_WRITER, own_row(Sqlite)).verify(true));
 }
 
@@ -152,21 +141,8 @@ fn g11_a_rollback_does_not_pass_for_a_commit() {
 fn a_nested_block_keeps_the_savepoint_of_the_outer_block() {
     for dialect in [Mysql, Sqlite] {
         let mut script = Script::new(dialect);
-        script.depth = 1;
-        script.raise(Start::Joined).and_then(|_| script.verify(false)).unwrap();
-        assert_eq!(script.log.last().unwrap().sql(), "RELEASE SAVEPOINT fencelock_1");
-        assert!(script.ran("fencelock_0").is_empty());
+        script.write(Start::Joined).and_then(|_| script.verify(false)).unwrap();
+        assert_eq!(script.ran("RELEASE")[0].sql(), "RELEASE SAVEPOINT fencelock_joined");
+        assert!(fenced(dialect, &["x"]).ran("fencelock_joined").is_empty());
     }
-}
-
-#[test]
-fn g11_a_watched_transaction_writes_no_row_and_must_stay_open() {
-    for dialect in SQL_DIALECTS {
-        let mut script = Script::new(dialect);
-        assert_eq!(script.on("txid_current", value("700")).watch().unwrap(), Action::Done);
-        assert_eq!(script.verify(false).unwrap(), Action::Done);
-        assert!(script.ran(UPSERT).is_empty());
-        assert_ended(script.end("committed").verify(true));
-    }
-    assert_fails(Script::new(Mongodb).watch(), ErrorKind::Unsupported, "no fence of its own");
 }

@@ -1,12 +1,13 @@
 //! The wait at a row that another transaction holds: slices, timeouts and eviction.
 
-use super::super::Dialect::{Mongodb, Mysql, Postgresql, Sqlite};
+use super::super::Dialect::{Mariadb, Mongodb, Mysql, Postgresql, Sqlite};
 use super::super::*;
 use super::script::*;
 
 const EVICT: Options = Options { timeout: None, evict_stale: true };
 /// The dialects that can look up a blocker, each with the text of its eviction.
-const EVICTIONS: [(Dialect, &str); 2] = [(Postgresql, PG_EVICT), (Mysql, "KILL")];
+const EVICTIONS: [(Dialect, &str); 3] =
+    [(Postgresql, PG_EVICT), (Mysql, "KILL"), (Mariadb, "KILL")];
 
 impl Script {
     /// Lets the next write wait `millis` for session 9, which holds the row with `token`.
@@ -34,7 +35,7 @@ fn the_timeout_covers_the_lock_and_the_pool() {
 fn a_slice_of_postgresql_is_the_time_left_but_never_zero_or_above_a_second() {
     for (millis, slice) in [(0, "10"), (300, "300"), (9_000, "1000")] {
         let mut script = Script::for_lock(Postgresql, timeout(millis));
-        script.raise(Start::Own).unwrap();
+        script.write(Start::Own).unwrap();
         assert_eq!(script.log[0].values()[2], slice);
     }
 }
@@ -48,8 +49,17 @@ fn mysql_only_shortens_its_wait_if_a_slice_matters() {
         (EVICT, Start::Own, 1),
     ] {
         let mut script = Script::for_lock(Mysql, options);
-        script.raise(start).unwrap();
+        script.write(start).unwrap();
         assert_eq!(script.ran("innodb_lock_wait_timeout = 1").len(), expected);
+    }
+}
+
+#[test]
+fn mariadb_limits_each_wait_and_leaves_its_session_alone() {
+    for start in STARTS {
+        let mut script = Script::for_lock(Mariadb, timeout(9_000));
+        script.write(start).unwrap();
+        assert_eq!(script.ran("innodb_lock_wait_timeout"), script.ran(UPSERT));
     }
 }
 
@@ -57,9 +67,9 @@ fn mysql_only_shortens_its_wait_if_a_slice_matters() {
 fn a_waiter_returns_its_connection_after_a_slice_and_keeps_a_valid_lease_except_on_sqlite() {
     for dialect in [Postgresql, Mysql, Sqlite] {
         let mut script = Script::new(dialect);
-        assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, dialect == Sqlite));
+        assert_eq!(script.block(1_000).write(Start::Own).unwrap(), retry(0, dialect == Sqlite));
         script.is_held = false;
-        assert_eq!(script.block(1_000).raise(Start::Own).unwrap(), retry(0, true));
+        assert_eq!(script.block(1_000).write(Start::Own).unwrap(), retry(0, true));
     }
 }
 
@@ -67,10 +77,10 @@ fn a_waiter_returns_its_connection_after_a_slice_and_keeps_a_valid_lease_except_
 fn a_database_that_does_not_wait_is_never_polled_without_a_delay() {
     for (dialect, millis) in [(Sqlite, 0), (Mongodb, 0), (Mongodb, 80)] {
         assert_eq!(
-            Script::new(dialect).block(millis).raise(Start::Own).unwrap(),
+            Script::new(dialect).block(millis).write(Start::Own).unwrap(),
             retry(10, dialect == Sqlite)
         );
-        let in_place = Script::new(dialect).block(millis).raise(Start::Late);
+        let in_place = Script::new(dialect).block(millis).write(Start::Joined);
         assert_fails(in_place, ErrorKind::Timeout, "can't wait inside an open transaction");
     }
 }
@@ -91,22 +101,20 @@ fn the_timeout_names_the_session_that_blocks() {
 #[test]
 fn g11_a_joined_transaction_waits_in_place_and_is_never_rolled_back() {
     for dialect in [Postgresql, Mysql, Sqlite] {
-        for start in IN_PLACE {
-            let mut script = Script::for_lock(dialect, EVICT);
-            assert_eq!(script.block(1_000).block(1_000).raise(start).unwrap(), Action::Done);
-            assert_eq!(script.now, 2_000);
-            assert!(script.log.iter().all(|statement| statement.sql() != "ROLLBACK"));
-            script.is_held = false;
-            assert_fails(script.block(1_000).raise(start), ErrorKind::Lost, "lost");
-        }
+        let mut script = Script::for_lock(dialect, EVICT);
+        assert_eq!(script.block(1_000).block(1_000).write(Start::Joined).unwrap(), Action::Done);
+        assert_eq!(script.now, 2_000);
+        assert!(script.log.iter().all(|statement| statement.sql() != "ROLLBACK"));
+        script.is_held = false;
+        assert_fails(script.block(1_000).write(Start::Joined), ErrorKind::Lost, "lost");
     }
 }
 
 #[test]
 fn g11_a_timeout_that_rolled_back_a_joined_transaction_is_reported() {
     let mut script = Script::new(Mysql);
-    script.block(1_000).on("RELEASE", Ok(None)).on("RELEASE", code(1305));
-    assert_fails(script.raise(Start::Joined), ErrorKind::Unfenced, "ended the fenced transaction");
+    script.block(1_000).on("RELEASE", code(1305));
+    assert_fails(script.write(Start::Joined), ErrorKind::Unfenced, "ended the fenced transaction");
 }
 
 #[test]
@@ -117,17 +125,16 @@ fn g11_a_lease_does_not_wait_forever_for_its_own_transaction() {
         let result = script.block_by(1_000, TOKEN).enter(Start::Own);
         assert_fails(result, ErrorKind::Unfenced, "this lease holds the fence");
         assert!(script.ran(eviction).is_empty());
-
-        let mut late = Script::for_lease(dialect, EVICT);
-        let result =
-            late.on(MYSQL_IN_TRANSACTION, Ok(None)).block_by(1_000, TOKEN).raise(Start::Late);
-        assert_fails(result, ErrorKind::Unfenced, "Use one connection");
     }
+    let mut joined = Script::for_lease(Postgresql, EVICT);
+    let result = joined.block_by(1_000, TOKEN).write(Start::Joined);
+    assert_fails(result, ErrorKind::Unfenced, "Use one connection");
 }
 
 #[test]
 fn g11_a_wait_for_an_unknown_session_ends_even_without_a_timeout() {
-    for (dialect, start) in [(Sqlite, Start::Own), (Sqlite, Start::Late), (Mysql, Start::Joined)] {
+    for (dialect, start) in [(Sqlite, Start::Own), (Sqlite, Start::Joined), (Mysql, Start::Joined)]
+    {
         assert_eq!(Script::new(dialect).block(29_999).enter(start).unwrap(), Action::Done);
         let result = Script::new(dialect).block(30_000).enter(start);
         assert_fails(result, ErrorKind::Timeout, "blocked the fence for 30 s");

@@ -10,7 +10,6 @@ use super::errors::Cause;
 use super::sql::{self, Statement};
 use super::{Attempt, Port};
 use crate::name::Name;
-use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
 pub(super) const ISOLATION: Statement = Statement::query(
@@ -41,8 +40,8 @@ fn delete(name: &str, up_to_token: u64) -> Statement {
         .with([name.into(), up_to_token.to_string()])
 }
 
-/// Raises one row, waits `limit` at most, and returns the id of the transaction.
-pub(super) async fn raise(
+/// Writes one row, waits `limit` at most, and returns the id of the transaction.
+pub(super) async fn write(
     port: &Port,
     attempt: &Attempt,
     row: usize,
@@ -72,12 +71,4 @@ async fn replace_row(port: &Port, name: &Name, token: Token) -> Result<(), Cause
         }
         result => result.map(drop),
     }
-}
-
-/// Makes a write that leaves nothing behind, and returns the id that the transaction gets by it.
-pub(super) async fn mark(port: &Port, id: OwnerId) -> Result<String, Cause> {
-    let name = format!("~fl{id}");
-    port.execute(insert(&name, 1)).await?;
-    port.execute(delete(&name, 1)).await?;
-    port.query(TRANSACTION_ID).await
 }

@@ -5,11 +5,11 @@
 
 mod errors;
 mod h2;
-mod raise;
 mod sql;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod write;
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -20,10 +20,10 @@ use std::time::Duration;
 use self::errors::Cause;
 pub use self::errors::{CONSTRAINT_NAME, DatabaseError, Failure};
 pub use self::sql::{Dialect, Statement};
-use super::instant::Instant;
-use super::owner::OwnerId;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
+use crate::protocol::instant::Instant;
+use crate::protocol::owner::OwnerId;
 use crate::token::Token;
 
 /// The time that a pool gets to open a connection, even if the timeout is nearly over.
@@ -43,23 +43,22 @@ pub struct Options {
     pub evict_stale: bool,
 }
 
-/// The origin of the transaction in which you raise the fence.
+/// The origin of the transaction in which you write the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// You've just sent `BEGIN` yourself. You can roll back and begin again.
+    /// You've just begun the transaction, and know that it isn't in autocommit. You can roll back
+    /// and begin again.
     Own,
-    /// A library has just begun the transaction, and can begin another one. fencelock checks for
-    /// autocommit and an older snapshot, and on PostgreSQL also for a savepoint.
-    Foreign,
-    /// The user's code began the transaction, which has run no statement. It can't begin again.
-    Late,
+    /// Other code, such as an adapter, claims to have begun the transaction, and can begin another.
+    /// fencelock checks for autocommit and an older snapshot, and on PostgreSQL for a savepoint.
+    Unverified,
     /// The user's code began the transaction, which may have run statements. It can't begin again.
     Joined,
 }
 
 impl Start {
-    fn can_restart(self) -> bool {
-        matches!(self, Start::Own | Start::Foreign)
+    pub(super) fn can_restart(self) -> bool {
+        self != Start::Joined
     }
 }
 
@@ -70,14 +69,14 @@ pub enum Action {
     Execute(Statement),
     /// The procedure has succeeded.
     Done,
-    /// Roll back and give the connection back. Then begin again, and raise the fence again.
+    /// Roll back and give the connection back. Then begin again, and write the fence again.
     Retry {
         /// The time to sleep before you begin again.
         delay: Duration,
         /// True if you must also release the lock before the delay, and acquire it again.
         release: bool,
     },
-    /// Roll back, release the lock, and raise the last error that you reported.
+    /// Roll back, release the lock, and return the last error that you reported.
     Rethrow,
 }
 
@@ -89,15 +88,13 @@ pub(crate) struct Moment {
     pub(crate) is_held: bool,
 }
 
-/// One attempt to raise the fence, in one database transaction.
+/// One attempt to write the fence, in one database transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
     /// The names with their tokens. They are sorted, so that two holders can't deadlock.
     pub(crate) rows: Vec<(Name, Token)>,
     pub(crate) dialect: Dialect,
     pub(crate) start: Start,
-    /// The number of enclosing blocks that have fenced the same transaction.
-    pub(crate) depth: u32,
     /// A random id that tells this attempt from all others.
     pub(crate) id: OwnerId,
 }
@@ -111,9 +108,9 @@ struct Entry {
     deadline: Instant,
     /// True if the call acquires the lock itself, so that it can get a newer token.
     owns_lease: bool,
-    retries: raise::Retries,
+    retries: write::Retries,
     /// The fence that is in place, if the last attempt has succeeded.
-    raised: Option<(Attempt, Receipt)>,
+    written: Option<(Attempt, Receipt)>,
 }
 
 /// The facts by which `verify` finds out later if the fenced transaction was committed.
@@ -186,8 +183,8 @@ impl Machine {
             return Err(Error::invalid(text).for_lock(&name));
         }
         let deadline = options.timeout.map_or(Instant::NEVER, |timeout| now.plus(timeout));
-        let retries = raise::Retries::default();
-        let entry = Entry { name, options, deadline, owns_lease, retries, raised: None };
+        let retries = write::Retries::default();
+        let entry = Entry { name, options, deadline, owns_lease, retries, written: None };
         Ok(Machine { entry, port: Port::default(), running: None })
     }
 
@@ -214,25 +211,10 @@ impl Machine {
         })
     }
 
-    pub(crate) fn check_no_writes(&mut self, dialect: Dialect, moment: Moment) -> Result<Action> {
-        self.start(moment, move |entry, port| async move {
-            let result = verify::check_no_writes(&entry, &port, dialect).await;
-            (entry, result)
-        })
-    }
-
-    pub(crate) fn raise(&mut self, attempt: Attempt, moment: Moment) -> Result<Action> {
-        self.entry.raised = None;
+    pub(crate) fn write(&mut self, attempt: Attempt, moment: Moment) -> Result<Action> {
+        self.entry.written = None;
         self.start(moment, |mut entry, port| async move {
-            let result = raise::raise(&mut entry, &port, &attempt).await;
-            (entry, result)
-        })
-    }
-
-    pub(crate) fn watch(&mut self, attempt: Attempt, moment: Moment) -> Result<Action> {
-        self.entry.raised = None;
-        self.start(moment, |mut entry, port| async move {
-            let result = verify::watch(&mut entry, &port, attempt).await;
+            let result = write::write(&mut entry, &port, &attempt).await;
             (entry, result)
         })
     }
@@ -252,7 +234,7 @@ impl Machine {
                 self.resume(procedure, moment)
             }
             (None, Err(error)) => {
-                raise::begin_failed(&mut self.entry, Cause::of(&error, None), moment)
+                write::begin_failed(&mut self.entry, Cause::of(&error, None), moment)
             }
             (None, Ok(_)) => Err(Error::new(ErrorKind::Internal, "no statement is pending")),
         }

@@ -1,24 +1,18 @@
 //! Tests of the protocol against a scripted database. Times are milliseconds since the call began.
 
-mod raising;
 mod script;
 mod verifying;
 mod waiting;
+mod writing;
 
 use super::*;
 
 #[test]
 fn a_dialect_is_parsed_from_its_name_and_other_names_are_rejected() {
-    assert_eq!("mariadb".parse::<Dialect>().unwrap(), Dialect::Mysql);
+    assert_eq!("mariadb".parse::<Dialect>().unwrap(), Dialect::Mariadb);
     let error = "oracle".parse::<Dialect>().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
     assert!(error.to_string().contains("postgresql, mysql"), "{error}");
-}
-
-#[test]
-fn the_docs_show_the_current_table_definition() {
-    let page = include_str!("../../../docs/transactions.md");
-    assert!(page.contains(Dialect::Postgresql.create_table()));
 }
 
 #[test]
@@ -44,7 +38,7 @@ fn numbered_placeholders_count_from_one() {
 #[test]
 fn mongodb_gets_any_name_as_data() {
     let name = "$x\", \\ \n 😀";
-    let statement = sql::mongodb::raise(&Name::new(name).unwrap(), Token::new_clamped(7));
+    let statement = sql::mongodb::write(&Name::new(name).unwrap(), Token::new_clamped(7));
     let command: serde_json::Value = serde_json::from_str(statement.sql()).unwrap();
     assert_eq!(command["query"]["_id"], name);
 }

@@ -1,4 +1,4 @@
-//! Raises the fence: the statements at the start of a transaction, and the rules for retries.
+//! Writes the fence: the statements at the start of a transaction, and the rules for retries.
 
 use std::time::Duration;
 
@@ -54,9 +54,9 @@ impl From<Cause> for Stop {
     }
 }
 
-pub(super) async fn raise(entry: &mut Entry, port: &Port, attempt: &Attempt) -> Result<Action> {
-    let mut raising = Raising { entry, port, attempt, row: 0, is_empty: false };
-    match raising.run().await {
+pub(super) async fn write(entry: &mut Entry, port: &Port, attempt: &Attempt) -> Result<Action> {
+    let mut writer = Writer { entry, port, attempt, row: 0 };
+    match writer.run().await {
         Ok(action) => Ok(action),
         Err(Stop::Error(error)) => Err(error),
         Err(Stop::Database(cause)) => entry.give_up(cause, attempt.dialect),
@@ -124,17 +124,15 @@ impl Entry {
     }
 }
 
-struct Raising<'a> {
+struct Writer<'a> {
     entry: &'a mut Entry,
     port: &'a Port,
     attempt: &'a Attempt,
-    /// The index of the row that is being raised.
+    /// The index of the row that is being written.
     row: usize,
-    /// True if MySQL has confirmed that a late transaction has done nothing so far.
-    is_empty: bool,
 }
 
-impl Raising<'_> {
+impl Writer<'_> {
     async fn run(&mut self) -> Result<Action, Stop> {
         match self.entry.retries.lookup.take() {
             Some(Lookup::Blocker(row)) => self.handle_blocker(row).await?,
@@ -146,7 +144,7 @@ impl Raising<'_> {
             let began = self.port.moment().now;
             let cause = match self.write_rows().await {
                 Ok(receipt) => {
-                    self.entry.raised = Some((self.attempt.clone(), receipt));
+                    self.entry.written = Some((self.attempt.clone(), receipt));
                     return Ok(Action::Done);
                 }
                 Err(Stop::Database(cause)) => cause,
@@ -188,7 +186,7 @@ impl Raising<'_> {
     async fn check_conflict(&self, row: usize) -> Result<(), Stop> {
         let (name, token) = &self.attempt.rows[row];
         let highest = match self.attempt.dialect {
-            Dialect::Mongodb => mongodb::raise(name, *token),
+            Dialect::Mongodb => mongodb::write(name, *token),
             dialect => sql::token(dialect, name),
         };
         match self.port.execute(highest).await?.and_then(|text| text.parse::<u64>().ok()) {
@@ -280,7 +278,7 @@ impl Raising<'_> {
         match self.attempt.dialect {
             Dialect::Postgresql => true,
             // A dirty read needs a transaction of its own, so a joined transaction can't do it.
-            Dialect::Mysql => self.attempt.start.can_restart() || self.is_empty,
+            Dialect::Mysql | Dialect::Mariadb => self.attempt.start.can_restart(),
             Dialect::Sqlite | Dialect::H2 | Dialect::Mongodb => false,
         }
     }
@@ -290,7 +288,7 @@ impl Raising<'_> {
         let (port, name) = (self.port, &self.attempt.rows[row].0);
         let found = match self.attempt.dialect {
             Dialect::Postgresql => port.execute(postgresql::blocker(name)).await?,
-            Dialect::Mysql if self.can_find_blocker() => {
+            Dialect::Mysql | Dialect::Mariadb if self.can_find_blocker() => {
                 port.execute(mysql::ROLLBACK).await?;
                 port.execute(mysql::READ_UNCOMMITTED).await?;
                 let dirty = port.execute(mysql::writer(name)).await?;
@@ -339,7 +337,9 @@ impl Raising<'_> {
     async fn write_rows(&mut self) -> Result<Receipt, Stop> {
         match self.attempt.dialect {
             Dialect::Postgresql => self.write_postgresql().await,
-            Dialect::Mysql => self.write_mysql().await.map(|()| Receipt::default()),
+            Dialect::Mysql | Dialect::Mariadb => {
+                self.write_mysql().await.map(|()| Receipt::default())
+            }
             Dialect::Sqlite => self.write_sqlite().await,
             Dialect::H2 => self.write_h2().await,
             Dialect::Mongodb => self.write_mongodb().await.map(|()| Receipt::default()),
@@ -347,29 +347,29 @@ impl Raising<'_> {
     }
 
     async fn write_postgresql(&mut self) -> Result<Receipt, Stop> {
-        let Attempt { dialect, start, depth, id, .. } = *self.attempt;
+        let Attempt { start, id, .. } = *self.attempt;
         let port = self.port;
         // A failure aborts the whole transaction, unless a savepoint contains it.
         if !start.can_restart() {
-            port.execute(sql::savepoint(dialect, depth)).await?;
+            port.execute(sql::savepoint(self.attempt)).await?;
         }
         let mut result = Err(Cause::NoResult);
         for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
             self.row = index;
-            result = port.query(postgresql::raise(name, *token, id, self.slice())).await;
+            result = port.query(postgresql::write(name, *token, id, self.slice())).await;
             if result.is_err() {
                 break;
             }
         }
         if !start.can_restart() {
             if result.is_err() {
-                port.execute(sql::rollback_to(dialect, depth)).await?;
+                port.execute(sql::rollback_to(self.attempt)).await?;
             }
-            port.execute(sql::release(dialect, depth)).await?;
+            port.execute(sql::release(self.attempt)).await?;
         }
         let result = result?;
         let (transaction_id, level) = result.split_once(' ').ok_or(Cause::NoResult)?;
-        if start == Start::Foreign {
+        if start == Start::Unverified {
             if level != postgresql::TOP_LEVEL {
                 let text = "the adapter began a savepoint inside an open transaction. Give it the \
                             pool or client, not a transaction";
@@ -383,67 +383,62 @@ impl Raising<'_> {
     }
 
     async fn write_mysql(&mut self) -> Result<(), Stop> {
-        let Attempt { dialect, start, depth, .. } = *self.attempt;
+        let Attempt { dialect, start, .. } = *self.attempt;
         let port = self.port;
-        self.is_empty = start == Start::Late && !mysql::is_in_transaction(port).await?;
-        port.execute(sql::savepoint(dialect, depth)).await?;
         if start != Start::Own {
-            // In autocommit, the savepoint is already gone.
-            self.probe_savepoint().await?;
+            port.execute(sql::savepoint(self.attempt)).await?;
         }
-        // Short slices cost two round trips. Without them, the server's own limit ends each wait.
+        if start == Start::Unverified {
+            // In autocommit, the savepoint is already gone. Otherwise it stays for `verify`.
+            port.execute(sql::rollback_to(self.attempt)).await?;
+        }
+        // Short slices cost MySQL two round trips. Without them, its own limit ends each wait.
         let options = self.entry.options;
-        let is_sliced = options.timeout.is_some() || options.evict_stale || !start.can_restart();
-        if is_sliced {
+        let shortens_wait = dialect == Dialect::Mysql
+            && (options.timeout.is_some() || options.evict_stale || start == Start::Joined);
+        if shortens_wait {
             port.execute(mysql::SHORTEN_WAIT).await?;
         }
         let result = self.upsert_mysql().await;
-        if is_sliced {
+        if shortens_wait {
             port.execute(mysql::RESTORE_WAIT).await?;
         }
-        // With `innodb_rollback_on_timeout`, a timeout has rolled back the user's earlier writes.
-        if result == Err(Cause::Busy) && !start.can_restart() && !self.is_empty {
-            let probe = self.probe_savepoint().await;
-            probe.map_err(|_| Stop::Error(self.entry.error(Failure::Ended)))?;
+        if start == Start::Joined && matches!(result, Ok(()) | Err(Cause::Busy)) {
+            // The savepoint is gone in autocommit. It's also gone if `innodb_rollback_on_timeout`
+            // has undone the user's earlier writes.
+            let released = port.execute(sql::release(self.attempt)).await;
+            if released.is_err() && result.is_err() {
+                return Err(Stop::Error(self.entry.error(Failure::Ended)));
+            }
+            released?;
         }
         Ok(result?)
     }
 
-    /// Fails unless this attempt's savepoint still exists.
-    async fn probe_savepoint(&self) -> Result<(), Cause> {
-        let Attempt { dialect, start, depth, .. } = *self.attempt;
-        if start == Start::Joined {
-            // Another task may have written on this connection, and a rollback would undo that.
-            self.port.execute(sql::release(dialect, depth)).await?;
-            self.port.execute(sql::savepoint(dialect, depth)).await?;
-        } else {
-            self.port.execute(sql::rollback_to(dialect, depth)).await?;
-        }
-        Ok(())
-    }
-
     async fn upsert_mysql(&mut self) -> Result<(), Cause> {
-        let may_have_snapshot = self.attempt.start != Start::Own && !self.is_empty;
+        let Attempt { dialect, start, id, .. } = *self.attempt;
+        let port = self.port;
+        let execute = |statement| port.execute(mysql::limit_wait(dialect, statement));
+        let may_have_snapshot = start != Start::Own;
         if may_have_snapshot {
             // The reads below begin the snapshot if there is none, so they must follow all waits.
             for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
                 self.row = index;
-                self.port.execute(mysql::lock_row(name, *token)).await?;
+                execute(mysql::lock_row(name, *token)).await?;
             }
         }
         for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
             self.row = index;
             let seen = match may_have_snapshot {
-                true => Some(self.port.execute(mysql::writer(name)).await?.unwrap_or_default()),
+                true => Some(port.execute(mysql::writer(name)).await?.unwrap_or_default()),
                 false => None,
             };
-            self.port.execute(mysql::raise(name, *token, self.attempt.id, seen)).await?;
+            execute(mysql::write(name, *token, id, seen)).await?;
         }
         Ok(())
     }
 
     async fn write_sqlite(&mut self) -> Result<Receipt, Stop> {
-        let Attempt { dialect, start, depth, .. } = *self.attempt;
         let port = self.port;
         let previous = port.query(sqlite::BUSY_TIMEOUT).await?;
         let previous = previous.parse().map_err(|_| Cause::NoResult)?;
@@ -451,7 +446,7 @@ impl Raising<'_> {
         let mut result = Ok(None);
         for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
             self.row = index;
-            result = port.execute(sqlite::raise(name, *token)).await;
+            result = port.execute(sqlite::write(name, *token)).await;
             if result.is_err() {
                 break;
             }
@@ -459,7 +454,7 @@ impl Raising<'_> {
         port.execute(sqlite::set_busy_timeout(previous)).await?;
         result?;
         let changed_token = port.query(sqlite::CHANGES).await? != "0";
-        if start != Start::Own {
+        if self.attempt.start != Start::Own {
             // A savepoint would begin a transaction by itself, so it can't detect autocommit.
             match port.execute(sqlite::BEGIN).await {
                 Err(Cause::InTransaction) => {}
@@ -470,7 +465,7 @@ impl Raising<'_> {
                 }
             }
         }
-        port.execute(sql::savepoint(dialect, depth)).await?;
+        port.execute(sql::savepoint(self.attempt)).await?;
         Ok(Receipt { changed_token, ..Receipt::default() })
     }
 
@@ -478,7 +473,7 @@ impl Raising<'_> {
         let mut receipt = Receipt::default();
         for row in 0..self.attempt.rows.len() {
             self.row = row;
-            receipt.transaction_id = h2::raise(self.port, self.attempt, row, self.slice()).await?;
+            receipt.transaction_id = h2::write(self.port, self.attempt, row, self.slice()).await?;
         }
         Ok(receipt)
     }
@@ -486,7 +481,7 @@ impl Raising<'_> {
     async fn write_mongodb(&mut self) -> Result<(), Stop> {
         for (index, (name, token)) in self.attempt.rows.iter().enumerate() {
             self.row = index;
-            if self.port.query(mongodb::raise(name, *token)).await? != token.to_string() {
+            if self.port.query(mongodb::write(name, *token)).await? != token.to_string() {
                 return Err(Cause::Rejected.into());
             }
         }

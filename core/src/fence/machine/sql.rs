@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::str::FromStr;
 
+use super::{Attempt, Start};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 
@@ -15,8 +16,11 @@ use crate::name::Name;
 pub enum Dialect {
     /// PostgreSQL 12 or later.
     Postgresql,
-    /// MySQL 8.0.16 or later and MariaDB 10.3 or later.
+    /// MySQL 8.0.16 or later. This dialect also works on MariaDB.
     Mysql,
+    /// MariaDB 10.3 or later. It needs two statements fewer than [`Mysql`](Dialect::Mysql) to limit
+    /// the wait at the row.
+    Mariadb,
     /// SQLite 3.24 or later.
     Sqlite,
     /// H2 2.1 or later, also in its compatibility modes.
@@ -36,12 +40,13 @@ impl FromStr for Dialect {
     fn from_str(name: &str) -> Result<Self> {
         match name {
             "postgresql" => Ok(Dialect::Postgresql),
-            "mysql" | "mariadb" => Ok(Dialect::Mysql),
+            "mysql" => Ok(Dialect::Mysql),
+            "mariadb" => Ok(Dialect::Mariadb),
             "sqlite" => Ok(Dialect::Sqlite),
             "h2" => Ok(Dialect::H2),
             "mongodb" => Ok(Dialect::Mongodb),
             _ => {
-                let expected = "postgresql, mysql (also for MariaDB), sqlite, h2 or mongodb";
+                let expected = "postgresql, mysql, mariadb, sqlite, h2 or mongodb";
                 let text = format!("the database is {name:?}; expected {expected}");
                 Err(Error::new(ErrorKind::Unsupported, text))
             }
@@ -66,7 +71,7 @@ impl Dialect {
             // MySQL 5.7 silently ignores CHECK constraints, so ENFORCED is added to make it reject
             // the table. The versioned comment hides that keyword from MariaDB, which doesn't
             // support it.
-            Dialect::Mysql => {
+            Dialect::Mysql | Dialect::Mariadb => {
                 "CREATE TABLE fencelock_fence (
   name varbinary(1024) PRIMARY KEY,
   token bigint NOT NULL,
@@ -102,7 +107,7 @@ impl Dialect {
             ),
             // With the id of an earlier transaction, `evict_stale` would end the wrong session, and
             // the next holder wouldn't notice that its snapshot is too old.
-            Dialect::Mysql => Some(
+            Dialect::Mysql | Dialect::Mariadb => Some(
                 "INSERT INTO fencelock_fence (name, token) VALUES (:name, :token) \
                  ON DUPLICATE KEY UPDATE token = IF(token <= :token, :token, -:token), \
                  transaction_id = UUID()",
@@ -171,27 +176,35 @@ impl Statement {
 /// Returns the value for a name. MySQL gets hexadecimal digits, which no character set can change.
 fn key(dialect: Dialect, name: &Name) -> String {
     match dialect {
-        Dialect::Mysql => name.as_str().bytes().map(|byte| format!("{byte:02x}")).collect(),
+        Dialect::Mysql | Dialect::Mariadb => {
+            name.as_str().bytes().map(|byte| format!("{byte:02x}")).collect()
+        }
         _ => name.as_str().to_owned(),
     }
 }
 
-pub(super) fn savepoint(dialect: Dialect, depth: u32) -> Statement {
-    Statement::formatted(dialect, format!("SAVEPOINT fencelock_{depth}"), None)
+pub(super) fn savepoint(attempt: &Attempt) -> Statement {
+    on_savepoint("SAVEPOINT", attempt)
 }
 
-pub(super) fn rollback_to(dialect: Dialect, depth: u32) -> Statement {
-    Statement::formatted(dialect, format!("ROLLBACK TO SAVEPOINT fencelock_{depth}"), None)
+pub(super) fn rollback_to(attempt: &Attempt) -> Statement {
+    on_savepoint("ROLLBACK TO SAVEPOINT", attempt)
 }
 
-pub(super) fn release(dialect: Dialect, depth: u32) -> Statement {
-    Statement::formatted(dialect, format!("RELEASE SAVEPOINT fencelock_{depth}"), None)
+pub(super) fn release(attempt: &Attempt) -> Statement {
+    on_savepoint("RELEASE SAVEPOINT", attempt)
+}
+
+/// A nested block needs another name, because MySQL would replace the outer block's savepoint.
+fn on_savepoint(command: &str, attempt: &Attempt) -> Statement {
+    let name = if attempt.start == Start::Joined { "fencelock_joined" } else { "fencelock_new" };
+    Statement::formatted(attempt.dialect, format!("{command} {name}"), None)
 }
 
 /// Reads the token of a row.
 pub(super) fn token(dialect: Dialect, name: &Name) -> Statement {
     let sql = match dialect {
-        Dialect::Mysql => {
+        Dialect::Mysql | Dialect::Mariadb => {
             "SELECT CAST(token AS char) AS fencelock FROM fencelock_fence WHERE name = UNHEX(?)"
         }
         _ => "SELECT CAST(token AS text) AS fencelock FROM fencelock_fence WHERE name = ?",
@@ -199,14 +212,14 @@ pub(super) fn token(dialect: Dialect, name: &Name) -> Statement {
     Statement::query(dialect, sql).with([key(dialect, name)])
 }
 
-/// Reads the token of a row, and on MySQL also the attempt's id. Fails if the row is locked.
+/// Reads the token of a row, and on MySQL also the attempt's id. Locks the row, or fails at once.
 pub(super) fn last_writer(dialect: Dialect, name: &Name) -> Statement {
     let sql = match dialect {
         Dialect::Postgresql => {
             "SELECT CAST(token AS text) AS fencelock FROM fencelock_fence WHERE name = ? \
              FOR UPDATE NOWAIT"
         }
-        Dialect::Mysql => {
+        Dialect::Mysql | Dialect::Mariadb => {
             "SELECT CONCAT_WS(' ', token, SUBSTRING_INDEX(transaction_id, ' ', -1)) AS fencelock \
              FROM fencelock_fence WHERE name = UNHEX(?) FOR UPDATE NOWAIT"
         }
@@ -233,13 +246,7 @@ pub(super) mod postgresql {
         "SELECT current_setting('transaction_isolation') AS fencelock",
     );
 
-    /// A transaction gets its id with its first write or row lock.
-    pub(crate) const HAS_WRITTEN: Statement = Statement::query(
-        Postgresql,
-        "SELECT CAST(txid_current_if_assigned() IS NOT NULL AS text) AS fencelock",
-    );
-
-    /// Raises a row. Returns the transaction's id, and `top` unless a savepoint is open.
+    /// Writes a row. Returns the transaction's id, and `top` unless a savepoint is open.
     ///
     /// A lower token is negated, which violates the constraint. The statement also does three
     /// things that last until the transaction ends, so they work behind PgBouncer:
@@ -247,7 +254,7 @@ pub(super) mod postgresql {
     /// - It waits `limit` at most, and then restores `lock_timeout`.
     /// - It adds `id` to a setting, by which [`status`] recognises the transaction.
     /// - It publishes both halves of the token as shared advisory locks, for [`blocker`].
-    pub(crate) fn raise(name: &Name, token: Token, id: OwnerId, limit: Duration) -> Statement {
+    pub(crate) fn write(name: &Name, token: Token, id: OwnerId, limit: Duration) -> Statement {
         let sql = "INSERT INTO fencelock_fence AS f (name, token) \
             SELECT CAST(? AS text), CAST(CAST(? AS text) AS bigint) FROM (SELECT \
               set_config('fencelock.was', current_setting('lock_timeout'), true), \
@@ -269,14 +276,7 @@ pub(super) mod postgresql {
         Statement::query(Postgresql, sql).with(values)
     }
 
-    /// Adds `id` to the setting by which [`status`] recognises the transaction, and returns its id.
-    pub(crate) fn mark(id: OwnerId) -> Statement {
-        let sql = "SELECT CAST(txid_current() AS text) AS fencelock, set_config('fencelock.ids', \
-            concat(current_setting('fencelock.ids', true), CAST(? AS text)), true) AS ids";
-        Statement::query(Postgresql, sql).with([id.to_string()])
-    }
-
-    /// Returns `open` inside the transaction that raised the fence, and else that one's outcome.
+    /// Returns `open` inside the transaction that wrote the fence, and else that one's outcome.
     pub(crate) fn status(id: OwnerId, transaction_id: &str) -> Statement {
         let sql = "SELECT CASE \
             WHEN strpos(current_setting('fencelock.ids', true), CAST(? AS text)) > 0 THEN 'open' \
@@ -324,7 +324,7 @@ pub(super) mod postgresql {
 pub(super) mod mysql {
     use super::super::{Cause, Port};
     use super::Dialect::Mysql;
-    use super::{Name, Statement, key};
+    use super::{Dialect, Name, Statement, key};
     use crate::protocol::owner::OwnerId;
     use crate::token::Token;
 
@@ -345,6 +345,14 @@ pub(super) mod mysql {
         "SELECT /*M! @@tx_isolation */ /*!80000 @@transaction_isolation */ AS fencelock",
     );
 
+    /// Limits the wait of one statement to a second, on MariaDB. MySQL needs [`SHORTEN_WAIT`].
+    pub(crate) fn limit_wait(dialect: Dialect, mut statement: Statement) -> Statement {
+        if dialect == Dialect::Mariadb {
+            statement.sql.to_mut().insert_str(0, "SET STATEMENT innodb_lock_wait_timeout = 1 FOR ");
+        }
+        statement
+    }
+
     /// Locks a row and leaves it unchanged, so that [`writer`] still reads it from the snapshot.
     pub(crate) fn lock_row(name: &Name, token: Token) -> Statement {
         let sql = "INSERT INTO fencelock_fence (name, token) VALUES (UNHEX(?), CAST(? AS signed)) \
@@ -352,13 +360,13 @@ pub(super) mod mysql {
         Statement::command(Mysql, sql).with([key(Mysql, name), token.to_string()])
     }
 
-    /// Raises a row, and records the session and `id` in it.
+    /// Writes a row, and records the session and `id` in it.
     ///
     /// A lower token is negated, which violates the constraint.
     ///
     /// `seen` is the result of [`writer`] in this transaction. If the row has changed since, the
     /// snapshot is too old. The sum then overflows, which is an error in every `sql_mode`.
-    pub(crate) fn raise(name: &Name, token: Token, id: OwnerId, seen: Option<String>) -> Statement {
+    pub(crate) fn write(name: &Name, token: Token, id: OwnerId, seen: Option<String>) -> Statement {
         let sql = "INSERT INTO fencelock_fence (name, token, transaction_id) \
             VALUES (UNHEX(?), CAST(? AS signed), CONCAT(CONNECTION_ID(), ' ', ?)) \
             ON DUPLICATE KEY UPDATE token = CASE \
@@ -404,13 +412,6 @@ pub(super) mod mysql {
             Err(cause) => Err(cause),
         }
     }
-
-    /// Returns true if no statement has used a table since the last commit or rollback.
-    pub(in super::super) async fn is_idle(port: &Port) -> Result<bool, Cause> {
-        let sql = "SELECT IF(@@autocommit, 'on', 'off') AS fencelock";
-        Ok(!is_in_transaction(port).await?
-            && port.query(Statement::query(Mysql, sql)).await? == "off")
-    }
 }
 
 pub(super) mod sqlite {
@@ -439,8 +440,8 @@ pub(super) mod sqlite {
         Statement::formatted(Sqlite, format!("PRAGMA busy_timeout = {millis}"), Some("timeout"))
     }
 
-    /// Raises a row, and locks the whole database. A lower token violates the constraint.
-    pub(crate) fn raise(name: &Name, token: Token) -> Statement {
+    /// Writes a row, and locks the whole database. A lower token violates the constraint.
+    pub(crate) fn write(name: &Name, token: Token) -> Statement {
         let sql = "INSERT INTO fencelock_fence AS f (name, token) VALUES (?, CAST(? AS integer)) \
             ON CONFLICT (name) DO UPDATE SET token = \
               CASE WHEN f.token <= excluded.token THEN excluded.token ELSE -excluded.token END \
@@ -454,10 +455,10 @@ pub(super) mod mongodb {
     use super::{Name, Statement};
     use crate::token::Token;
 
-    /// Raises a document, and returns the highest token.
+    /// Writes a document, and returns the highest token.
     ///
     /// The counter makes each call a write, so that concurrent transactions always conflict.
-    pub(crate) fn raise(name: &Name, token: Token) -> Statement {
+    pub(crate) fn write(name: &Name, token: Token) -> Statement {
         // JSON allows an escape for every character.
         let name: String =
             name.as_str().encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();

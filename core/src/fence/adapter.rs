@@ -4,8 +4,8 @@ use std::error::Error as StdError;
 use std::future::{Future, pending};
 use std::time::Duration;
 
+use super::{Action, DatabaseError, Dialect, Failure, Fence, Options, Start, Statement};
 use crate::error::{Error, Result};
-use crate::fence::{Action, DatabaseError, Dialect, Failure, Fence, Options, Start, Statement};
 use crate::lease::Lease;
 use crate::lock::Lock;
 use crate::options::CallTimeout;
@@ -112,7 +112,7 @@ impl TransactionOptions {
     }
 }
 
-/// An open transaction whose fence is raised. Dropping it rolls it back.
+/// An open transaction whose fence is written. Dropping it rolls it back.
 pub(crate) struct Fenced<A: Adapter> {
     fence: Fence,
     pub(crate) transaction: A::Transaction,
@@ -217,7 +217,7 @@ pub(crate) async fn release(lease: &Lease) {
     }
 }
 
-/// Begins a transaction and raises its fence. After an error, no transaction is open.
+/// Begins a transaction and writes its fence. After an error, no transaction is open.
 async fn try_enter<A: Adapter>(
     fence: &mut Fence,
     lease: &Lease,
@@ -240,7 +240,7 @@ async fn try_enter<A: Adapter>(
         Err(error) => return Err(stop(fence.failed(&A::describe(&error)), Some(error))),
     };
     // The adapter is the user's code, so the fence checks that the transaction is real and new.
-    let action = fence.raise(lease, dialect, Start::Foreign, 0);
+    let action = fence.write(lease, dialect, Start::Unverified);
     match perform::<A>(fence, &mut transaction, action).await {
         Ok(()) => Ok(transaction),
         Err(stop) => {

@@ -8,19 +8,22 @@
 //!
 //! [`Fence`] is the protocol without any I/O, on which all bindings build their `transaction`.
 
+pub(crate) mod adapter;
+mod machine;
+
 use std::fmt;
 use std::time::Duration;
 
+pub use self::machine::{
+    Action, CONSTRAINT_NAME, DatabaseError, Dialect, Failure, Options, Start, Statement,
+};
+use self::machine::{Attempt, Machine, Moment};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
 use crate::leases::lease_set::LeaseSet;
 use crate::lock::Lock;
 use crate::options::check_timeout;
 use crate::protocol::owner::OwnerId;
-pub use crate::protocol::transaction::{
-    Action, CONSTRAINT_NAME, DatabaseError, Dialect, Failure, Options, Start, Statement,
-};
-use crate::protocol::transaction::{Attempt, Machine, Moment};
 use crate::runtime::clock::Instant;
 
 /// The protocol of one fenced transaction, with its retries. It does no I/O.
@@ -29,8 +32,9 @@ use crate::runtime::clock::Instant;
 ///    [`check_join`](Fence::check_join).
 /// 2. Acquire the lock within [`time_left`](Fence::time_left).
 /// 3. Get a connection and begin, within [`pool_timeout`](Fence::pool_timeout).
-/// 4. Call [`raise`](Fence::raise), and do the work.
-/// 5. Call [`verify`](Fence::verify), commit, and release the lock.
+/// 4. Call [`write`](Fence::write), and do the work.
+/// 5. Call [`verify`](Fence::verify), unless your driver shows that the transaction is intact.
+/// 6. Commit, and then release the lock.
 ///
 /// Each of these calls returns an [`Action`]. Answer [`Action::Execute`] with
 /// [`executed`](Fence::executed) or [`failed`](Fence::failed), which return the next action.
@@ -38,8 +42,8 @@ pub struct Fence {
     machine: Machine,
     /// The leases of the last attempt.
     leases: Option<LeaseSet>,
-    /// True while `raise` runs.
-    is_raising: bool,
+    /// True while `write` runs.
+    is_writing: bool,
 }
 
 impl Fence {
@@ -66,7 +70,7 @@ impl Fence {
     }
 
     fn new(machine: Machine) -> Self {
-        Fence { machine, leases: None, is_raising: false }
+        Fence { machine, leases: None, is_writing: false }
     }
 
     /// Returns the rest of the timeout. `None` means forever.
@@ -90,24 +94,14 @@ impl Fence {
     ///
     /// Ends with `InvalidArgument` if the transaction reads from a snapshot.
     pub fn check_join(&mut self, dialect: Dialect) -> Result<Action> {
-        self.is_raising = false;
+        self.is_writing = false;
         self.machine.check_join(dialect, self.moment())
     }
 
-    /// Starts to check that you can commit an open transaction in the user's place.
+    /// Starts to write the fence for all names of `lease`.
     ///
-    /// # Errors
-    ///
-    /// Ends with `InvalidArgument` if the transaction may have written. Only PostgreSQL tells
-    /// reads from writes.
-    pub fn check_no_writes(&mut self, dialect: Dialect) -> Result<Action> {
-        self.is_raising = false;
-        self.machine.check_no_writes(dialect, self.moment())
-    }
-
-    /// Starts to raise the fence for all names of `lease`.
-    ///
-    /// `depth` is the number of enclosing blocks that have fenced the same transaction.
+    /// In a nested block, leave out a lease that an enclosing block has written. On MySQL and
+    /// MariaDB, a second write makes the first one fail its [`verify`](Fence::verify).
     ///
     /// # Errors
     ///
@@ -118,44 +112,23 @@ impl Fence {
     /// - `Unsupported` if the table is missing.
     /// - `Conflict` if the database has seen higher tokens than the backend gives.
     /// - `AuthFailed` if the database user may not evict a stale holder.
-    pub fn raise(
-        &mut self,
-        lease: &Lease,
-        dialect: Dialect,
-        start: Start,
-        depth: u32,
-    ) -> Result<Action> {
+    pub fn write(&mut self, lease: &Lease, dialect: Dialect, start: Start) -> Result<Action> {
         lease.check_process()?;
         // Inside a block, a lost lease continues until another holder has been in the database.
-        if !self.machine.owns_lease() && matches!(start, Start::Own | Start::Foreign) {
+        if !self.machine.owns_lease() && start.can_restart() {
             lease.check()?;
         }
         let leases = self.leases.insert(lease.leases().clone());
         let mut rows: Vec<_> =
             leases.iter().map(|held| (held.waiter.name.clone(), held.token)).collect();
         rows.sort();
-        self.is_raising = true;
-        let attempt = Attempt { rows, dialect, start, depth, id: OwnerId::random() };
-        let result = self.machine.raise(attempt, self.moment());
+        self.is_writing = true;
+        let attempt = Attempt { rows, dialect, start, id: OwnerId::random() };
+        let result = self.machine.write(attempt, self.moment());
         self.pass_on(result)
     }
 
-    /// Starts to prepare [`verify`](Fence::verify) in a new transaction, without raising the fence.
-    ///
-    /// Use this if an enclosing transaction holds the row on another connection, as with Spring's
-    /// `REQUIRES_NEW`. `depth` is the same as for [`raise`](Fence::raise).
-    ///
-    /// # Errors
-    ///
-    /// Returns `Unsupported` for MongoDB.
-    pub fn watch(&mut self, dialect: Dialect, depth: u32) -> Result<Action> {
-        self.is_raising = false;
-        let id = OwnerId::random();
-        let attempt = Attempt { rows: Vec::new(), dialect, start: Start::Late, depth, id };
-        self.machine.watch(attempt, self.moment())
-    }
-
-    /// Starts to check that a commit would store exactly the fenced work.
+    /// Starts to check that a commit would store exactly the fenced work. Call it once at most.
     ///
     /// Set `is_idle` only if the driver isn't in autocommit and reports no open transaction. Then
     /// the work may have ended with its own commit.
@@ -163,8 +136,10 @@ impl Fence {
     /// # Errors
     ///
     /// Ends with `Unfenced` if the fenced transaction has failed, or has ended before the work.
+    /// MySQL and MariaDB only show an early commit if another holder has come since, or after
+    /// [`Start::Unverified`].
     pub fn verify(&mut self, is_idle: bool) -> Result<Action> {
-        self.is_raising = false;
+        self.is_writing = false;
         self.machine.verify(is_idle, self.moment())
     }
 
@@ -188,7 +163,7 @@ impl Fence {
     fn pass_on(&self, result: Result<Action>) -> Result<Action> {
         let ends_lease =
             matches!(result, Err(_) | Ok(Action::Rethrow | Action::Retry { release: true, .. }));
-        if ends_lease && self.is_raising && self.machine.owns_lease() {
+        if ends_lease && self.is_writing && self.machine.owns_lease() {
             self.leases.iter().flat_map(LeaseSet::iter).for_each(|held| held.skip_min_hold());
         }
         result

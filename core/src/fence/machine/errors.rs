@@ -23,7 +23,7 @@ pub struct DatabaseError {
 /// The meaning of a failed statement for the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// A newer holder has raised the fence.
+    /// A newer holder has written the fence.
     Rejected,
     /// Another transaction still holds the row.
     Busy,
@@ -57,7 +57,7 @@ impl Cause {
         // MySQL's codes come before the SQLSTATE, because Connector/J gives 1205 the state 40001.
         match (dialect, error.code, error.sqlstate.as_deref()) {
             _ if says(CONSTRAINT_NAME) => Cause::Rejected,
-            (Some(Dialect::Mysql), Some(code), _) => match code {
+            (Some(Dialect::Mysql | Dialect::Mariadb), Some(code), _) => match code {
                 3819 | 4025 => Cause::Rejected,
                 1205 | 1969 | 3024 | 3572 => Cause::Busy,
                 1690 => Cause::StaleSnapshot,

@@ -2,7 +2,7 @@
 
 use super::errors::Cause;
 use super::sql::{self, mongodb, mysql, postgresql};
-use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt, h2};
+use super::{Action, Attempt, Dialect, Entry, Failure, Port, Receipt, Start, h2};
 use crate::error::{ErrorKind, Result};
 
 /// Succeeds if an open transaction will see all commits that happen before its fence.
@@ -17,8 +17,10 @@ pub(super) async fn check_join(entry: &Entry, port: &Port, dialect: Dialect) -> 
 async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
     let level = match dialect {
         Dialect::Postgresql => port.query(postgresql::ISOLATION).await?,
-        Dialect::Mysql if !mysql::is_in_transaction(port).await? => return Ok(true),
-        Dialect::Mysql => port.query(mysql::ISOLATION).await?,
+        Dialect::Mysql | Dialect::Mariadb if !mysql::is_in_transaction(port).await? => {
+            return Ok(true);
+        }
+        Dialect::Mysql | Dialect::Mariadb => port.query(mysql::ISOLATION).await?,
         Dialect::H2 => port.query(h2::ISOLATION).await?,
         Dialect::Sqlite | Dialect::Mongodb => return Ok(false),
     };
@@ -26,54 +28,9 @@ async fn can_join(port: &Port, dialect: Dialect) -> Result<bool, Cause> {
     Ok(level.to_ascii_lowercase().ends_with("committed"))
 }
 
-/// Succeeds if a commit of the open transaction would certainly store nothing.
-pub(super) async fn check_no_writes(
-    entry: &Entry,
-    port: &Port,
-    dialect: Dialect,
-) -> Result<Action> {
-    let may_have_written = match dialect {
-        Dialect::Postgresql => port.query(postgresql::HAS_WRITTEN).await.map(|has| has != "false"),
-        Dialect::Mysql => mysql::is_in_transaction(port).await,
-        Dialect::Sqlite | Dialect::H2 | Dialect::Mongodb => Ok(true),
-    };
-    match may_have_written {
-        Ok(false) => Ok(Action::Done),
-        Ok(true) => Err(entry.fail(
-            ErrorKind::InvalidArgument,
-            "a transaction is open, and the block would commit its earlier writes too soon. \
-             Commit or roll back before you take the lock, also after a read",
-        )),
-        Err(cause) => entry.give_up(cause, dialect),
-    }
-}
-
-/// Marks a transaction that writes no row, so that [`verify`] recognises it.
-pub(super) async fn watch(entry: &mut Entry, port: &Port, attempt: Attempt) -> Result<Action> {
-    let marked = match attempt.dialect {
-        Dialect::Postgresql => port.query(postgresql::mark(attempt.id)).await,
-        Dialect::Mysql | Dialect::Sqlite => port
-            .execute(sql::savepoint(attempt.dialect, attempt.depth))
-            .await
-            .map(|_| String::new()),
-        Dialect::H2 => h2::mark(port, attempt.id).await,
-        Dialect::Mongodb => {
-            let text = "MongoDB can't verify a transaction that has no fence of its own";
-            return Err(entry.fail(ErrorKind::Unsupported, text));
-        }
-    };
-    match marked {
-        Ok(transaction_id) => {
-            entry.raised = Some((attempt, Receipt { transaction_id, ..Receipt::default() }));
-            Ok(Action::Done)
-        }
-        Err(cause) => entry.give_up(cause, attempt.dialect),
-    }
-}
-
 /// Succeeds if the fenced transaction is still open, or if it was committed and no harm can follow.
 pub(super) async fn verify(entry: &Entry, port: &Port, is_idle: bool) -> Result<Action> {
-    let Some((attempt, receipt)) = &entry.raised else {
+    let Some((attempt, receipt)) = &entry.written else {
         let text = "the block continued after an error of its fence. Let that error end the block";
         return Err(entry.fail(ErrorKind::Unfenced, text));
     };
@@ -102,21 +59,23 @@ async fn is_safe(
     receipt: &Receipt,
     is_idle: bool,
 ) -> Result<bool, Cause> {
-    let may_be_committed = match attempt.dialect {
+    let may_be_safe = match attempt.dialect {
         Dialect::Postgresql => {
             match &*port.query(postgresql::status(attempt.id, &receipt.transaction_id)).await? {
                 postgresql::OPEN => return Ok(true),
                 status => is_idle && status == postgresql::COMMITTED,
             }
         }
+        // The row alone shows a rollback, and a later holder. That spares the write a savepoint.
+        Dialect::Mysql | Dialect::Mariadb if attempt.start != Start::Unverified => true,
         // The savepoint ends with its transaction.
-        Dialect::Mysql | Dialect::Sqlite => {
-            match port.execute(sql::release(attempt.dialect, attempt.depth)).await {
+        Dialect::Mysql | Dialect::Mariadb | Dialect::Sqlite => {
+            match port.execute(sql::release(attempt)).await {
                 Ok(_) => return Ok(true),
                 Err(Cause::NoTransaction) if attempt.dialect == Dialect::Sqlite => {
                     is_idle && receipt.changed_token
                 }
-                Err(Cause::NoTransaction) => is_idle || mysql::is_idle(port).await?,
+                Err(Cause::NoTransaction) => is_idle,
                 Err(cause) => return Err(cause),
             }
         }
@@ -129,11 +88,10 @@ async fn is_safe(
         }
         Dialect::Mongodb => {
             let (name, token) = &attempt.rows[0];
-            return Ok(port.query(mongodb::raise(name, *token)).await? == token.to_string());
+            return Ok(port.query(mongodb::write(name, *token)).await? == token.to_string());
         }
     };
-    // Without a row, a commit looks the same as a rollback.
-    Ok(may_be_committed && !attempt.rows.is_empty() && was_last_writer(port, attempt).await?)
+    Ok(may_be_safe && was_last_writer(port, attempt).await?)
 }
 
 /// Returns true if the rows still show this attempt, and no other holder is at them.
@@ -143,7 +101,7 @@ async fn is_safe(
 async fn was_last_writer(port: &Port, attempt: &Attempt) -> Result<bool, Cause> {
     for (name, token) in &attempt.rows {
         let expected = match attempt.dialect {
-            Dialect::Mysql => format!("{token} {}", attempt.id),
+            Dialect::Mysql | Dialect::Mariadb => format!("{token} {}", attempt.id),
             _ => token.to_string(),
         };
         if port.execute(sql::last_writer(attempt.dialect, name)).await? != Some(expected) {

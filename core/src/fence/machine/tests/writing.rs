@@ -1,22 +1,42 @@
 //! The start of a transaction: its checks, and its retries after a failure.
 
-use super::super::Dialect::{Mongodb, Mysql, Postgresql, Sqlite};
+use super::super::Dialect::{Mariadb, Mongodb, Mysql, Postgresql, Sqlite};
 use super::super::*;
 use super::script::*;
 
-const CHECKED: [Start; 3] = [Start::Foreign, Start::Late, Start::Joined];
+const CHECKED: [Start; 2] = [Start::Unverified, Start::Joined];
 
 #[test]
 fn g11_each_name_is_fenced_in_order() {
     for (dialect, keys) in [(Postgresql, ["x", "y"]), (Mysql, ["78", "79"]), (Sqlite, ["x", "y"])] {
-        for start in [RESTARTABLE, IN_PLACE].concat() {
+        for start in STARTS {
             let mut script = Script::new(dialect);
             script.names = &["x", "y"];
-            assert_eq!(script.raise(start).unwrap(), Action::Done);
+            assert_eq!(script.write(start).unwrap(), Action::Done);
             let written: Vec<_> = script.ran(UPSERT).iter().map(|it| &it.values()[..2]).collect();
             // MySQL first locks all rows if it has to check the snapshot.
             let passes = if dialect == Mysql && start != Start::Own { 2 } else { 1 };
             assert_eq!(written, keys.map(|key| [key, "50"]).repeat(passes));
+        }
+    }
+}
+
+#[test]
+fn a_new_transaction_needs_one_round_trip_and_its_check_one_more() {
+    let limited = Options { evict_stale: true, ..timeout(5_000) };
+    for (dialect, options, round_trips) in [
+        (Postgresql, limited, [1, 2, 3]),
+        (Mariadb, limited, [1, 5, 5]),
+        (Mysql, Options::default(), [1, 5, 7]),
+        (Mysql, limited, [3, 7, 7]),
+        (Mongodb, limited, [1, 1, 1]),
+    ] {
+        for (start, expected) in STARTS.into_iter().zip(round_trips) {
+            let mut script = Script::for_lock(dialect, options);
+            assert_eq!(script.write(start).unwrap(), Action::Done);
+            assert_eq!(script.log.len(), expected, "{dialect:?} {start:?}");
+            assert_eq!(script.verify(false).unwrap(), Action::Done);
+            assert_eq!(script.log.len(), expected + 1, "{dialect:?} {start:?}");
         }
     }
 }
@@ -31,7 +51,7 @@ fn g11_one_rejected_name_rejects_the_transaction() {
             if !is_first {
                 script.on_write(0, value(accepted));
             }
-            assert_eq!(script.reject().raise(Start::Own).unwrap(), retry(10, true), "{dialect:?}");
+            assert_eq!(script.reject().write(Start::Own).unwrap(), retry(10, true), "{dialect:?}");
         }
     }
 }
@@ -41,7 +61,7 @@ fn statement_texts_are_the_same_for_each_name_and_timeout() {
     let texts = |dialect, names, millis| {
         let mut script = Script::for_lock(dialect, timeout(millis));
         script.names = names;
-        script.raise(Start::Foreign).and_then(|_| script.verify(false)).unwrap();
+        script.write(Start::Unverified).and_then(|_| script.verify(false)).unwrap();
         script.log.iter().map(|statement| statement.sql().to_owned()).collect::<Vec<_>>()
     };
     for dialect in [Postgresql, Mysql, Sqlite] {
@@ -52,11 +72,13 @@ fn statement_texts_are_the_same_for_each_name_and_timeout() {
 #[test]
 fn g11_an_overtaken_lease_is_lost_if_the_transaction_cannot_get_a_new_one() {
     for dialect in DIALECTS {
-        for start in IN_PLACE {
-            assert_fails(Script::new(dialect).reject().raise(start), ErrorKind::Lost, "another");
-        }
+        assert_fails(
+            Script::new(dialect).reject().write(Start::Joined),
+            ErrorKind::Lost,
+            "another",
+        );
         let mut script = Script::for_lease(dialect, Options::default());
-        assert_fails(script.reject().raise(Start::Own), ErrorKind::Lost, "stay committed");
+        assert_fails(script.reject().write(Start::Own), ErrorKind::Lost, "stay committed");
     }
 }
 
@@ -64,10 +86,10 @@ fn g11_an_overtaken_lease_is_lost_if_the_transaction_cannot_get_a_new_one() {
 fn the_backoff_doubles_up_to_its_limit_and_ends_at_the_deadline() {
     let mut script = Script::for_lock(Postgresql, timeout(9_000));
     for delay in [10, 20, 40, 80, 160, 320, 500, 500] {
-        assert_eq!(script.reject().raise(Start::Own).unwrap(), retry(delay, true));
+        assert_eq!(script.reject().write(Start::Own).unwrap(), retry(delay, true));
     }
     script.now = 8_900;
-    assert_eq!(script.reject().raise(Start::Own).unwrap(), retry(100, true));
+    assert_eq!(script.reject().write(Start::Own).unwrap(), retry(100, true));
 }
 
 #[test]
@@ -77,12 +99,12 @@ fn new_leases_that_stay_too_low_end_with_a_conflict() {
             let mut script = Script::for_lock(dialect, options);
             for now in [0, end - 500] {
                 script.now = now;
-                let action = script.reject().raise(Start::Own).unwrap();
+                let action = script.reject().write(Start::Own).unwrap();
                 assert!(matches!(action, Action::Retry { release: true, .. }), "{action:?}");
             }
             script.now = end;
-            assert_eq!(script.reject().raise(Start::Own).unwrap(), retry(0, false));
-            let result = script.on("fencelock", value("60")).raise(Start::Own);
+            assert_eq!(script.reject().write(Start::Own).unwrap(), retry(0, false));
+            let result = script.on("fencelock", value("60")).write(Start::Own);
             assert_fails(result, ErrorKind::Conflict, "token 60, and a new lease has only 50");
         }
     }
@@ -91,9 +113,9 @@ fn new_leases_that_stay_too_low_end_with_a_conflict() {
 #[test]
 fn neither_the_first_rejection_nor_that_of_a_lost_lease_is_a_conflict() {
     let mut script = Script::for_lock(Postgresql, timeout(0));
-    assert_eq!(script.reject().raise(Start::Own).unwrap(), retry(0, true));
+    assert_eq!(script.reject().write(Start::Own).unwrap(), retry(0, true));
     script.is_held = false;
-    assert_eq!(script.reject().raise(Start::Own).unwrap(), retry(0, true));
+    assert_eq!(script.reject().write(Start::Own).unwrap(), retry(0, true));
 }
 
 #[test]
@@ -105,14 +127,12 @@ fn a_transient_failure_is_retried_under_the_same_lease_for_five_seconds() {
         for (millis, expected) in
             [(0, retry(10, false)), (4_999, retry(20, false)), (1, Action::Rethrow)]
         {
-            let action = script.on_write(millis, failure.clone()).raise(Start::Own);
+            let action = script.on_write(millis, failure.clone()).write(Start::Own);
             assert_eq!(action.unwrap(), expected);
         }
         // A retry would roll back the user's own writes.
-        for start in IN_PLACE {
-            let action = Script::new(dialect).on_write(0, failure.clone()).raise(start);
-            assert_eq!(action.unwrap(), Action::Rethrow);
-        }
+        let action = Script::new(dialect).on_write(0, failure.clone()).write(Start::Joined);
+        assert_eq!(action.unwrap(), Action::Rethrow);
     }
 }
 
@@ -132,8 +152,8 @@ fn g11_a_database_that_cannot_be_fenced_gives_an_error_with_the_cure() {
         (Postgresql, Ok(None), ErrorKind::InvalidArgument, "didn't return the row"),
         (Mongodb, Ok(None), ErrorKind::InvalidArgument, "didn't return the row"),
     ] {
-        for start in [RESTARTABLE, IN_PLACE].concat() {
-            let result = Script::new(dialect).on_write(0, failure.clone()).raise(start);
+        for start in STARTS {
+            let result = Script::new(dialect).on_write(0, failure.clone()).write(start);
             assert_fails(result, kind, cure);
         }
     }
@@ -143,7 +163,7 @@ fn g11_a_database_that_cannot_be_fenced_gives_an_error_with_the_cure() {
 fn g11_an_unknown_failure_is_rethrown() {
     for dialect in DIALECTS {
         let mut script = Script::new(dialect);
-        assert_eq!(script.on_write(0, message("EOF")).raise(Start::Own).unwrap(), Action::Rethrow);
+        assert_eq!(script.on_write(0, message("EOF")).write(Start::Own).unwrap(), Action::Rethrow);
         assert_eq!(script.machine.reply(message("EOF"), script.moment()).unwrap(), Action::Rethrow);
     }
 }
@@ -151,13 +171,11 @@ fn g11_an_unknown_failure_is_rethrown() {
 #[test]
 fn g11_autocommit_is_rejected() {
     let check = |dialect, start, text, reply| {
-        let result = Script::new(dialect).on(text, reply).raise(start);
+        let result = Script::new(dialect).on(text, reply).write(start);
         assert_fails(result, ErrorKind::InvalidArgument, "Turn autocommit off");
     };
-    check(Postgresql, Start::Foreign, PG_STATUS, value("committed"));
-    for start in IN_PLACE {
-        check(Postgresql, start, "SAVEPOINT", state("25P01"));
-    }
+    check(Postgresql, Start::Unverified, PG_STATUS, value("committed"));
+    check(Postgresql, Start::Joined, "SAVEPOINT", state("25P01"));
     for start in CHECKED {
         let probe = if start == Start::Joined { "RELEASE" } else { "ROLLBACK TO" };
         check(Mysql, start, probe, code(1305));
@@ -168,26 +186,27 @@ fn g11_autocommit_is_rejected() {
 #[test]
 fn a_join_on_mysql_undoes_no_concurrent_write() {
     let mut script = Script::new(Mysql);
-    assert_eq!(script.block(1_000).raise(Start::Joined).unwrap(), Action::Done);
+    assert_eq!(script.block(1_000).write(Start::Joined).unwrap(), Action::Done);
     assert!(script.ran("ROLLBACK").is_empty());
 }
 
 #[test]
 fn a_prepared_savepoint_is_named_with_its_cure() {
-    let result = Script::new(Mysql).on("SAVEPOINT", code(1295)).raise(Start::Foreign);
+    let result = Script::new(Mysql).on("SAVEPOINT", code(1295)).write(Start::Unverified);
     assert_fails(result, ErrorKind::Unsupported, "as text");
 }
 
 #[test]
 fn g11_a_savepoint_does_not_pass_for_a_new_transaction() {
-    let result = Script::new(Postgresql).on(UPSERT, value("700 savepoint")).raise(Start::Foreign);
+    let result =
+        Script::new(Postgresql).on(UPSERT, value("700 savepoint")).write(Start::Unverified);
     assert_fails(result, ErrorKind::InvalidArgument, "not a transaction");
 }
 
 #[test]
 fn g11_mysql_compares_the_row_with_the_snapshot_of_a_transaction_that_may_have_one() {
     let seen = |script: &mut Script, start| {
-        script.raise(start).unwrap();
+        script.write(start).unwrap();
         script.ran(UPSERT).last().unwrap().values()[4].clone()
     };
     for start in CHECKED {
@@ -195,22 +214,21 @@ fn g11_mysql_compares_the_row_with_the_snapshot_of_a_transaction_that_may_have_o
         assert_eq!(seen(&mut Script::new(Mysql), start), "");
     }
     assert_eq!(seen(&mut Script::new(Mysql), Start::Own), "any");
-    assert_eq!(seen(Script::new(Mysql).on(MYSQL_IN_TRANSACTION, Ok(None)), Start::Late), "any");
 }
 
 #[test]
 fn g11_mysql_begins_no_snapshot_before_it_has_all_rows() {
     let mut script = Script::new(Mysql);
     script.names = &["x", "y"];
-    script.raise(Start::Foreign).unwrap();
+    script.write(Start::Unverified).unwrap();
     let before_read = script.log.iter().take_while(|next| !next.sql().contains(MYSQL_WRITER));
     assert_eq!(before_read.filter(|next| next.sql().contains(UPSERT)).count(), 2);
 }
 
 #[test]
 fn g11_an_old_snapshot_is_replaced_or_rejected() {
-    let stale = |script: &mut Script, start| script.on(UPSERT, code(1690)).raise(start);
-    assert_eq!(stale(&mut Script::new(Mysql), Start::Foreign).unwrap(), retry(10, false));
+    let stale = |script: &mut Script, start| script.on(UPSERT, code(1690)).write(start);
+    assert_eq!(stale(&mut Script::new(Mysql), Start::Unverified).unwrap(), retry(10, false));
     assert_eq!(stale(&mut Script::new(Mysql), Start::Joined).unwrap(), Action::Done);
     let twice = stale(Script::new(Mysql).on(UPSERT, code(1690)), Start::Joined);
     assert_fails(twice, ErrorKind::InvalidArgument, "snapshot may be older");
@@ -223,7 +241,7 @@ fn the_settings_of_the_session_are_restored_after_a_failure() {
         (Sqlite, "PRAGMA busy_timeout = 5000"),
     ] {
         let mut script = Script::for_lock(dialect, timeout(1_000));
-        script.reject().raise(Start::Own).unwrap();
+        script.reject().write(Start::Own).unwrap();
         assert_eq!(script.log.last().unwrap().sql(), restore);
     }
 }
@@ -231,7 +249,10 @@ fn the_settings_of_the_session_are_restored_after_a_failure() {
 #[test]
 fn g11_a_failure_leaves_a_joined_transaction_of_postgresql_usable() {
     let mut script = Script::new(Postgresql);
-    script.reject().raise(Start::Joined).unwrap_err();
+    script.reject().write(Start::Joined).unwrap_err();
     let last: Vec<_> = script.log[2..].iter().map(Statement::sql).collect();
-    assert_eq!(last, ["ROLLBACK TO SAVEPOINT fencelock_0", "RELEASE SAVEPOINT fencelock_0"]);
+    assert_eq!(
+        last,
+        ["ROLLBACK TO SAVEPOINT fencelock_joined", "RELEASE SAVEPOINT fencelock_joined"]
+    );
 }

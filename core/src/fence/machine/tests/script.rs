@@ -1,11 +1,10 @@
 //! A database that replies like a healthy one, unless a test has scripted another reply.
 
-use super::super::Dialect::{H2, Mongodb, Mysql, Postgresql, Sqlite};
+use super::super::Dialect::{H2, Mariadb, Mongodb, Mysql, Postgresql, Sqlite};
 use super::super::*;
 
-pub(super) const DIALECTS: [Dialect; 4] = [Postgresql, Mysql, Sqlite, Mongodb];
-pub(super) const RESTARTABLE: [Start; 2] = [Start::Own, Start::Foreign];
-pub(super) const IN_PLACE: [Start; 2] = [Start::Late, Start::Joined];
+pub(super) const DIALECTS: [Dialect; 5] = [Postgresql, Mysql, Mariadb, Sqlite, Mongodb];
+pub(super) const STARTS: [Start; 3] = [Start::Own, Start::Unverified, Start::Joined];
 
 /// The token of each name of the lease under test.
 pub(super) const TOKEN: u64 = 50;
@@ -55,7 +54,6 @@ pub(super) fn assert_fails(result: Result<Action>, kind: ErrorKind, text: &str) 
 pub(super) struct Script {
     pub(super) machine: Machine,
     pub(super) names: &'static [&'static str],
-    pub(super) depth: u32,
     pub(super) now: u64,
     pub(super) is_held: bool,
     /// All statements so far.
@@ -82,7 +80,7 @@ impl Script {
         let name = Name::new("x").unwrap();
         let machine = Machine::new(name, 1, options, owns_lease, Instant::default()).unwrap();
         let (log, replies) = (Vec::new(), Vec::new());
-        Script { machine, names: &["x"], depth: 0, now: 0, is_held: true, log, dialect, replies }
+        Script { machine, names: &["x"], now: 0, is_held: true, log, dialect, replies }
     }
 
     /// Scripts the reply to the next statement that contains `text`.
@@ -110,7 +108,7 @@ impl Script {
     pub(super) fn block(&mut self, millis: u64) -> &mut Self {
         let reply = match self.dialect {
             Postgresql => state("55P03"),
-            Mysql => code(1205),
+            Mysql | Mariadb => code(1205),
             Sqlite => message("database is locked"),
             H2 => code(50200),
             Mongodb => code(112),
@@ -118,38 +116,26 @@ impl Script {
         self.on_write(millis, reply)
     }
 
-    pub(super) fn raise(&mut self, start: Start) -> Result<Action> {
+    pub(super) fn write(&mut self, start: Start) -> Result<Action> {
         let row = |name: &&str| (Name::new(name).unwrap(), Token::new_clamped(TOKEN));
         let rows = self.names.iter().map(row).collect();
-        let attempt = Attempt { rows, dialect: self.dialect, start, depth: self.depth, id: ID };
-        let action = self.machine.raise(attempt, self.moment());
+        let attempt = Attempt { rows, dialect: self.dialect, start, id: ID };
+        let action = self.machine.write(attempt, self.moment());
         self.run(action)
     }
 
-    /// Raises the fence, and follows each retry that comes without a delay.
+    /// Writes the fence, and follows each retry that comes without a delay.
     pub(super) fn enter(&mut self, start: Start) -> Result<Action> {
         loop {
-            match self.raise(start)? {
+            match self.write(start)? {
                 Action::Retry { delay: Duration::ZERO, .. } => {}
                 action => return Ok(action),
             }
         }
     }
 
-    pub(super) fn watch(&mut self) -> Result<Action> {
-        let (dialect, depth) = (self.dialect, self.depth);
-        let attempt = Attempt { rows: Vec::new(), dialect, start: Start::Late, depth, id: ID };
-        let action = self.machine.watch(attempt, self.moment());
-        self.run(action)
-    }
-
     pub(super) fn check_join(&mut self) -> Result<Action> {
         let action = self.machine.check_join(self.dialect, self.moment());
-        self.run(action)
-    }
-
-    pub(super) fn check_no_writes(&mut self) -> Result<Action> {
-        let action = self.machine.check_no_writes(self.dialect, self.moment());
         self.run(action)
     }
 
@@ -194,7 +180,8 @@ impl Script {
         match self.dialect {
             Postgresql if sql.contains(UPSERT) => value("700 top"),
             Postgresql if sql.contains(PG_STATUS) => value("open"),
-            Mysql if sql.contains(MYSQL_IN_TRANSACTION) => code(1568),
+            Mysql | Mariadb if sql.ends_with("NOWAIT") => value(&format!("{TOKEN} {ID}")),
+            Mysql | Mariadb if sql.contains(MYSQL_IN_TRANSACTION) => code(1568),
             Sqlite if sql == "PRAGMA busy_timeout" => value("5000"),
             Sqlite if sql.contains("changes()") => value("1"),
             Sqlite if sql == "BEGIN" => message("cannot start a transaction within a transaction"),
