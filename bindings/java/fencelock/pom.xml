@@ -93,6 +93,16 @@
   <build>
     <plugins>
       <plugin>
+        <artifactId>maven-javadoc-plugin</artifactId>
+        <configuration>
+          <!-- These classes are public only to connect the two packages. -->
+          <sourceFileExcludes>
+            <exclude>**/NativeFence.java</exclude>
+            <exclude>**/JdbcTransaction.java</exclude>
+          </sourceFileExcludes>
+        </configuration>
+      </plugin>
+      <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <configuration>
           <systemPropertyVariables>

@@ -1,4 +1,4 @@
-//! The native methods of `FencedTransaction`.
+//! The native methods of `NativeFence`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,7 +15,7 @@ use jni::{Env, EnvUnowned};
 use crate::bytes;
 use crate::call::{get, handle, run_sync, run_sync_text};
 
-/// The values of `FencedTransaction.Start`, by their ordinal.
+/// The values of `Fence.Start`, by their ordinal.
 const STARTS: [Start; 3] = [Start::Own, Start::Unverified, Start::Joined];
 
 struct SharedFence(Mutex<Fence>);
@@ -93,15 +93,15 @@ extern "system" fn Java_dev_fencelock_Native_fenceTimeLeft<'l>(
 }
 
 #[unsafe(no_mangle)]
-extern "system" fn Java_dev_fencelock_Native_fenceAutoCommitError<'l>(
+extern "system" fn Java_dev_fencelock_Native_fenceNoTransaction<'l>(
     mut env: EnvUnowned<'l>,
     _: JClass<'l>,
     fence: jlong,
+    was_written: bool,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    run_sync_text(&mut env, &out, |_| {
-        with_fence(fence, |fence| fence.error(Failure::Autocommit).to_json())
-    })
+    let failure = if was_written { Failure::Ended } else { Failure::Autocommit };
+    run_sync_text(&mut env, &out, |_| with_fence(fence, |fence| fence.error(failure).to_json()))
 }
 
 #[unsafe(no_mangle)]

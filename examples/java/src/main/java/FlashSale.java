@@ -1,6 +1,6 @@
-import dev.fencelock.Fence;
 import dev.fencelock.Fencelock;
 import dev.fencelock.NamedLock;
+import dev.fencelock.jdbc.Fence;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;

@@ -1,10 +1,10 @@
-import dev.fencelock.Fence;
 import dev.fencelock.Fencelock;
 import dev.fencelock.LockLostException;
 import dev.fencelock.LockOptions;
 import dev.fencelock.LockTimeoutException;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
+import dev.fencelock.jdbc.Fence;
 import dev.fencelock.micrometer.FencelockMetrics;
 import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.simple.SimpleMeterRegistry;

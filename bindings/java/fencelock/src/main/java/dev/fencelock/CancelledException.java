@@ -7,7 +7,12 @@ package dev.fencelock;
 public final class CancelledException extends FencelockException {
     private static final long serialVersionUID = 1L;
 
-    CancelledException(String message) {
+    /**
+     * Creates the exception.
+     *
+     * @param message the text of the error
+     */
+    public CancelledException(String message) {
         super("CANCELLED", message);
     }
 }

@@ -1,8 +1,8 @@
 package dev.fencelock;
 
+import dev.fencelock.jdbc.JdbcTransaction;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -54,10 +54,10 @@ public final class NamedLock implements Lock, TransactionRunner {
     private static final int LIMIT_NOT_SET = Integer.MIN_VALUE;
 
     private final Fencelock client;
-    private final LockScope scope;
     private final String name;
     private final boolean fixed;
-    private final long handle;
+    final LockScope scope;
+    final long handle;
 
     /** The lock's own timeout, or null. A transaction also applies it to its wait in the database. */
     final Duration timeout;
@@ -184,19 +184,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     public <T, E extends Exception> T inTransaction(
             DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
             throws E, SQLException {
-        return JdbcTransaction.run(new Fence(this, options), dataSource, body);
-    }
-
-    List<String> names() {
-        return scope.names();
-    }
-
-    FencedTransaction newTransaction(TransactionOptions options) {
-        try {
-            return new FencedTransaction(handle, false, options);
-        } finally {
-            Cleanable.keepReachable(this);
-        }
+        return JdbcTransaction.run(this, dataSource, options, body);
     }
 
     // The contract of java.util.concurrent.locks.Lock.

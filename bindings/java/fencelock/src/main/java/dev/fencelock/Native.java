@@ -160,7 +160,7 @@ final class Native {
     /** Returns the nanoseconds as the value, or -1 if there is no timeout. */
     static native byte[] fenceTimeLeft(long fence, long[] out);
 
-    static native byte[] fenceAutoCommitError(long fence, long[] out);
+    static native byte[] fenceNoTransaction(long fence, boolean wasWritten, long[] out);
 
     static native void freeFence(long fence);
 
@@ -168,10 +168,7 @@ final class Native {
 
     static native byte[] fenceCheckJoin(long fence, byte[] database, long[] out);
 
-    static native byte[] fenceRaise(
-            long fence, long lease, byte[] database, int start, int depth, long[] out);
-
-    static native byte[] fenceWatch(long fence, byte[] database, int depth, long[] out);
+    static native byte[] fenceWrite(long fence, long lease, byte[] database, int start, long[] out);
 
     static native byte[] fenceVerify(long fence, long[] out);
 

@@ -1,5 +1,6 @@
 package dev.fencelock;
 
+import dev.fencelock.jdbc.JdbcTransaction;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Map;
@@ -171,7 +172,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     public <T, E extends Exception> T inTransaction(
             DataSource dataSource, TransactionOptions options, TransactionBody<T, E> body)
             throws E, SQLException {
-        return JdbcTransaction.run(new Fence(this, options), dataSource, body);
+        return JdbcTransaction.run(this, dataSource, options, body);
     }
 
     /**

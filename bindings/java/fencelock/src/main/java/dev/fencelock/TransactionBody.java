@@ -14,7 +14,7 @@ public interface TransactionBody<T, E extends Exception> {
     /**
      * Reads and writes.
      *
-     * @param connection the transaction; the call commits it and closes it
+     * @param connection the pool's own connection; the call commits it and closes it
      * @return the result
      * @throws E to roll back
      * @throws SQLException to roll back
@@ -31,7 +31,7 @@ public interface TransactionBody<T, E extends Exception> {
         /**
          * Reads and writes.
          *
-         * @param connection the transaction; the call commits it and closes it
+         * @param connection the pool's own connection; the call commits it and closes it
          * @throws E to roll back
          * @throws SQLException to roll back
          */

@@ -6,7 +6,7 @@ import javax.sql.DataSource;
 
 /**
  * Runs JDBC transactions under a lock. Other holders wait for the commit, even if the lock is lost
- * before. Create the table once, with {@link Fence#createTable}.
+ * before. Create the table once, with {@link dev.fencelock.jdbc.Fence#createTable}.
  *
  * <pre>{@code
  * int left = lock.inTransaction(dataSource, connection -> sell(connection, product));
@@ -16,10 +16,12 @@ import javax.sql.DataSource;
  * {@link RustLock} stays held, so it can run several transactions.
  *
  * <p>The body runs once at most, and its exceptions roll back. After the commit, nothing is thrown.
- * If the body commits or rolls back, its next statement begins another fenced transaction.
+ * The fence covers only the body's connection, so read and write there. Leave the commit, the
+ * rollback and the close to the call.
  *
  * <p>A nested call on the same {@code DataSource} joins the outer transaction, and keeps its lock
- * until the outer call ends. If a nested body throws, the whole transaction rolls back.
+ * until the outer call ends. If a nested body throws, the whole transaction rolls back. For a new
+ * name, the transaction needs READ COMMITTED or SQLite.
  *
  * <p>Besides the exceptions of {@link NamedLock#acquire()}, each method can throw:
  *
@@ -38,7 +40,7 @@ public interface TransactionRunner {
      *
      * @param <T> the type of the result
      * @param <E> an exception that the body can throw besides {@link SQLException}
-     * @param dataSource a pool; it lends no connection while you wait for the lock
+     * @param dataSource a pool; the call takes no connection while it waits for the lock
      * @param options the timeout and the eviction
      * @param body the reads and writes
      * @return the result of the body

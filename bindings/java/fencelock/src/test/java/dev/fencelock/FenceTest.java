@@ -4,6 +4,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.fencelock.jdbc.Fence;
+import dev.fencelock.jdbc.Fence.Session;
+import dev.fencelock.jdbc.Fence.Start;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
@@ -34,13 +37,12 @@ class FenceTest {
         return connection;
     }
 
-    /** Raises the fence, reads the stock and releases the lock. The transaction stays open. */
+    /** Writes the fence, reads the stock and releases the lock. The transaction stays open. */
     private int fenceAndRead(Connection connection) throws SQLException {
         Fence.Body<Integer, RuntimeException> body =
                 fence -> {
-                    Connection fenced = FencedConnection.wrap(connection, false);
-                    fence.enter();
-                    return Shop.stock(fenced);
+                    fence.write(Session.of(connection), Start.OWN);
+                    return Shop.stock(connection);
                 };
         return Fence.run(lock, DEFAULTS, body);
     }
@@ -48,7 +50,8 @@ class FenceTest {
     private static boolean isWaitingAtRow(Connection observer) throws SQLException {
         String sql =
                 "SELECT 1 FROM information_schema.processlist"
-                        + " WHERE db = DATABASE() AND info LIKE 'INSERT INTO fencelock_fence%'";
+                        + " WHERE db = DATABASE() AND info LIKE '%INSERT INTO fencelock_fence%'"
+                        + " AND id <> CONNECTION_ID()";
         try (Statement statement = observer.createStatement();
                 ResultSet rows = statement.executeQuery(sql)) {
             return rows.next();
@@ -94,7 +97,7 @@ class FenceTest {
                     fence -> {
                         Thread.sleep(timeout.toMillis());
                         long start = System.nanoTime();
-                        assertThrows(LockTimeoutException.class, () -> Shop.stock(FencedConnection.wrap(later, false)));
+                        assertThrows(LockTimeoutException.class, () -> fence.write(Session.of(later), Start.JOINED));
                         return System.nanoTime() - start;
                     };
             assertTrue(Fence.run(lock, DEFAULTS.timeout(timeout), body) < timeout.toNanos());

@@ -42,7 +42,7 @@ class H2Test {
     }
 
     @Test
-    void g11_aNestedFenceIsRaisedAgainAfterARollbackToASavepoint() throws Exception {
+    void g11_aRollbackToASavepointBeforeANestedFencePreventsTheCommit() throws Exception {
         NamedLock inner = client.lock("product/2");
         TransactionBody.WithoutResult<SQLException> body =
                 connection -> {
@@ -51,11 +51,8 @@ class H2Test {
                     connection.rollback(beforeFence);
                     inner.runInTransaction(shop.database, Shop::sell);
                 };
-        lock.runInTransaction(shop.database, body);
-        assertEquals(99, shop.stock());
-        try (Connection connection = shop.database.getConnection()) {
-            assertEquals(2, number(connection, "SELECT count(*) FROM fencelock_fence"));
-        }
+        assertThrows(UnfencedException.class, () -> lock.runInTransaction(shop.database, body));
+        assertEquals(100, shop.stock());
     }
 
     /** The earlier holder's second transaction leaves the token as it is. */
@@ -63,7 +60,7 @@ class H2Test {
     @ValueSource(strings = {"READ COMMITTED", "REPEATABLE READ", "SNAPSHOT", "SERIALIZABLE"})
     void g11_aHolderThatHasWaitedAtTheRowSeesTheEarlierCommit(String level) throws Exception {
         DataSource source =
-                Shop.lending(
+                Shop.dataSource(
                         () -> {
                             Connection connection = shop.database.getConnection();
                             String set = "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL ";
@@ -99,7 +96,7 @@ class H2Test {
     @Test
     void theBodyHasTheLockTimeoutOfItsSession() throws Exception {
         DataSource source =
-                Shop.lending(
+                Shop.dataSource(
                         () -> {
                             Connection connection = shop.database.getConnection();
                             Shop.run(connection, "SET LOCK_TIMEOUT 12345");
@@ -118,23 +115,5 @@ class H2Test {
                 };
         assertThrows(UnfencedException.class, () -> lock.runInTransaction(shop.database, body));
         assertEquals(100, shop.stock());
-    }
-
-    @Test
-    void aWatchedTransactionIsVerifiedAndLeavesNoRow() throws Exception {
-        Fence.Body<Integer, SQLException> body =
-                fence -> {
-                    try (Connection connection = shop.database.getConnection()) {
-                        connection.setAutoCommit(false);
-                        try (FencedTransaction watched = fence.watch(new JdbcSession(connection), 0)) {
-                            watched.verify();
-                            connection.commit();
-                            Shop.sell(connection);
-                            assertThrows(UnfencedException.class, watched::verify);
-                        }
-                        return number(connection, "SELECT count(*) FROM fencelock_fence");
-                    }
-                };
-        assertEquals(0, Fence.run(lock, TransactionOptions.defaults(), body));
     }
 }

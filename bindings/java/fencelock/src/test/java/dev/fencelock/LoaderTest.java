@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
+import dev.fencelock.jdbc.Fence;
 import java.io.DataInputStream;
 import java.nio.MappedByteBuffer;
 import java.nio.channels.FileChannel;

@@ -1,21 +1,14 @@
 package dev.fencelock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assertions.fail;
 
-import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Paths;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
-import java.util.Locale;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -28,12 +21,21 @@ import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.MethodSource;
 
 /**
- * Runs the JDBC rows of the scenario table in {@code databases.md}. Two buyers want the last unit.
+ * Runs the seven scenarios over JDBC. Two buyers want the last unit.
  * The first buyer is the subject of each scenario, and the rival runs on another thread.
  */
 @Execution(ExecutionMode.CONCURRENT)
 class ScenarioTest {
-    private static final String TARGET = "Java: JDBC `DataSource`";
+    private enum Scenario {
+        OVERTAKEN_BEFORE_THE_FENCE,
+        PAUSED_AFTER_THE_READ,
+        COMMIT_INSIDE,
+        CAUGHT_FAILURE_INSIDE,
+        OPEN_TRANSACTION,
+        TWO_NAMES,
+        FROZEN_HOLDER
+    }
+
     private static final String NAME = "product/1";
     private static final String SOLD_ONCE = "sold once";
     private static final Duration SHORT_TIME = Duration.ofMillis(50);
@@ -49,38 +51,30 @@ class ScenarioTest {
     private Shop shop;
     private DataSource source;
 
-    static List<Arguments> cells() throws IOException {
-        List<String> page = Files.readAllLines(Paths.get("../../../core/docs/databases.md"));
+    static List<Arguments> cases() {
+        List<String> kinds = new ArrayList<>(Support.databases());
+        if (!Support.QUICK) {
+            kinds.addAll(List.of("pgbouncer", "h2/postgresql", "h2/mysql"));
+        }
         List<Arguments> cases = new ArrayList<>();
-        String[] header = null;
-        for (String line : page.subList(page.indexOf("## Scenarios"), page.size())) {
-            String[] cells = line.split("\\s*\\|\\s*");
-            if (line.startsWith("| Target |")) {
-                header = cells;
-            } else if (line.startsWith("| " + TARGET)) {
-                for (String kind : kinds(cells[2])) {
-                    for (int i = 3; i < header.length; i++) {
-                        cases.add(Arguments.of(cells[1], kind, header[i], cells[i].replace("`", "")));
-                    }
-                }
+        for (String kind : kinds) {
+            for (Scenario scenario : Scenario.values()) {
+                cases.add(Arguments.of(scenario, kind, true));
+                cases.add(Arguments.of(scenario, kind, false));
             }
         }
-        assertFalse(cases.isEmpty(), "the table has no row for JDBC");
         return cases;
     }
 
-    /** Returns the kinds of {@link Shop} that this tier runs for the databases of a row. */
-    private static List<String> kinds(String databases) {
-        List<String> kinds = new ArrayList<>();
-        for (String database : databases.toLowerCase(Locale.ROOT).split(", ")) {
-            if (!Support.QUICK || Support.databases().contains(database)) {
-                kinds.add(database);
-            }
-        }
-        if (kinds.contains("h2") && !Support.QUICK) {
-            kinds.addAll(Arrays.asList("h2/postgresql", "h2/mysql"));
-        }
-        return kinds;
+    private static String expected(Scenario scenario, String kind, boolean autoCommit) {
+        return switch (scenario) {
+            case OVERTAKEN_BEFORE_THE_FENCE -> autoCommit ? SOLD_ONCE : "LOST";
+            case COMMIT_INSIDE -> kind.equals("sqlite") ? "driver's error" : "UNFENCED";
+            case CAUGHT_FAILURE_INSIDE -> kind.matches("postgresql|pgbouncer") ? "UNFENCED" : SOLD_ONCE;
+            case OPEN_TRANSACTION -> kind.matches("mariadb|mysql") ? "INVALID_ARGUMENT" : SOLD_ONCE;
+            case FROZEN_HOLDER -> "TIMEOUT";
+            default -> SOLD_ONCE;
+        };
     }
 
     @AfterEach
@@ -91,15 +85,17 @@ class ScenarioTest {
         shop.close();
     }
 
-    @ParameterizedTest(name = "{0}, {1}: {2}")
-    @MethodSource("cells")
-    void g11_eachScenarioEndsAsTheTableSays(String target, String kind, String scenario, String expected)
-            throws Exception {
+    @ParameterizedTest(name = "{0} on {1}, auto-commit {2}")
+    @MethodSource("cases")
+    void g11_eachScenarioSellsOnceOrFails(Scenario scenario, String kind, boolean autoCommit) throws Exception {
         shop = new Shop(kind);
+        if (kind.equals("sqlite") && scenario == Scenario.COMMIT_INSIDE) {
+            // Otherwise the first buyer's read would block the rival's commit.
+            Shop.run(shop.database, "PRAGMA journal_mode = WAL");
+        }
         Shop.run(shop.database, "UPDATE product SET stock = 1");
-        boolean autoCommit = !target.endsWith("without auto-commit");
         source =
-                Shop.lending(
+                Shop.dataSource(
                         () -> {
                             Connection connection = shop.database.getConnection();
                             connection.setAutoCommit(autoCommit);
@@ -113,7 +109,7 @@ class ScenarioTest {
         } catch (SQLException error) {
             outcome = "driver's error";
         }
-        assertEquals(expected, outcome);
+        assertEquals(expected(scenario, kind, autoCommit), outcome);
         if (outcome.equals(SOLD_ONCE)) {
             assertEquals(1, sales.get());
         }
@@ -123,38 +119,22 @@ class ScenarioTest {
         assertEquals(0, shop.stock());
     }
 
-    private void run(String scenario) throws Exception {
+    private void run(Scenario scenario) throws Exception {
         switch (scenario) {
-            case "Overtaken before the fence":
-                overtakenBeforeTheFence();
-                break;
-            case "Paused after the read":
-                count(lock.inTransaction(source, this::buyWithPause));
-                break;
-            case "Commit inside":
-                commitInside();
-                break;
-            case "Caught failure inside":
-                caughtFailureInside();
-                break;
-            case "Open transaction":
-                openTransaction();
-                break;
-            case "Two names":
-                count(client.lockAll(Arrays.asList("cart", NAME)).inTransaction(source, this::buyWithPause));
-                break;
-            case "Frozen holder":
-                frozenHolder();
-                break;
-            default:
-                fail("unknown scenario: " + scenario);
+            case OVERTAKEN_BEFORE_THE_FENCE -> overtakenBeforeTheFence();
+            case PAUSED_AFTER_THE_READ -> count(lock.inTransaction(source, this::buyWithPause));
+            case COMMIT_INSIDE -> commitInside();
+            case CAUGHT_FAILURE_INSIDE -> caughtFailureInside();
+            case OPEN_TRANSACTION -> openTransaction();
+            case TWO_NAMES -> count(client.lockAll(List.of("cart", NAME)).inTransaction(source, this::buyWithPause));
+            case FROZEN_HOLDER -> frozenHolder();
         }
     }
 
     private void overtakenBeforeTheFence() throws Exception {
         AtomicBoolean isFirst = new AtomicBoolean(true);
         DataSource late =
-                Shop.lending(
+                Shop.dataSource(
                         () -> {
                             if (isFirst.getAndSet(false)) {
                                 assertTrue(rival.forceRelease(NAME));

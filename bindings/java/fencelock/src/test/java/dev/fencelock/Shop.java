@@ -1,6 +1,7 @@
 package dev.fencelock;
 
 import com.mysql.cj.jdbc.MysqlDataSource;
+import dev.fencelock.jdbc.Fence;
 import java.io.IOException;
 import java.lang.reflect.Proxy;
 import java.net.URI;
@@ -12,6 +13,7 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import javax.sql.DataSource;
 import org.h2.jdbcx.JdbcDataSource;
 import org.mariadb.jdbc.MariaDbDataSource;
@@ -80,19 +82,13 @@ final class Shop implements AutoCloseable {
         return postgresql;
     }
 
-    /** Provides the connections of a data source. */
-    @FunctionalInterface
-    interface Lender {
-        Connection lend() throws Exception;
-    }
-
-    /** Returns a data source that gets its connections from the lender. */
-    static DataSource lending(Lender lender) {
+    /** Returns a data source that gets each connection from this function. */
+    static DataSource dataSource(Callable<Connection> connect) {
         return (DataSource)
                 Proxy.newProxyInstance(
                         Shop.class.getClassLoader(),
                         new Class<?>[] {DataSource.class},
-                        (proxy, method, arguments) -> lender.lend());
+                        (proxy, method, arguments) -> connect.call());
     }
 
     static void run(DataSource source, String sql) throws SQLException {

@@ -8,12 +8,10 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.sql.Connection;
-import java.sql.PreparedStatement;
-import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLTransactionRollbackException;
-import java.sql.Statement;
 import java.time.Duration;
+import java.util.List;
 import java.util.UUID;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
@@ -41,6 +39,18 @@ class TransactionBodyTest {
     private void open(String kind) throws SQLException {
         shop = new Shop(kind);
         source = shop.database;
+    }
+
+    /** Opens a shop whose transactions let a new name join. */
+    private void openReadCommitted(String kind) throws SQLException {
+        open(kind);
+        source =
+                Shop.dataSource(
+                        () -> {
+                            Connection connection = shop.database.getConnection();
+                            connection.setTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED);
+                            return connection;
+                        });
     }
 
     private void run(TransactionBody.WithoutResult<Exception> body) throws Exception {
@@ -73,104 +83,38 @@ class TransactionBodyTest {
 
     @ParameterizedTest
     @MethodSource(DATABASES)
-    void g11_aBodyThatEndsWithItsOwnCommitSucceedsEvenIfItIsOvertakenThen(String kind) throws Exception {
-        open(kind);
-        run(
-                connection -> {
-                    Shop.sell(connection);
-                    connection.commit();
-                    connection.close();
-                    overtake("outer");
-                });
-        assertEquals(98, shop.stock());
-    }
-
-    @ParameterizedTest
-    @MethodSource(DATABASES)
-    void g11_anOvertakenBodyRunsNoStatementAfterItsCommit(String kind) throws Exception {
-        open(kind);
-        fails(
-                LockLostException.class,
-                connection -> {
-                    String sell = "UPDATE product SET stock = stock - 1";
-                    try (PreparedStatement prepared = connection.prepareStatement(sell)) {
-                        prepared.execute();
-                        prepared.getConnection().commit();
-                        overtake("outer");
-                        assertThrows(LockLostException.class, prepared::execute);
-                        assertThrows(LockLostException.class, prepared::execute);
-                        assertThrows(LockLostException.class, connection::commit);
-                    }
-                });
-        assertEquals(98, shop.stock());
-    }
-
-    @ParameterizedTest
-    @MethodSource(DATABASES)
-    void g11_aBodyContinuesAfterItsRollback(String kind) throws Exception {
-        open(kind);
-        run(
-                connection -> {
-                    Shop.sell(connection);
-                    connection.rollback();
-                    Shop.sell(connection);
-                });
-        assertEquals(99, shop.stock());
-    }
-
-    @ParameterizedTest
-    @MethodSource(DATABASES)
-    void g11_writesAfterACommitThatBypassesTheProxyAreNotCommitted(String kind) throws Exception {
+    void g11_aBodyThatIsOvertakenAfterItsOwnCommitStoresNothingMore(String kind) throws Exception {
         open(kind);
         fails(
                 UnfencedException.class,
                 connection -> {
                     Shop.sell(connection);
-                    connection.unwrap(Connection.class).commit();
-                    Shop.sell(connection);
                     connection.commit();
+                    overtake("outer");
+                    Shop.sell(connection);
                 });
-        assertEquals(99, shop.stock());
+        assertEquals(98, shop.stock());
     }
 
     @ParameterizedTest
     @MethodSource(DATABASES)
-    void g11_anOvertakenBodyCommitsNoWritesThatBypassTheProxy(String kind) throws Exception {
+    void g11_writesAfterARollbackAreNotCommitted(String kind) throws Exception {
         open(kind);
         fails(
-                LockLostException.class,
+                UnfencedException.class,
                 connection -> {
-                    Connection driver = connection.unwrap(Connection.class);
-                    connection.commit();
-                    overtake("outer");
-                    Shop.sell(driver);
-                });
-        assertEquals(99, shop.stock());
-    }
-
-    @Test
-    void g11_aBodyCannotTurnAutoCommitOn() throws Exception {
-        open("sqlite");
-        fails(
-                InvalidArgumentException.class,
-                connection -> {
+                    connection.rollback();
                     Shop.sell(connection);
-                    connection.setAutoCommit(true);
                 });
         assertEquals(100, shop.stock());
     }
 
-    @Test
-    void allObjectsOfTheBodyLeadBackToItsConnection() throws Exception {
-        open("postgresql");
-        run(
-                connection -> {
-                    try (Statement statement = connection.createStatement();
-                            ResultSet rows = statement.executeQuery("SELECT 1")) {
-                        assertEquals(connection, rows.getStatement().getConnection());
-                        assertEquals(connection, connection.getMetaData().getConnection());
-                    }
-                });
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aBodyThatTurnsAutoCommitOnOrClosesItsConnectionFails(String kind) throws Exception {
+        open(kind);
+        fails(UnfencedException.class, connection -> connection.setAutoCommit(true));
+        fails(UnfencedException.class, Connection::close);
     }
 
     // Nested calls.
@@ -178,7 +122,7 @@ class TransactionBodyTest {
     @ParameterizedTest
     @MethodSource(DATABASES)
     void g11_aNestedCallJoinsAndKeepsItsLockUntilTheOuterCommit(String kind) throws Exception {
-        open(kind);
+        openReadCommitted(kind);
         run(
                 connection -> {
                     assertSame(connection, inner.inTransaction(source, joined -> joined));
@@ -215,6 +159,28 @@ class TransactionBodyTest {
     }
 
     @Test
+    void aNestedCallNeverWaitsForANameOfTheOuterCall() throws Exception {
+        open("h2");
+        NamedLock both = other.lockAll(List.of("inner", "outer"));
+        run(
+                connection -> {
+                    other.lock("outer").runInTransaction(source, Shop::sell);
+                    assertThrows(InvalidArgumentException.class, () -> both.runInTransaction(source, Shop::sell));
+                });
+        assertEquals(99, shop.stock());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void theNamesOfOneLeaseCanBeNested(String kind) throws Exception {
+        open(kind);
+        try (RustLock both = client.lockAll(List.of("inner", "outer")).acquire()) {
+            run(connection -> inner.runInTransaction(source, Shop::sell));
+        }
+        assertEquals(99, shop.stock());
+    }
+
+    @Test
     void aNestedCallWhoseExceptionIsCaughtRollsEverythingBack() throws Exception {
         open("sqlite");
         TransactionBody.WithoutResult<IOException> halfDone =
@@ -233,7 +199,7 @@ class TransactionBodyTest {
     @ParameterizedTest
     @MethodSource(DATABASES)
     void g11_aNestedCallThatIsOvertakenEndsTheOuterTransaction(String kind) throws Exception {
-        open(kind);
+        openReadCommitted(kind);
         inner.runInTransaction(source, connection -> {});
         Shop.run(source, "UPDATE fencelock_fence SET token = 9000000000000000000");
         fails(
@@ -283,7 +249,7 @@ class TransactionBodyTest {
     @Test
     void aNestedCallOnAnotherDataSourceIsRejected() throws Exception {
         open("sqlite");
-        DataSource second = Shop.lending(source::getConnection);
+        DataSource second = Shop.dataSource(source::getConnection);
         InvalidArgumentException error =
                 fails(InvalidArgumentException.class, outer -> lock.runInTransaction(second, Shop::sell));
         assertTrue(error.getMessage().contains("Pass the same DataSource"), error.getMessage());

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.fencelock.jdbc.Fence;
 import java.io.IOException;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
@@ -55,9 +56,9 @@ class TransactionTest {
         join(threads);
     }
 
-    /** Returns a data source that does some work before it lends a connection. */
+    /** Returns a data source that does some work before it returns a connection. */
     private static DataSource before(DataSource source, Support.ThrowingRunnable work) {
-        return Shop.lending(
+        return Shop.dataSource(
                 () -> {
                     work.run();
                     return source.getConnection();
@@ -144,7 +145,7 @@ class TransactionTest {
     @Test
     void aConnectionThatCommitsEachStatementIsRejected() throws Exception {
         DataSource source = open("postgresql");
-        DataSource stubborn = Shop.lending(() -> ignoringSetAutoCommit(source.getConnection()));
+        DataSource stubborn = Shop.dataSource(() -> ignoringSetAutoCommit(source.getConnection()));
         InvalidArgumentException error =
                 assertThrows(InvalidArgumentException.class, () -> lock.runInTransaction(stubborn, Shop::sell));
         assertTrue(error.getMessage().contains("Turn autocommit off"), error.getMessage());

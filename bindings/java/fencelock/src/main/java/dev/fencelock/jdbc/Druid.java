@@ -1,4 +1,4 @@
-package dev.fencelock;
+package dev.fencelock.jdbc;
 
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -25,9 +25,17 @@ final class Druid {
         }
     }
 
-    /** Returns the driver's connection if Druid has lent this one, and else the connection itself. */
+    private static boolean isFromDruid(Connection connection) {
+        try {
+            return POOLED_CONNECTION != null && connection.isWrapperFor(POOLED_CONNECTION);
+        } catch (SQLException | UnsupportedOperationException notImplemented) {
+            return false;
+        }
+    }
+
+    /** Returns the driver's connection if this one is from Druid, and else the connection itself. */
     static Connection bypassFilters(Connection connection) throws SQLException {
-        if (POOLED_CONNECTION == null || !JdbcSession.isWrapperFor(connection, POOLED_CONNECTION)) {
+        if (!isFromDruid(connection)) {
             return connection;
         }
         Connection pooled = (Connection) connection.unwrap(POOLED_CONNECTION);

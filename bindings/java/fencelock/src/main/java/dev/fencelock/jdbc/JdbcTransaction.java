@@ -1,0 +1,183 @@
+package dev.fencelock.jdbc;
+
+import dev.fencelock.FencelockException;
+import dev.fencelock.InvalidArgumentException;
+import dev.fencelock.NamedLock;
+import dev.fencelock.RustLock;
+import dev.fencelock.TransactionBody;
+import dev.fencelock.TransactionOptions;
+import dev.fencelock.jdbc.Fence.Session;
+import dev.fencelock.jdbc.Fence.Start;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.SQLTransactionRollbackException;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Deque;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.logging.Level;
+import javax.sql.DataSource;
+
+/**
+ * The transaction of one {@code inTransaction} call and its nested calls. This class is public only
+ * for the package {@code dev.fencelock}, and can change in any release.
+ */
+public final class JdbcTransaction {
+    /** Lets a nested call join. On a second connection, it would wait for the outer call's row. */
+    private static final ThreadLocal<JdbcTransaction> OPEN = new ThreadLocal<>();
+
+    private final DataSource source;
+    private final Set<String> fencedNames = new HashSet<>();
+
+    /** The writes to verify, newest first. */
+    private final Deque<FencedTransaction> writes = new ArrayDeque<>();
+
+    /** The fences of nested calls, whose locks last until the transaction has ended. */
+    private final List<Fence> joined = new ArrayList<>();
+
+    private Connection connection;
+    private boolean hadAutoCommit;
+
+    /** The exception of a nested call, which prevents the commit even if the outer body catches it. */
+    private Throwable nestedFailure;
+
+    private JdbcTransaction(DataSource source) {
+        this.source = source;
+    }
+
+    public static <T, E extends Exception> T run(
+            NamedLock lock, DataSource source, TransactionOptions options, TransactionBody<T, E> body)
+            throws E, SQLException {
+        return run(new Fence(lock, options), source, body);
+    }
+
+    public static <T, E extends Exception> T run(
+            RustLock held, DataSource source, TransactionOptions options, TransactionBody<T, E> body)
+            throws E, SQLException {
+        return run(new Fence(held, options), source, body);
+    }
+
+    private static <T, E extends Exception> T run(
+            Fence fence, DataSource source, TransactionBody<T, E> body) throws E, SQLException {
+        JdbcTransaction outer = OPEN.get();
+        if (outer != null) {
+            return outer.runNested(fence, source, body);
+        }
+        return fence.<T, E>run(acquired -> new JdbcTransaction(source).runOutermost(acquired, body));
+    }
+
+    private <T, E extends Exception> T runOutermost(Fence fence, TransactionBody<T, E> body)
+            throws E, SQLException {
+        boolean hasCommitted = false;
+        try {
+            begin(fence);
+            // Without auto-commit, the connection may carry writes that a retry would roll back.
+            write(fence, hadAutoCommit ? Start.OWN : Start.JOINED);
+            OPEN.set(this);
+            T result = body.run(connection);
+            commit();
+            hasCommitted = true;
+            return result;
+        } finally {
+            OPEN.remove();
+            close(hasCommitted);
+        }
+    }
+
+    private void begin(Fence fence) throws SQLException {
+        try {
+            connection = source.getConnection();
+            hadAutoCommit = connection.getAutoCommit();
+            connection.setAutoCommit(false);
+        } catch (SQLException error) {
+            throw fence.beginFailed(error);
+        }
+    }
+
+    private void write(Fence fence, Start start) throws SQLException {
+        writes.push(fence.write(Session.of(connection), start));
+        fencedNames.addAll(fence.lock().tokens().keySet());
+    }
+
+    private void commit() throws SQLException {
+        if (nestedFailure instanceof FencelockException) {
+            throw (FencelockException) nestedFailure;
+        } else if (nestedFailure != null) {
+            throw new SQLTransactionRollbackException(
+                    "the body caught an exception of a nested call, so the transaction can't commit",
+                    nestedFailure);
+        }
+        for (FencedTransaction write : writes) {
+            write.verify();
+        }
+        connection.commit();
+    }
+
+    private <T, E extends Exception> T runNested(
+            Fence fence, DataSource nestedSource, TransactionBody<T, E> body) throws E, SQLException {
+        joined.add(fence);
+        if (nestedSource != source) {
+            // Both may lead to one database, where this thread would wait for itself.
+            throw cannotJoin(
+                    fence, "is on another DataSource. Pass the same DataSource, or run one after the other");
+        }
+        boolean isReentry = fencedNames.containsAll(fence.names());
+        if (!isReentry) {
+            checkJoin(fence);
+            fence.acquire();
+        }
+        try {
+            if (!isReentry) {
+                write(fence, Start.JOINED);
+            }
+            return body.run(connection);
+        } catch (Throwable error) {
+            nestedFailure = error;
+            throw error;
+        }
+    }
+
+    private void checkJoin(Fence fence) throws SQLException {
+        if (!Collections.disjoint(fencedNames, fence.names())) {
+            throw cannotJoin(fence, "has only some of these names. Lock all names in the outer call");
+        }
+        Session session = Session.of(connection);
+        // The outer fence has locked all of SQLite, so no commit can be newer than the snapshot.
+        if (!session.database().equals("sqlite")) {
+            fence.checkJoin(session);
+        }
+    }
+
+    private static InvalidArgumentException cannotJoin(Fence fence, String reason) {
+        String name = fence.names().iterator().next();
+        return new InvalidArgumentException("lock \"" + name + "\": the enclosing transaction " + reason);
+    }
+
+    /** Gives the connection back, and releases the locks of the nested calls. */
+    private void close(boolean hasCommitted) {
+        if (connection != null) {
+            logErrors(
+                    () -> {
+                        if (!hasCommitted) {
+                            connection.rollback();
+                        }
+                        // After a failed rollback, this would commit.
+                        connection.setAutoCommit(hadAutoCommit);
+                    });
+            logErrors(connection::close);
+        }
+        joined.forEach(fence -> logErrors(fence::close));
+    }
+
+    /** Runs a step whose error can't change the outcome of the transaction any more. */
+    private static void logErrors(AutoCloseable step) {
+        try {
+            step.close();
+        } catch (Exception error) {
+            Fence.LOG.log(Level.FINE, "after a transaction", error);
+        }
+    }
+}
