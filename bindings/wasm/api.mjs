@@ -5,7 +5,6 @@ export const {
   version,
   connect,
   connectSync,
-  outsideTransaction,
   Client,
   Lock,
   Lease,

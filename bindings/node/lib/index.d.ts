@@ -1,10 +1,10 @@
 /// <reference lib="esnext.disposable" />
 
+import type { Adapter, Pool } from './fence/targets.js'
 import type { Guarantee, HolderInfo, LockInfo, Stats } from './info.js'
-import type { Adapter, Pool } from './targets.js'
 
+export * from './fence/targets.js'
 export * from './info.js'
-export * from './targets.js'
 
 /** The version of this package. */
 export const version: string
@@ -127,17 +127,11 @@ export interface TransactionOptions {
   isolation?: 'read committed' | 'repeatable read' | 'serializable'
 }
 
-/** The work of a transaction. `tx` only works until the body returns. */
-export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T>
-
 /**
- * Runs `work` as if no {@link Lock.transaction} surrounded it, and resolves to its result.
- *
- * Use it in a body for work that needs no fence, such as a log entry that must survive a rollback.
- * That work may use the pool. A transaction that it starts is independent, and waits for the lock
- * without the limit of 5 s. So don't await one in a body that holds the same name.
+ * The work of a transaction. `tx` is your library's own object. Only queries on `tx` are fenced, so
+ * read and write there, and await each query before you return.
  */
-export function outsideTransaction<T>(work: () => T | PromiseLike<T>): Promise<T>
+export type TransactionBody<Tx, T> = (tx: Tx, lease: Lease) => T | PromiseLike<T>
 
 /**
  * Connects to a backend: `redis://…`, `redis+unix://…`, `redis-cluster://…`, `redis-sentinel://…`,
@@ -283,7 +277,7 @@ export class Lock {
    *
    * Rejects with the errors of {@link acquire}, of `body` and of your driver, and with these:
    *
-   * - UnfencedError if the body works outside the fenced transaction, or if the target is a replica
+   * - UnfencedError if the transaction ended or failed inside the body, or on a replica
    * - UnsupportedError if the table is missing
    * - InvalidArgumentError if the transaction could read data that is older than the lock
    *
@@ -296,8 +290,8 @@ export class Lock {
   ): Promise<T>
 
   /**
-   * Does the same on a connection from a pool. The body can't begin, commit or roll back on that
-   * connection, but it can use savepoints.
+   * Does the same on a connection from a pool. The body must not begin, commit or roll back on that
+   * connection, or release it. Savepoints are fine.
    */
   // biome-ignore lint/suspicious/noExplicitAny: this package doesn't depend on the drivers
   transaction<T, Connection = any>(
@@ -515,7 +509,7 @@ export class ConflictError extends FencelockError {
 }
 
 /**
- * Work under `transaction` has left the fenced transaction, or has tried to. Writes that the body
+ * A fenced transaction ended or failed inside its body, or ran on a replica. Writes that the body
  * committed itself stay stored, so don't retry blindly. The message names the cure.
  */
 export class UnfencedError extends FencelockError {

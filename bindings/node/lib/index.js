@@ -1,7 +1,6 @@
 'use strict'
 
 const { version } = require('../package.json')
-const { outsideTransaction } = require('./block.js')
 const { Client, connect, connectSync } = require('./client.js')
 const { byCode, fromNative, ...errors } = require('./errors.js')
 const { Lease } = require('./lease.js')
@@ -11,7 +10,6 @@ module.exports = {
   version,
   connect,
   connectSync,
-  outsideTransaction,
   Client,
   Lock,
   Lease,

@@ -3,9 +3,8 @@
 const { inspect } = require('node:util')
 const { bridge, call, callSync, completion, warn } = require('./calls.js')
 const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('./errors.js')
-const { transaction } = require('./transaction.js')
 
-/** Returns a lease as a source of leases. transaction.js describes the members. */
+/** Returns a lease as a source of leases. fence/index.js describes the members. */
 let leaseSource
 
 /** A held lock. See index.d.ts next to this file. */
@@ -67,7 +66,7 @@ class Lease {
   }
 
   async transaction(target, body, options) {
-    return transaction(this.#source(), target, body, options)
+    return require('./fence/index.js').transaction(this.#source(), target, body, options)
   }
 
   #source() {
@@ -77,16 +76,11 @@ class Lease {
       client: this.#client,
       names: Object.keys(this.tokens),
       label: `lock ${JSON.stringify(this.name)}`,
-      fence: (timeout, evictStale) => callSync(() => this.#native.fence(timeout, evictStale)),
       acquire: async () => {
         this.check()
         return source
       },
       release: async () => {}, // the owner of the lease does that
-      split: (held) => {
-        const reused = held.filter(({ lease }) => lease === this)
-        return reused.length > 0 ? { reused } : { reused, rest: source }
-      },
     }
     return source
   }

@@ -7,7 +7,6 @@ const check = require('./arguments.js')
 const { bridge, call, callSync } = require('./calls.js')
 const { asTask, caller, link } = require('./caller.js')
 const { Lease, leaseSource, releaseOrWarn, using } = require('./lease.js')
-const { transaction } = require('./transaction.js')
 
 const ACQUIRE_OPTIONS = { timeout: check.number, signal: check.signal }
 const ACQUIRE_SYNC_OPTIONS = { timeout: check.number }
@@ -91,25 +90,20 @@ class Lock {
   }
 
   async transaction(target, body, options) {
-    return transaction(this.#source(), target, body, options)
+    return require('./fence/index.js').transaction(this.#source(), target, body, options)
   }
 
-  /** Returns this lock as a source of leases. transaction.js describes the members. */
+  /** Returns this lock as a source of leases. fence/index.js describes the members. */
   #source() {
     return {
       label: `lock ${JSON.stringify(this.name)}`,
       names: this.#names,
-      fence: (timeout, evictStale) => callSync(() => this.#native.fence(timeout, evictStale)),
+      client: this.#client,
+      native: this.#native,
       acquire: async (timeout, signal) => leaseSource(await this.acquire({ timeout, signal })),
       // An error after the commit would make the caller repeat the transaction.
       release: ({ lease }) => releaseOrWarn(lease),
-      split: (held) => {
-        const ofClient = held.filter(({ client }) => client === this.#client)
-        const reused = ofClient.filter(({ names }) => names.some((n) => this.#names.includes(n)))
-        const others = this.#names.filter((n) => !reused.some(({ names }) => names.includes(n)))
-        if (others.length === 0) return { reused }
-        return { reused, rest: this.#client.lockAll(others, this.#options).#source() }
-      },
+      subset: (names) => this.#client.lockAll(names, this.#options).#source(),
     }
   }
 

@@ -1,5 +1,7 @@
 // Databases for the tests of transactions, and the built-in pools as targets.
 
+import assert from 'node:assert/strict'
+import { AsyncResource } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
 import mysql from 'mysql2/promise'
@@ -13,6 +15,12 @@ export const SELL = 'UPDATE product SET stock = 0, sold = sold + 1'
 
 export const PRODUCT_TABLE = 'CREATE TABLE product (id int PRIMARY KEY, stock int, sold int)'
 export const FIRST_PRODUCT = 'INSERT INTO product VALUES (123, 1, 0)'
+
+export const notEntered = () => assert.fail('the body must not run')
+export const unfenced = (message) => ({ name: 'UnfencedError', code: 'UNFENCED', message })
+
+/** Runs `work` outside the context of any body, like another request. */
+export const asOtherCaller = AsyncResource.bind((work) => work())
 
 /** Returns a new name for a database. */
 export function databaseName() {
@@ -33,8 +41,8 @@ export async function rows(connection, sql) {
 }
 
 /**
- * Creates a database with the fence table and one unit in stock. `server` is a word of the
- * scenario table, such as `MariaDB`.
+ * Creates a database with the fence table and one unit in stock. `server` is a kind of server,
+ * such as `MariaDB`.
  */
 export async function sqlDatabase(server) {
   const url = new URL(serverUrl(server))
@@ -108,7 +116,6 @@ export function plainAdapter({ pool, dialect }) {
       }
     },
     execute: (connection, { text, values }) => connection.query(text, values),
-    pools: [pool],
   }
 }
 

@@ -5,11 +5,11 @@ import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { connect, outsideTransaction } from '../index.mjs'
+import { connect } from '../index.mjs'
 import native from '../lib/native.js'
 import { databaseName, event, FIRST_PRODUCT, PRODUCT_TABLE, sqlDatabase } from './databases.mjs'
 import * as libraries from './orms/libraries.mjs'
-import { expectations, runScenarios } from './scenarios.mjs'
+import { runScenarios } from './scenarios.mjs'
 import { directory, ROOT, serverUrl } from './support.mjs'
 
 const { LIBRARIES } = libraries
@@ -82,7 +82,7 @@ async function openShop(t, recipe, server) {
   })
   // Each library must pass this name on unchanged.
   const lock = client.lock(`product/'?$1:x\\é"%`)
-  const target = await runBlock(recipe, { ...library.names, lock }, database.dialect)
+  const target = await runBlock(recipe, { ...library.names, lock }, server.toLowerCase())
   assert.equal((await database.product()).stock, 0)
   await database.restock()
   const hooked = (hook) => ({
@@ -117,32 +117,8 @@ const MISTAKES = {
     await assert.rejects(lock.transaction(target, body), RangeError)
   },
 
-  async 'g11: a query that forgets tx is rejected'({ lock, target, read, sell, outside }) {
-    for (const query of [read, sell]) {
-      const body = () => query(outside)
-      await assert.rejects(lock.transaction(target, body), /a second connection/)
-    }
-    await lock.transaction(target, () => outsideTransaction(() => read(outside)))
-  },
-
-  async 'g11: tx is useless after the block'({ lock, target, sell }) {
-    const kept = []
-    await lock.transaction(target, (tx) => kept.push(tx))
-    await assert.rejects(async () => sell(kept[0]))
-  },
-
-  async 'g11: a returned list of queries is rejected'({ lock, target, read }) {
-    let query
-    const body = (tx) => {
-      query = Promise.allSettled([read(tx)])
-      return [query]
-    }
-    await assert.rejects(lock.transaction(target, body), UNFENCED)
-    await query
-  },
-
   async 'g11: an adapter that begins nothing is rejected'({ lock, target, sell, outside }) {
-    const careless = { ...target, pools: [], begin: (work) => work(outside) }
+    const careless = { ...target, begin: (work) => work(outside) }
     // libsql runs each statement on any connection, so the check itself fails.
     const expected = target.dialect === 'sqlite' ? /ROLLBACK/ : { code: 'INVALID_ARGUMENT' }
     await assert.rejects(lock.transaction(careless, sell), expected)
@@ -167,10 +143,14 @@ test('each block of the page has its test', () => {
   assert.deepEqual(headings, [...Object.keys(LIBRARIES), FORGOTTEN])
 })
 
+function serversOf(recipe) {
+  if (recipe.endsWith('SQLite')) return ['SQLite']
+  return recipe.startsWith('Mongo') ? ['MongoDB'] : ['PostgreSQL', 'MariaDB', 'MySQL']
+}
+
 describe('the recipes', { concurrency: 4 }, () => {
   for (const recipe of Object.keys(LIBRARIES)) {
-    for (const [server, outcomes] of expectations(recipe.replace(' on SQLite', ''))) {
-      if ((server === 'SQLite') !== recipe.endsWith('SQLite')) continue
+    for (const server of serversOf(recipe)) {
       test(`${recipe} [${server}]`, { timeout: 300_000, concurrency: 1 }, async (t) => {
         const shop = await openShop(t, recipe, server)
         for (const [name, run] of Object.entries(MISTAKES)) {
@@ -179,21 +159,17 @@ describe('the recipes', { concurrency: 4 }, () => {
             assert.equal(await shop.sold(), 0)
           })
         }
-        await runScenarios(t, shop, outcomes)
+        await runScenarios(t, shop)
       })
     }
   }
 })
 
-test('g11: Drizzle on a lent connection cannot begin an inner transaction', async (t) => {
-  const { lock, pool, sell, sold } = await openShop(t, 'Drizzle', 'PostgreSQL')
+test("g11: Drizzle's transaction on a pool's connection is reported as a commit", async (t) => {
+  const { lock, pool, sell } = await openShop(t, 'Drizzle', 'PostgreSQL')
   const { drizzle } = await libraries.load('drizzle-orm/node-postgres')
-  const body = async (connection) => {
-    await sell(drizzle(connection))
-    await assert.rejects(drizzle(connection).transaction(() => {}))
-  }
-  await assert.rejects(lock.transaction(pool, body), /can't begin or end a transaction/)
-  assert.equal(await sold(), 0)
+  const body = (connection) => drizzle(connection).transaction(sell)
+  await assert.rejects(lock.transaction(pool, body), { ...UNFENCED, message: /may be stored/ })
 })
 
 test("Drizzle's inner transaction is a savepoint under its adapter", async (t) => {
@@ -208,7 +184,7 @@ test("Drizzle's inner transaction is a savepoint under its adapter", async (t) =
 test('g11: an adapter that begins a savepoint is rejected', async (t) => {
   const { lock, target, sell } = await openShop(t, 'Knex', 'PostgreSQL')
   await target.begin(async (trx) => {
-    const inner = { ...target, pools: [], begin: (work) => trx.transaction(work) }
+    const inner = { ...target, begin: (work) => trx.transaction(work) }
     await assert.rejects(lock.transaction(inner, sell), /began a savepoint/)
   })
 })
@@ -217,22 +193,16 @@ for (const [recipe, server] of [
   ['Knex', 'MySQL'],
   ["MongoDB's driver", 'MongoDB'],
 ]) {
-  test(`g11: an adapter without pools can't use an old snapshot [${server}]`, async (t) => {
+  test(`g11: an adapter can't use an old snapshot [${server}]`, async (t) => {
     const { lock, target, inOpenTransaction, read, sell } = await openShop(t, recipe, server)
-    await inOpenTransaction(async (tx, inner) => {
+    const late = inOpenTransaction(async (tx, inner) => {
       await read(tx)
       await lock.transaction(target, sell)
-      const late = lock.transaction({ ...inner, pools: [] }, sell, { timeout: 0 })
-      await assert.rejects(late, { code: 'INVALID_ARGUMENT', message: /snapshot/ })
+      await lock.transaction(inner, assert.fail, { timeout: 0 })
     })
+    await assert.rejects(late, { code: 'INVALID_ARGUMENT', message: /snapshot/ })
   })
 }
-
-test("g11: a query of Kysely that isn't executed is rejected", async (t) => {
-  const { lock, target } = await openShop(t, 'Kysely', 'PostgreSQL')
-  const body = (trx) => trx.updateTable('product').set({ stock: 0 })
-  await assert.rejects(lock.transaction(target, body), /hasn't awaited/)
-})
 
 test("Sequelize's afterCommit hook can take the same lock", async (t) => {
   const { lock, target, sell, sold } = await openShop(t, 'Sequelize', 'PostgreSQL')
@@ -255,7 +225,7 @@ test("g11: a body that MongoDB's driver runs again is fenced again", async (t) =
   const first = lock.transaction(target, async (session) => {
     await read(session)
     if (++runs === 1)
-      await outsideTransaction(() => sell()) // a write conflict
+      await sell() // a write conflict
     else await (isRunningAgain.resolve() ?? resumed)
     await sell(session)
   })
@@ -267,39 +237,17 @@ test("g11: a body that MongoDB's driver runs again is fenced again", async (t) =
   assert.deepEqual([runs, await sold()], [2, 2])
 })
 
-for (const server of ['PostgreSQL', 'MySQL']) {
-  test(`g11: TypeORM's recipe covers its replicas [${server}]`, async (t) => {
-    const { lock, url, names, read } = await openShop(t, 'TypeORM', server)
-    const { type, entities } = names.dataSource.options
-    const replication = { master: { url }, slaves: [{ url }] }
-    const { DataSource } = await libraries.load('typeorm')
-    const dataSource = await new DataSource({ type, entities, replication }).initialize()
-    try {
-      const dialect = server.toLowerCase()
-      const target = await runBlock('TypeORM', { ...names, dataSource, lock }, dialect)
-      const body = () => read(dataSource.manager)
-      await assert.rejects(lock.transaction(target, body), /a second connection/)
-    } finally {
-      await dataSource.destroy()
+test("g11: a body can't replace the transaction of its MongoDB session", async (t) => {
+  const { lock, target, sell, sold } = await openShop(t, "MongoDB's driver", 'MongoDB')
+  for (const next of [sell, () => {}]) {
+    const body = async (session) => {
+      await session.abortTransaction()
+      session.startTransaction()
+      await next(session)
     }
-  })
-}
-
-test("g11: Drizzle's recipe covers its replicas", async (t) => {
-  const { lock, pool, names, read } = await openShop(t, 'Drizzle', 'PostgreSQL')
-  const { drizzle } = await libraries.load('drizzle-orm/node-postgres')
-  const { withReplicas } = await libraries.load('drizzle-orm/pg-core')
-  const db = withReplicas(names.db, [drizzle({ client: pool })])
-  const target = await runBlock('Drizzle', { ...names, db, lock }, 'postgresql')
-  const body = () => read(db)
-  await assert.rejects(lock.transaction(target, body), /a second connection/)
-})
-
-test("g11: Mongoose's connection in pools stands for its client", async (t) => {
-  const { lock, target, names, sell } = await openShop(t, 'Mongoose', 'MongoDB')
-  const adapter = { ...target, pools: [names.connection] }
-  const body = () => sell()
-  await assert.rejects(lock.transaction(adapter, body), /a second connection/)
+    await assert.rejects(lock.transaction(target, body), UNFENCED)
+  }
+  assert.equal(await sold(), 0)
 })
 
 test('a pool of the package mariadb is rejected with the cure', async (t) => {

@@ -1,75 +1,162 @@
-// Tests of the wrapped pools, and of the drivers' callbacks, cursors and streams.
+// Tests of the pools of pg and mysql2 as targets, and of the fence's cost.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
-import Cursor from 'pg-cursor'
-import { onEachDatabase, openPool, plainAdapter, READ, SELL, shop } from './databases.mjs'
-import { slow } from './support.mjs'
+import {
+  notEntered,
+  onEachDatabase,
+  openPool,
+  plainAdapter,
+  READ,
+  rows,
+  SELL,
+  shop,
+  unfenced,
+} from './databases.mjs'
+import { DATABASE_KINDS, Program, slow } from './support.mjs'
 
-const notEntered = () => assert.fail('the body must not run')
-const SECOND_CONNECTION = { code: 'UNFENCED', message: /a second connection/ }
-const NO_CONNECTION = { code: 'INVALID_ARGUMENT', message: /took no connection from its pools/ }
+const ENDED = unfenced(/ended the fenced transaction/)
 
-test("g11: an adapter that doesn't use its pools is rejected", async (t) => {
-  const found = await shop(t, 'postgresql')
-  for (const pool of [openPool(found.url), { execute() {} }]) {
-    const adapter = { ...plainAdapter(found), pools: [pool] }
-    await assert.rejects(found.lock.transaction(adapter, notEntered), NO_CONNECTION)
-  }
-})
+/** Runs `work` with a pool of one connection, and that connection as the driver keeps it. */
+async function withOneConnection({ url, dialect }, work) {
+  const pool = openPool(url, 1)
+  const connection = await (dialect === 'mysql' ? pool.getConnection() : pool.connect())
+  connection.release()
+  await work(pool, dialect === 'mysql' ? connection.connection : connection).finally(() =>
+    pool.end(),
+  )
+}
 
-onEachDatabase('g11: an adapter on an open transaction leaves it intact', async (found) => {
-  const adapter = plainAdapter(found)
-  await adapter.begin(async (connection) => {
-    await connection.query(SELL)
-    const inner = { ...adapter, begin: (work) => work(connection) }
-    await assert.rejects(found.lock.transaction(inner, notEntered), NO_CONNECTION)
+/** The statements that the fence adds to BEGIN and COMMIT: without a timeout, and with one. */
+const ADDED = {
+  postgresql: { pool: [2, 2], adapter: [3, 3] },
+  mariadb: { pool: [3, 3], adapter: [6, 6] },
+  mysql: { pool: [3, 5], adapter: [6, 8] },
+}
+
+for (const kind of DATABASE_KINDS) {
+  test(`the fence adds a fixed number of statements [${kind}]`, async (t) => {
+    const found = await shop(t, kind)
+    await withOneConnection(found, async (pool, connection) => {
+      await found.lock.transaction(pool, () => {}) // asks a new connection for its dialect
+      const { mock } = t.mock.method(connection, 'query')
+      const adapter = { ...plainAdapter({ ...found, pool }), dialect: kind }
+      const added = { pool: [], adapter: [] }
+      for (const [name, target] of Object.entries({ pool, adapter })) {
+        for (const timeout of [undefined, 100_000]) {
+          mock.resetCalls()
+          await found.lock.transaction(target, () => {}, { timeout })
+          added[name].push(mock.callCount() - 2)
+        }
+      }
+      assert.deepEqual(added, ADDED[kind])
+    })
   })
-  assert.equal(await found.sold(), 1)
+
+  test(`pool and connection keep their methods, listeners and statements [${kind}]`, async (t) => {
+    const found = await shop(t, kind)
+    await withOneConnection(found, async (pool, connection) => {
+      const { mock } = t.mock.method(connection, 'query')
+      const describe = (object) => ({
+        methods: [object.query, object.execute, object.connect, object.getConnection],
+        listeners: Object.fromEntries(object.eventNames().map((e) => [e, object.listenerCount(e)])),
+      })
+      async function observe() {
+        mock.resetCalls()
+        await pool.query(READ)
+        return [mock.callCount(), ...[pool, pool.pool ?? pool, connection].map(describe)]
+      }
+      const before = await observe()
+      assert.deepEqual(await found.lock.using(observe), before)
+      await found.lock.transaction(pool, (tx) =>
+        assert.ok([tx, tx.connection].includes(connection)),
+      )
+      assert.deepEqual(await observe(), before)
+    })
+  })
+}
+
+test("a plain lock doesn't load the fence", async (t) => {
+  const code = `
+    import { createRequire } from 'node:module'
+    const client = await fencelock.connect('memory:')
+    await client.lock('a').using(() => {})
+    console.log(Object.keys(createRequire(import.meta.url).cache).join())`
+  const modules = await new Program(t, code).line()
+  assert.match(modules, /lib.lock\.js/)
+  assert.doesNotMatch(modules, /lib.fence\b/)
 })
 
-test("a wrapped pool follows later changes of its class's methods", async (t) => {
-  const { pool, lock } = await shop(t, 'postgresql')
-  await lock.transaction(pool, () => {})
-  const query = t.mock.method(Object.getPrototypeOf(pool), 'query')
-  await pool.query(READ)
-  assert.equal(query.mock.callCount(), 1)
-})
-
-test("g11: a callback of the body's connection belongs to the body", async (t) => {
-  const { pool, lock, sold } = await shop(t, 'postgresql')
-  const body = (connection) =>
-    new Promise((resolve) => connection.query(READ, () => pool.query(SELL, resolve)))
-  await assert.rejects(lock.transaction(pool, body), SECOND_CONNECTION)
-  assert.equal(await sold(), 0)
-})
-
-test('an open cursor ends in a rollback, and a finished one commits', async (t) => {
-  const { pool, lock, sold } = await shop(t, 'postgresql')
-  const reading = (count, end) => async (connection) => {
-    await connection.query(SELL)
-    await connection.query(new Cursor('SELECT generate_series(1, 5)')).read(count)
-    return end?.()
-  }
-  await assert.rejects(lock.transaction(pool, reading(1)), /left a cursor or a stream open/)
-  const decline = () => Promise.reject(new RangeError('declined'))
-  await assert.rejects(lock.transaction(pool, reading(1, decline)), RangeError)
-  await lock.transaction(pool, reading(10))
+onEachDatabase('a body can use savepoints', async (found) => {
+  const { pool, lock, sold } = found
+  await lock.transaction(pool, async (connection) => {
+    for (const sql of [SELL, 'SAVEPOINT a', SELL, 'ROLLBACK TO SAVEPOINT a']) {
+      await connection.query(sql)
+    }
+  })
   assert.equal(await sold(), 1)
 })
 
-slow("a rejected query on mysql2's callback pool causes no unhandled rejection", async (t) => {
-  const { pool, lock } = await shop(t, 'mysql')
-  const stream = () => pool.pool.query(READ).stream()
-  await assert.rejects(lock.transaction(pool, stream), SECOND_CONNECTION)
+onEachDatabase("g11: a body can't replace its transaction", async ({ pool, lock, sold }) => {
+  const body = async (connection) => {
+    for (const sql of [SELL, 'ROLLBACK', 'BEGIN', SELL]) await connection.query(sql)
+  }
+  await assert.rejects(lock.transaction(pool, body), ENDED)
+  assert.equal(await sold(), 0)
 })
 
-slow("g11: mysql2's inner connection streams, but only in its block", async (t) => {
-  const { pool, lock } = await shop(t, 'mysql')
-  let inner
-  await lock.transaction(pool, async ({ connection }) => {
-    inner = connection
-    assert.deepEqual(await inner.query(READ).stream().toArray(), [{ stock: 1 }])
-  })
-  assert.throws(() => inner.query(SELL), /after its body had returned/)
+test('a body that releases its connection gets a warning', async (t) => {
+  const { pool, lock } = await shop(t, 'postgresql')
+  const warning = once(process, 'warning')
+  await lock.transaction(pool, (connection) => connection.release())
+  assert.match((await warning)[0].message, /must not release its connection/)
 })
+
+for (const kind of ['mariadb', 'mysql']) {
+  slow(`g11: statements after a caught deadlock are not stored [${kind}]`, async (t) => {
+    const found = await shop(t, kind)
+    const { pool, lock, sold } = found
+    await pool.query('CREATE TABLE ballast (id int PRIMARY KEY)')
+    const body = async (connection) => {
+      await connection.query(SELL)
+      await plainAdapter(found).begin(async (other) => {
+        // InnoDB rolls back the transaction that has written less.
+        await other.query('INSERT INTO ballast VALUES ?', [
+          Array.from(Array(99).keys(), (n) => [n]),
+        ])
+        await Promise.all([
+          other.query(`${READ} FOR UPDATE`),
+          assert.rejects(connection.query('DELETE FROM ballast WHERE id = 1'), { errno: 1213 }),
+        ])
+      })
+      await connection.query(SELL)
+    }
+    await assert.rejects(lock.transaction(pool, body), ENDED)
+    assert.equal(await sold(), 0)
+  })
+
+  slow(`g11: a connection keeps its autocommit, but not an old snapshot [${kind}]`, async (t) => {
+    const found = await shop(t, kind)
+    await withOneConnection(found, async (pool) => {
+      for (const autocommit of [1, 0]) {
+        await found.restock()
+        await pool.query(`SET autocommit = ${autocommit}`)
+        await pool.query(READ)
+        await found.pool.query(SELL)
+        assert.deepEqual(await found.lock.transaction(pool, (tx) => rows(tx, READ)), [{ stock: 0 }])
+        assert.deepEqual(await rows(pool, 'SELECT @@autocommit AS autocommit'), [{ autocommit }])
+      }
+    })
+  })
+
+  slow(`g11: the level of the session can't hide a call's snapshot [${kind}]`, async (t) => {
+    const found = await shop(t, kind)
+    await withOneConnection(found, async (pool) => {
+      await pool.query('SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED')
+      const body = () => found.client.lock('b').transaction(pool, notEntered)
+      const outer = found.lock.transaction(pool, body, { isolation: 'repeatable read' })
+      await assert.rejects(outer, /snapshot.*lockAll/)
+    })
+  })
+}

@@ -2,10 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { connect, outsideTransaction } from '../index.mjs'
+import { connect } from '../index.mjs'
 import {
+  asOtherCaller,
   event,
   hookedPool,
+  notEntered,
   onEachDatabase,
   plainAdapter,
   READ,
@@ -15,8 +17,7 @@ import {
 } from './databases.mjs'
 import { slow } from './support.mjs'
 
-const notEntered = () => assert.fail('the body must not run')
-const CURES = { name: 'LockTimeoutError', message: /lease\.transaction.*outsideTransaction/ }
+const CURES = { name: 'LockTimeoutError', message: /lease\.transaction.*set a timeout/ }
 /** A timeout that is never reached. With it, MySQL waits at the fence in slices too. */
 const PATIENT = { timeout: 100_000 }
 
@@ -39,10 +40,7 @@ const RIVALS = {
 for (const [name, startRival] of Object.entries(RIVALS)) {
   onEachDatabase(`g11: a purchase that a body starts waits at the row: ${name}`, async (found) => {
     const { pool, client, lock, dialect, restock, sold } = found
-    for (const asTarget of [
-      (pool) => pool,
-      (pool) => ({ ...plainAdapter({ pool, dialect }), pools: [] }),
-    ]) {
+    for (const asTarget of [(pool) => pool, (pool) => plainAdapter({ pool, dialect })]) {
       await restock()
       // The rival begins a second transaction only after the fence has stopped its first one.
       const wasStopped = event()
@@ -98,7 +96,7 @@ slow('the limit of 5 s only applies to a call in a body that still runs', async 
     patient.push(client.lock('b').transaction(pool, () => {}))
   })
   await lock.transaction(pool, async () => {
-    patient.push(outsideTransaction(() => lock.transaction(pool, () => {})))
+    patient.push(asOtherCaller(() => lock.transaction(pool, () => {})))
     await assert.rejects(lock.transaction(pool, notEntered), CURES)
   })
   await lease.release()

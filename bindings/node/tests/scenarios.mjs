@@ -1,4 +1,4 @@
-// Runs the scenarios of core/docs/databases.md, and compares each outcome with the page's table.
+// Runs the seven scenarios that every target of the fence must pass.
 //
 // A shop is one target on one database, with one unit in stock:
 //
@@ -9,31 +9,29 @@
 
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { connect, FencelockError } from '../index.mjs'
 import { event } from './databases.mjs'
-import { MAX_LATENESS, QUICK, ROOT } from './support.mjs'
+import { MAX_LATENESS, QUICK } from './support.mjs'
 
 /** A timeout that is never reached. With it, MySQL waits at the fence in slices too. */
 const PATIENT = { timeout: 100_000 }
 
-const PAGE = readFileSync(join(ROOT, 'core/docs/databases.md'), 'utf8')
-const [HEADER, , ...ROWS] = PAGE.split('\n## Scenarios\n')[1]
-  .match(/^(\|.*\n)+/m)[0]
-  .trim()
-  .split('\n')
-  .map((line) => line.split('|').slice(1, -1))
-  .map((cells) => cells.map((cell) => cell.trim().replaceAll('`', '')))
-
-/** Returns the table's outcomes for a target, as pairs of a database and its cells by scenario. */
-export function expectations(target) {
-  const rows = ROWS.filter(([name]) => name === `Node: ${target}`)
-  assert.ok(rows.length > 0, `the table has no row for ${target}`)
-  return rows.flatMap(([, databases, ...cells]) => {
-    const outcomes = cells.map((cell, index) => [HEADER[index + 2], cell])
-    return databases.split(', ').map((database) => [database, outcomes])
-  })
+/** Returns the outcome of a scenario: the unit is sold once, unless this function names an error. */
+function expectedOutcome(scenario, { dialect, target, pool }) {
+  switch (scenario) {
+    case 'Commit inside':
+      return dialect === 'sqlite' ? "driver's error" : 'UNFENCED'
+    case 'Caught failure inside':
+      return ['postgresql', 'mongodb'].includes(dialect) ? 'UNFENCED' : 'sold once'
+    case 'Open transaction':
+      if (dialect === 'sqlite') return 'n/a'
+      // An adapter's transaction at READ COMMITTED has no old snapshot.
+      return dialect === 'postgresql' && target !== pool ? 'sold once' : 'INVALID_ARGUMENT'
+    case 'Frozen holder':
+      return 'TIMEOUT'
+    default:
+      return 'sold once'
+  }
 }
 
 function buy(shop, lock, { target = shop.target, before, pause, options = PATIENT } = {}) {
@@ -138,8 +136,9 @@ async function outcome(scenario, test) {
 }
 
 /** Runs all scenarios of one shop, as subtests. */
-export async function runScenarios(t, shop, outcomes) {
-  for (const [scenario, expected] of outcomes) {
+export async function runScenarios(t, shop) {
+  for (const scenario of Object.keys(SCENARIOS)) {
+    const expected = expectedOutcome(scenario, shop)
     await t.test(`g11: ${scenario}: ${expected}`, async (t) => {
       if (expected === 'n/a') {
         return assert.deepEqual([scenario, shop.inOpenTransaction], ['Open transaction', undefined])

@@ -1,9 +1,11 @@
-// The scenarios of core/docs/databases.md on the built-in pools. orms.test.mjs has the adapters.
+// The seven scenarios on the built-in pools. orms.test.mjs has the adapters.
 
 import { describe, test } from 'node:test'
 import { hookedPool, READ, rows, SELL, sqlDatabase } from './databases.mjs'
-import { expectations, runScenarios } from './scenarios.mjs'
+import { runScenarios } from './scenarios.mjs'
 import { QUICK } from './support.mjs'
+
+const SERVERS = { pg: ['PostgreSQL', 'PgBouncer'], mysql2: ['MariaDB', 'MySQL'] }
 
 function poolShop(database) {
   const { pool, dialect } = database
@@ -28,14 +30,14 @@ function poolShop(database) {
   }
 }
 
-describe('the scenario table', { concurrency: true }, () => {
-  for (const driver of ['pg', 'mysql2']) {
-    for (const [server, outcomes] of expectations(driver)) {
+describe('the scenarios', { concurrency: true }, () => {
+  for (const [driver, servers] of Object.entries(SERVERS)) {
+    for (const server of servers) {
       if (QUICK && server !== 'PostgreSQL') continue
       test(`${driver} [${server}]`, { timeout: 300_000, concurrency: 1 }, async (t) => {
         const database = await sqlDatabase(server)
         t.after(database.drop)
-        await runScenarios(t, poolShop(database), outcomes)
+        await runScenarios(t, poolShop(database))
       })
     }
   }

@@ -6,9 +6,11 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import callbacks from 'mysql2'
 import pg from 'pg'
-import { ConflictError, LockLostError, outsideTransaction, UnsupportedError } from '../index.mjs'
+import { ConflictError, LockLostError, UnsupportedError } from '../index.mjs'
 import {
+  asOtherCaller,
   hookedPool,
+  notEntered,
   onEachDatabase,
   openPool,
   plainAdapter,
@@ -17,8 +19,6 @@ import {
   shop,
 } from './databases.mjs'
 import { serverUrl, slow, waitUntil } from './support.mjs'
-
-const notEntered = () => assert.fail('the body must not run')
 
 /** Checks that the lock is free at once. */
 async function assertReleased(lock) {
@@ -74,7 +74,7 @@ onEachDatabase("the lock's own timeout ends the wait at the fence", async (found
     await client.forceRelease(lock.name)
     const blocked = { name: 'LockTimeoutError', message: /still open in database session \d+/ }
     await assert.rejects(
-      outsideTransaction(() => limited.transaction(pool, notEntered)),
+      asOtherCaller(() => limited.transaction(pool, notEntered)),
       blocked,
     )
   })
@@ -116,7 +116,7 @@ onEachDatabase('the isolation level of a call can be chosen', async ({ pool, loc
   const body = async (connection) => {
     const read = async () => (await rows(connection, 'SELECT sold FROM product'))[0].sold
     const before = await read()
-    await outsideTransaction(() => pool.query(SELL))
+    await pool.query(SELL)
     return (await read()) - before
   }
   assert.equal(await lock.transaction(pool, body, { isolation: 'read committed' }), 1)
@@ -134,7 +134,6 @@ test('wrong options and adapters are rejected before the acquire', async (t) => 
     [adapter, { isolation: 'serializable' }, /in the adapter's begin/],
     [{ ...adapter, dialect: 'oracle' }, {}, /expected postgresql/],
     [{ ...adapter, execute: undefined }, {}, /execute must be a function/],
-    [{ ...adapter, pools: [undefined] }, {}, /each of pools/],
   ]) {
     const invalid = { code: 'INVALID_ARGUMENT', message }
     await assert.rejects(lock.transaction(target, notEntered, options), invalid)
@@ -203,7 +202,7 @@ onEachDatabase('an abort ends the wait at the fence', async ({ pool, client, loc
     let attempts = 0
     const target = hookedPool(pool, () => ++attempts === 2 && abort.abort(new Error('enough')))
     const options = { signal: abort.signal, timeout: 100_000 }
-    const waiting = outsideTransaction(() => lock.transaction(target, notEntered, options))
+    const waiting = asOtherCaller(() => lock.transaction(target, notEntered, options))
     await assert.rejects(waiting, /enough/)
     await assertReleased(lock)
   })
@@ -243,4 +242,18 @@ slow('a callback pool works too, and other objects are rejected before the acqui
     )
   }
   await assert.rejects(lock.transaction(pool), /a function/)
+})
+
+test("g11: a faulty adapter can't hide an error", async (t) => {
+  const found = await shop(t, 'postgresql')
+  const adapter = plainAdapter(found)
+  const run = (members, body) => found.lock.transaction({ ...adapter, ...members }, body)
+  await assert.rejects(run({ begin() {} }, notEntered), /must call work/)
+  const withoutResult = async (tx, statement) => void (await adapter.execute(tx, statement))
+  await assert.rejects(run({ execute: withoutResult }, notEntered), /didn't return the row/)
+  const swallowing = (work) => adapter.begin(work).catch(() => {})
+  await assert.rejects(
+    run({ begin: swallowing }, (tx) => tx.query('SELECT * FROM nowhere')),
+    /nowhere/,
+  )
 })

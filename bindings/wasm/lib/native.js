@@ -250,8 +250,8 @@ class Fence extends Handle {
     return this.#action('checkJoin', dialect)
   }
 
-  raise(lease, dialect, start, depth) {
-    return this.#action('raise', lease.handle, dialect, start, depth)
+  write(lease, dialect, start) {
+    return this.#action('write', lease.handle, dialect, start)
   }
 
   verify() {

@@ -24,11 +24,11 @@ const isPostgresql = database.startsWith('postgresql:')
 const pool = isPostgresql
   ? new (require('pg').Pool)({ connectionString: database })
   : require('mysql2/promise').createPool(database)
-const lend = isPostgresql ? 'connect' : 'getConnection'
-const lent = pool[lend].bind(pool)
-pool[lend] = async () => {
+const method = isPostgresql ? 'connect' : 'getConnection'
+const checkOut = pool[method].bind(pool)
+pool[method] = async () => {
   await at('locked')
-  return lent()
+  return checkOut()
 }
 
 async function query(connection, sql) {

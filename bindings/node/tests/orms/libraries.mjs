@@ -2,7 +2,7 @@
 //
 // - `names`, the variables that the recipe uses
 // - `read`, `sell`, `commit` and `fail`, as scenarios.mjs describes them
-// - `outside`, which stands in for the transaction in a body that forgets it
+// - `outside`, which stands in for the transaction in an adapter that begins none
 // - `close`
 
 import { createRequire } from 'node:module'
@@ -144,7 +144,7 @@ export const LIBRARIES = {
     const db = new Kysely({ dialect: new Dialect({ pool }) })
     const sale = { stock: 0, sold: kyselySql`sold + 1` }
     return {
-      names: { db, pool },
+      names: { db },
       outside: db,
       read: async (trx) => (await trx.selectFrom('product').selectAll().execute())[0].stock,
       sell: (trx) => trx.updateTable('product').set(sale).execute(),

@@ -12,7 +12,6 @@ import fencelock, {
   type LockInfo,
   LockLostError,
   LockTimeoutError,
-  outsideTransaction,
 } from 'fencelock'
 
 const client: Client = await connect('redis://127.0.0.1/', { requestTimeout: 500, prefix: 'a:' })
@@ -47,12 +46,11 @@ const shop: Adapter<Tx> = {
   dialect: 'postgresql',
   begin: (work) => orm.transaction(work),
   execute: (tx, { text, values }) => tx.query(text, values),
-  pools: [orm],
 }
 const rows: { stock: number }[] = await both.transaction(shop, (tx) => tx.query('SELECT 1'), {
   evictStale: true,
 })
-await outsideTransaction(() => rows.length)
+console.log(rows.length)
 // @ts-expect-error: an ORM needs an adapter
 lock.transaction(orm, () => {})
 // @ts-expect-error: the body gets the adapter's transaction

@@ -27,15 +27,6 @@ export interface AdapterBase<Tx> {
    * fencelock calls `begin` again if it has to retry before the body.
    */
   begin(work: (tx: Tx) => Promise<unknown>): PromiseLike<unknown>
-  /**
-   * The pools of your library. A query that the body sends to one of them, instead of `tx`, fails
-   * with UnfencedError. Without `pools`, fencelock can't see such a query. If `begin` takes no
-   * connection from one of them, the call fails with InvalidArgumentError.
-   *
-   * fencelock wraps the method with which each pool hands out connections: `connect`,
-   * `getConnection`, `acquireConnection` or `startSession`. It also wraps `query` and `execute`.
-   */
-  pools?: readonly object[]
 }
 
 /** Connects fencelock to the transactions of a SQL library. */
@@ -44,7 +35,8 @@ export interface SqlAdapter<Tx> extends AdapterBase<Tx> {
   dialect: 'postgresql' | 'mysql' | 'mariadb' | 'sqlite'
   /**
    * Runs a statement in `tx`. Returns the rows as objects: an array, `{ rows }` or `[rows, …]`.
-   * Rejects with the library's error.
+   * Rejects with the driver's error, or with an error that has it as its `cause`. The errors of
+   * Prisma, Sequelize and TypeORM work too.
    */
   execute(tx: Tx, statement: Statement): unknown
 }

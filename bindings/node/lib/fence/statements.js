@@ -1,16 +1,8 @@
 'use strict'
 
-// Runs the statements of the core's fence through an adapter. Libraries wrap results and errors in
-// many ways, so this module reads both by their shape.
+// Calls the core's `Fence`, and runs its statements through an adapter.
 
-const { callSync } = require('./calls.js')
-
-/** The properties in which libraries keep the driver's error. */
-const WRAPPERS = ['cause', 'parent', 'driverError', 'meta', 'driverAdapterError']
-/** The properties that may hold a SQLSTATE or the vendor's code. */
-const CODES = ['sqlState', 'state', 'code', 'errno', 'errcode', 'rawCode', 'originalCode']
-/** Five characters with a digit among them, unlike Node's `EPIPE`. */
-const SQLSTATE = /^(?=.*\d)[0-9A-Z]{5}$/
+const { callSync } = require('../calls.js')
 
 /** The core's request to roll back and begin again. It never reaches the user. */
 class Retry extends Error {
@@ -20,11 +12,26 @@ class Retry extends Error {
   }
 }
 
+/** Returns the core's `Fence` for a source, and starts its timeout. */
+function newFence(source, timeout, evictStale) {
+  return callSync(() => source.native.fence(timeout, evictStale))
+}
+
+/** Returns one of the core's errors for a failure that this binding has seen. */
+function coreError(fence, failure) {
+  try {
+    callSync(() => fence.throwError(failure))
+  } catch (error) {
+    return error
+  }
+}
+
 /**
  * Carries out one procedure of the fence. `first` returns its first action. `check` runs before
- * each statement, and may throw to end the procedure.
+ * each statement, and may throw to end the procedure. Resolves to the number of failed statements.
  */
 async function runProcedure(fence, first, { adapter, tx }, check = () => {}) {
+  let failures = 0
   let action = callSync(first)
   while (action.kind === 'execute') {
     check()
@@ -32,6 +39,7 @@ async function runProcedure(fence, first, { adapter, tx }, check = () => {}) {
     try {
       result = await adapter.execute(tx, toStatement(adapter.dialect, action))
     } catch (error) {
+      failures += 1
       action = reportFailure(fence, error)
       continue
     }
@@ -39,6 +47,7 @@ async function runProcedure(fence, first, { adapter, tx }, check = () => {}) {
     action = callSync(() => fence.executed(value))
   }
   if (action.kind === 'retry') throw new Retry(action)
+  return failures
 }
 
 /** Reports a driver's error to the fence. Returns the next action, or throws. */
@@ -59,7 +68,7 @@ function reportFailure(fence, cause) {
   return action
 }
 
-/** Returns the `Statement` of index.d.ts. */
+/** Returns the `Statement` of targets.d.ts. */
 function toStatement(dialect, { sql, values }) {
   if (dialect === 'mongodb') return { command: JSON.parse(sql) }
   const parts = sql.split('?')
@@ -76,21 +85,22 @@ function findValue(result, column) {
   return findValue(result.rows ?? result.value, column)
 }
 
-/** Returns the codes and the message of the innermost error, which is the driver's. */
+/** Returns the code and the message of the driver's error, which a library may have wrapped. */
 function describe(error) {
-  const found = { message: String(error?.message ?? error) }
-  const layers = new Set([error])
-  for (const layer of layers) {
-    if (typeof layer !== 'object' || layer === null) continue
-    for (const code of CODES.map((key) => layer[key])) {
-      if (typeof code === 'string' && SQLSTATE.test(code)) found.sqlstate = code
-      else if (/^[1-9]\d*$/.test(String(code))) found.code = Number(code)
-    }
-    const message = layer.originalMessage ?? layer.message
-    if (typeof message === 'string') found.message = message
-    for (const key of WRAPPERS) layers.add(layer[key])
+  const chain = new Set([error])
+  for (const outer of chain) {
+    // Prisma and Sequelize 6 don't use the standard `cause`.
+    const inner = outer?.meta?.driverAdapterError ?? outer?.parent ?? outer?.cause
+    if (inner && typeof inner === 'object') chain.add(inner)
   }
-  return found
+  const { originalCode, originalMessage, errno, code, message } = [...chain].at(-1) ?? {}
+  // The core reads this value as a SQLSTATE or as a number, depending on the dialect.
+  const found = String(originalCode ?? errno ?? code)
+  return {
+    sqlstate: found,
+    code: /^\d+$/.test(found) ? Number(found) : undefined,
+    message: String(originalMessage ?? message ?? error),
+  }
 }
 
-module.exports = { Retry, reportFailure, runProcedure }
+module.exports = { Retry, coreError, newFence, reportFailure, runProcedure }

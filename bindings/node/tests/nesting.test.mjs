@@ -1,14 +1,21 @@
-// Tests of bodies that leave their transaction, and of nested calls.
+// Tests of calls that begin in a body. rivals.test.mjs has those that need one of its names.
 
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
 import { test } from 'node:test'
-import { outsideTransaction } from '../index.mjs'
-import { event, onEachDatabase, plainAdapter, READ, rows, SELL, shop } from './databases.mjs'
+import {
+  asOtherCaller,
+  event,
+  notEntered,
+  onEachDatabase,
+  openPool,
+  plainAdapter,
+  READ,
+  rows,
+  SELL,
+  shop,
+  unfenced,
+} from './databases.mjs'
 import { slow } from './support.mjs'
-
-const notEntered = () => assert.fail('the body must not run')
-const unfenced = (message) => ({ name: 'UnfencedError', code: 'UNFENCED', message })
 
 async function buy(connection) {
   const [{ stock }] = await rows(connection, READ)
@@ -21,125 +28,15 @@ async function isFree(lock) {
   return lease !== null
 }
 
-onEachDatabase("g11: a body can't begin or end a transaction", async (found) => {
-  const { pool, lock, sold, dialect } = found
-  const statements = [
-    'begin',
-    'START TRANSACTION',
-    ' COMMIT;',
-    'ROLLBACK',
-    { sql: 'ROLLBACK WORK' },
-  ]
-  const calls = statements.map((sql) => (connection) => connection.query(sql))
-  for (const method of dialect === 'mysql' ? ['beginTransaction', 'commit', 'rollback'] : []) {
-    calls.push((connection) => connection[method]())
-  }
-  for (const call of calls) {
-    const body = async (connection) => {
-      await connection.query(SELL)
-      await call(connection).catch(() => {})
-    }
-    await assert.rejects(lock.transaction(pool, body), unfenced(/can't begin or end/))
-  }
-  assert.equal(await sold(), 0)
-})
-
-onEachDatabase('a body can use savepoints, and keeps its connection', async (found) => {
-  const { pool, lock, sold } = found
-  await lock.transaction(pool, async (connection) => {
-    connection.release()
-    for (const sql of [SELL, 'SAVEPOINT a', SELL, 'ROLLBACK TO SAVEPOINT a']) {
-      await connection.query(sql)
-    }
-  })
-  assert.equal(await sold(), 1)
-})
-
-onEachDatabase('g11: statements after a hidden rollback are not stored', async (found) => {
-  const { pool, lock, sold } = found
-  const body = async (connection) => {
-    await connection.query(SELL)
-    await connection.query('/* as after a deadlock */ ROLLBACK')
-    await connection.query(SELL)
-  }
-  await assert.rejects(lock.transaction(pool, body), unfenced(/ended the fenced transaction/))
-  assert.equal(await sold(), 0)
-})
-
-onEachDatabase('g11: a connection is useless after its block', async (found) => {
-  const { pool, lock, sold, dialect } = found
-  const [connection, statement] = await lock.transaction(pool, async (connection) => [
-    connection,
-    dialect === 'mysql' && (await connection.prepare(SELL)),
-  ])
-  await assert.rejects(connection.query(SELL), unfenced(/after its body had returned/))
-  if (statement) assert.throws(() => statement.execute([]), unfenced(/after its body/))
-  assert.equal(await sold(), 0)
-})
-
-onEachDatabase('g11: a body that leaves queries running rolls back', async (found) => {
-  const { pool, lock, sold } = found
-  let forgotten
-  const body = (connection) => {
-    forgotten = assert.rejects(connection.query(SELL).then(() => connection.query(SELL)))
-  }
-  await assert.rejects(lock.transaction(pool, body), unfenced(/Await each query/))
-  await forgotten
-  assert.equal(await sold(), 0)
-})
-
-onEachDatabase("g11: a body can't use a second connection of its pool", async (found) => {
-  const { pool, lock, sold } = found
-  const body = async (connection) => {
-    await connection.query(SELL)
-    await pool.query(SELL).catch(() => {})
-  }
-  await assert.rejects(lock.transaction(pool, body), unfenced(/a second connection/))
-  assert.equal(await sold(), 0)
-})
-
-test('other callers use the pool while a body runs', async (t) => {
-  const { pool, lock, sold } = await shop(t, 'postgresql')
-  const [hasBegun, resumed] = [event(), event()]
-  const running = lock.transaction(pool, () => hasBegun.resolve() ?? resumed)
-  await hasBegun
-  assert.equal(await sold(), 0)
-  resumed.resolve()
-  await running
-})
-
-test('g11: work that outlives its body gets a warning, or its own transaction', async (t) => {
+test('g11: work that outlives its body gets its own transaction', async (t) => {
   const { pool, lock, sold } = await shop(t, 'postgresql')
   const ended = event()
   let later
   await lock.transaction(pool, () => {
     later = ended.then(() => lock.transaction(pool, buy)).then(sold)
   })
-  const warning = once(process, 'warning')
   ended.resolve()
   assert.equal(await later, 1)
-  assert.match((await warning)[0].message, /used the pool after its end/)
-})
-
-test('g11: an adapter without pools warns about a body that ignores tx', async (t) => {
-  const found = await shop(t, 'postgresql')
-  const warning = once(process, 'warning')
-  await found.lock.transaction({ ...plainAdapter(found), pools: [] }, () => buy(found.pool))
-  assert.match((await warning)[0].message, /didn't use its transaction/)
-})
-
-test("g11: a faulty adapter can't hide an error", async (t) => {
-  const found = await shop(t, 'postgresql')
-  const adapter = plainAdapter(found)
-  const run = (members, body) => found.lock.transaction({ ...adapter, ...members }, body)
-  await assert.rejects(run({ begin() {} }, notEntered), /must call work/)
-  const withoutResult = async (tx, statement) => void (await adapter.execute(tx, statement))
-  await assert.rejects(run({ execute: withoutResult }, notEntered), /didn't return the row/)
-  const swallowing = (work) => adapter.begin(work).catch(() => {})
-  await assert.rejects(
-    run({ begin: swallowing }, (tx) => tx.query('SELECT * FROM nowhere')),
-    /nowhere/,
-  )
 })
 
 onEachDatabase('concurrent nested calls take turns in the outer transaction', async (found) => {
@@ -150,7 +47,7 @@ onEachDatabase('concurrent nested calls take turns in the outer transaction', as
       return buy(connection)
     }
     await Promise.all([outer.transaction(pool, nested), outer.transaction(pool, nested)])
-    assert.equal(await outsideTransaction(sold), 0)
+    assert.equal(await sold(), 0)
   })
   assert.equal(await sold(), 1)
 })
@@ -178,7 +75,7 @@ onEachDatabase('g11: a name is fenced again after a savepoint has undone it', as
     await nested(async () => {
       await client.forceRelease('b')
       const rival = () => client.lock('b').transaction(pool, notEntered, { timeout: 0 })
-      await assert.rejects(outsideTransaction(rival), { code: 'TIMEOUT' })
+      await assert.rejects(asOtherCaller(rival), { code: 'TIMEOUT' })
     })
   }
   await lock.transaction(pool, body, { isolation: 'read committed' })
@@ -249,10 +146,29 @@ test("the commit waits for a nested call that the body doesn't await", async (t)
   assert.equal(await sold(), 1)
 })
 
-test("g11: a body can't work alongside its nested call", async (t) => {
-  const { pool, lock, sold } = await shop(t, 'postgresql')
-  const body = (connection, lease) => Promise.all([lease.transaction(pool, buy), buy(connection)])
-  await assert.rejects(lock.transaction(pool, body), unfenced(/during a nested call/))
+test("a nested fence that has to wait can't silently undo a query of the body", async (t) => {
+  const found = await shop(t, 'postgresql')
+  const { pool, client, lock, sold } = found
+  const [hasBegun, resumed] = [event(), event()]
+  const stale = client.lock('b').transaction(pool, () => hasBegun.resolve() ?? resumed)
+  await hasBegun
+  await client.forceRelease('b')
+
+  const plain = plainAdapter(found)
+  const hasSavepoint = event()
+  function execute(tx, statement) {
+    if (statement.sql.startsWith('SAVEPOINT')) hasSavepoint.resolve()
+    if (statement.sql.startsWith('ROLLBACK TO')) resumed.resolve()
+    return plain.execute(tx, statement)
+  }
+  const adapter = { ...plain, execute }
+  const body = (tx) =>
+    Promise.allSettled([
+      client.lock('b').transaction(adapter, notEntered),
+      hasSavepoint.then(() => tx.query(SELL)),
+    ])
+  await assert.rejects(lock.transaction(adapter, body), { code: 'TIMEOUT', message: /lockAll/ })
+  await stale
   assert.equal(await sold(), 0)
 })
 
@@ -271,16 +187,17 @@ test('a nested call fences another database with the same lease', async (t) => {
   })
 })
 
-test('g11: a second target on the same pool is rejected', async (t) => {
-  const found = await shop(t, 'postgresql')
-  const { pool, lock } = found
-  const body = (_, lease) => lease.transaction(plainAdapter(found), notEntered)
-  await assert.rejects(lock.transaction(pool, body), unfenced(/Pass the same object/))
+slow("a second target on an empty pool doesn't wait forever", async (t) => {
+  const { url, dialect, client, lock } = await shop(t, 'postgresql')
+  const pool = openPool(url, 1)
+  const body = () => client.lock('b').transaction(plainAdapter({ pool, dialect }), notEntered)
+  await assert.rejects(lock.transaction(pool, body), /the pool gave no connection/)
+  await pool.end()
 })
 
 slow("a second adapter for the same database doesn't wait forever", async (t) => {
   const found = await shop(t, 'postgresql')
-  const adapter = () => ({ ...plainAdapter(found), pools: [] })
+  const adapter = () => plainAdapter(found)
   const body = (_, lease) => lease.transaction(adapter(), notEntered)
-  await assert.rejects(found.lock.transaction(adapter(), body), unfenced(/of this lease holds/))
+  await assert.rejects(found.lock.transaction(adapter(), body), /with the same target/)
 })

@@ -1,0 +1,41 @@
+'use strict'
+
+// The entry point of the fence, which is loaded on first use. The core's `Fence` decides on all
+// statements and retries. This folder acquires, begins, waits and releases.
+//
+// A call gets its lease from a source, which stands for a lock or for a lease:
+//
+// - `names`, `client` and `native` describe the source, and `label` names it in messages.
+// - `acquire(timeout, signal)` resolves to the source of a lease, which the code calls `held`.
+// - `release(held)` releases that lease if the source has acquired it. It never rejects.
+// - Only a lease has `lease`, and only a lock has `subset(names)`.
+
+const check = require('../arguments.js')
+const { runInNewTransaction } = require('./attempt.js')
+const { currentScope } = require('./block.js')
+const { runNested } = require('./nesting.js')
+const { newFence } = require('./statements.js')
+const { ISOLATION_LEVELS, adapterFor } = require('./targets.js')
+
+const OPTIONS = {
+  timeout: check.number,
+  signal: check.signal,
+  evictStale: check.flag,
+  isolation: check.oneOf(ISOLATION_LEVELS),
+}
+
+/** Runs `body` in a fenced transaction, under a lease from `source`. */
+async function transaction(source, target, body, options) {
+  const { timeout, signal, evictStale = false, isolation } = check.options(options, OPTIONS)
+  const adapter = adapterFor(target, isolation)
+  if (typeof body !== 'function') check.wrongType(body, 'body', 'a function')
+  const fence = newFence(source, timeout, evictStale)
+  signal?.throwIfAborted()
+
+  const { enclosing, beforeCall } = currentScope()
+  beforeCall?.(source)
+  const call = { source, adapter, body, signal, evictStale, fence, enclosing }
+  return enclosing.length === 0 ? runInNewTransaction(call) : runNested(call)
+}
+
+module.exports = { transaction }

@@ -1,0 +1,171 @@
+'use strict'
+
+// A call that begins in the body of another call. On the same target, it joins that transaction.
+//
+// A lock never re-enters, because an event handler or a timer looks the same as an awaited call.
+// Such a call gets its own transaction and waits for the lock, but not forever.
+
+const { addAbortListener } = require('node:events')
+const {
+  InvalidArgumentError,
+  LockTimeoutError,
+  UnfencedError,
+  fromNative,
+} = require('../errors.js')
+const { runInNewTransaction } = require('./attempt.js')
+const { Block } = require('./block.js')
+const { coreError, newFence, runProcedure } = require('./statements.js')
+const { shareName } = require('./transaction.js')
+const { Wait } = require('./wait.js')
+
+/** Milliseconds for which a call without a timeout waits for a body that may be awaiting it. */
+const NESTED_TIMEOUT = 5000
+const CURES =
+  'The call began in the body of a transaction that has this name. To join that transaction, ' +
+  "call lease.transaction on the body's lease, with the same target. To wait for the commit, " +
+  "set a timeout and don't await the call in the body"
+
+function runNested(call) {
+  const { source, adapter, enclosing } = call
+  const parent = enclosing.find(
+    (block) => block.acceptsCalls && block.transaction.adapter.key === adapter.key,
+  )
+  if (parent === undefined || mustWait(source, enclosing, parent)) return runSeparately(call)
+  return parent.enqueue((turn) => runJoined(call, parent.transaction, turn))
+}
+
+/** Returns true if an enclosing transaction has one of the names, and can't share its lease. */
+function mustWait(source, enclosing, parent) {
+  if (enclosing.some((block) => block.leases.includes(source.lease))) return false
+  if (enclosing.some((block) => shareName(block, source))) return true
+  const reusable = reusableLeases(source, parent.transaction)
+  const holding = enclosing.flatMap((block) => block.transaction.holding(source))
+  return holding.some((held) => held.lease.held && !reusable.includes(held))
+}
+
+/** Returns the sources of the leases that earlier calls have left in the transaction. */
+function reusableLeases(source, transaction) {
+  return transaction
+    .holding(source)
+    .filter((held) => held.client === source.client && held.lease.held)
+}
+
+/** Runs the call in a new transaction, and limits its waits for the enclosing transactions. */
+async function runSeparately(call) {
+  const { source, fence, signal, enclosing } = call
+  let hasBegun = false
+  const hasName = ({ transaction }) =>
+    !transaction.isFinishing && transaction.holding(source).length > 0
+  const isBlocked = () => !hasBegun && enclosing.some(hasName)
+
+  const abort = new AbortController()
+  const listener = signal && addAbortListener(signal, () => abort.abort(signal.reason))
+  const giveUpIfBlocked = () => {
+    if (isBlocked()) abort.abort(timedOut(source, `not acquired within ${NESTED_TIMEOUT / 1000} s`))
+  }
+  const timer = fence.timeLeft() === null ? setInterval(giveUpIfBlocked, NESTED_TIMEOUT) : undefined
+  try {
+    return await runInNewTransaction({
+      ...call,
+      signal: abort.signal,
+      // Two targets may share a pool, and the enclosing bodies may have all its connections.
+      defaultPoolTimeout: NESTED_TIMEOUT,
+      body(tx, lease) {
+        hasBegun = true
+        return call.body(tx, lease)
+      },
+    })
+  } catch (error) {
+    if (!(error instanceof LockTimeoutError && isBlocked())) throw error
+    throw Object.assign(new LockTimeoutError(`${error.message}. ${CURES}`), error)
+  } finally {
+    clearInterval(timer)
+    listener?.[Symbol.dispose]()
+  }
+}
+
+/** Runs the call in the transaction of an enclosing block. */
+async function runJoined(call, transaction, turn) {
+  const { source, adapter, enclosing } = call
+  if (adapter.isolation !== undefined && adapter.isolation !== transaction.adapter.isolation) {
+    const what = "a nested call can't change the isolation level. Choose it in the outer call"
+    throw new InvalidArgumentError(`${source.label}: ${what}`)
+  }
+  await waitForTurn(call, turn)
+  transaction.throwIfFailed()
+
+  // Only running blocks count, because a savepoint may have undone the fence of a finished one.
+  const isFenced = ({ lease }) =>
+    enclosing.some((block) => block.transaction === transaction && block.leases.includes(lease))
+  if (!isFenced(source)) await checkJoin(call, transaction)
+  const sources = isFenced(source) ? [source] : await acquireMissing(call, transaction)
+  const fences = []
+  for (const held of sources.filter((held) => !isFenced(held))) {
+    fences.push(await writeJoined(call, transaction, held).catch((e) => transaction.fail(e)))
+  }
+
+  try {
+    const leases = sources.map((held) => held.lease)
+    const result = await new Block(call, transaction, leases).run()
+    for (const fence of fences) await transaction.verify(fence)
+    transaction.throwIfFailed()
+    return result
+  } catch (cause) {
+    const what =
+      "a nested call failed, and its writes can't be undone alone. Let its error end the outer body"
+    transaction.failure ??= new UnfencedError(`${source.label}: ${what}`, { cause })
+    throw cause
+  }
+}
+
+async function waitForTurn({ source, fence, signal }, turn) {
+  const what = 'not acquired in time; an earlier nested call of the same body is still running'
+  const wait = new Wait(signal)
+  wait.limit(fence.timeLeft(), () => timedOut(source, what))
+  await wait.until(turn)
+}
+
+/** Throws unless the transaction will see the writes of a further name's earlier holders. */
+async function checkJoin({ fence }, transaction) {
+  const { dialect, isolation } = transaction.adapter
+  // MySQL only reports the level of the session, so the outer call's option comes first.
+  if (isolation === 'read committed') return
+  try {
+    if (isolation !== undefined) throw coreError(fence, 'snapshot')
+    await runProcedure(fence, () => fence.checkJoin(dialect), transaction)
+  } catch (error) {
+    if (!(error instanceof InvalidArgumentError)) throw error
+    throw new InvalidArgumentError(`${error.message}. Or take all names at once, with lockAll`)
+  }
+}
+
+/** Resolves to the sources of leases for all the call's names. New ones last until the commit. */
+async function acquireMissing({ source, fence, signal }, transaction) {
+  if (source.lease !== undefined) return [await source.acquire()]
+  const reused = reusableLeases(source, transaction)
+  const missing = source.names.filter((name) => !reused.some(({ names }) => names.includes(name)))
+  if (missing.length === 0) return reused
+  const held = await source.subset(missing).acquire(fence.timeLeft(), signal)
+  transaction.releases.push(() => source.release(held))
+  return [...reused, held]
+}
+
+/** Writes the fence of a further lease, and returns that fence. */
+async function writeJoined(call, transaction, held) {
+  const fence = newFence(held, call.fence.timeLeft(), call.evictStale)
+  const failures = await transaction.write(fence, held, 'joined', call.signal)
+  // Each failure went back to a savepoint, which may have undone a concurrent query of the body.
+  if (failures > 0 && transaction.adapter.dialect === 'postgresql') {
+    const what =
+      "an earlier holder's transaction blocked this nested call for over a second. Run the " +
+      'outer call again, or take all names at once, with lockAll'
+    throw timedOut(held, what)
+  }
+  return fence
+}
+
+function timedOut({ label }, what) {
+  return fromNative({ code: 'TIMEOUT', message: `${label}: ${what}` })
+}
+
+module.exports = { runNested }

@@ -1,0 +1,145 @@
+'use strict'
+
+// Turns the target of a call into an adapter: the user's own, or one for a pool of pg or mysql2.
+
+const check = require('../arguments.js')
+const { warn } = require('../calls.js')
+const { InvalidArgumentError } = require('../errors.js')
+
+const DIALECTS = ['postgresql', 'mysql', 'mariadb', 'sqlite', 'mongodb']
+const ISOLATION_LEVELS = ['read committed', 'repeatable read', 'serializable']
+/** The flag for an open transaction in the `serverStatus` of MySQL's replies. */
+const SERVER_STATUS_IN_TRANS = 1
+
+const pg = {
+  async open(pool) {
+    const connection = await pool.connect()
+    const { release } = connection // pg replaces this function for the connection's next user
+    return { connection, close: async (isBroken) => release.call(connection, isBroken) }
+  },
+  dialect: () => 'postgresql',
+  begin: (connection, isolation) =>
+    connection.query(isolation ? `BEGIN ISOLATION LEVEL ${isolation}` : 'BEGIN'),
+  execute: (connection, { text, values }) => connection.query(text, values),
+}
+
+/** The dialect of each connection of mysql2. MariaDB limits a wait with two statements fewer. */
+const mysqlDialects = new WeakMap()
+
+const mysql2 = {
+  async open(pool) {
+    const connection = await (pool.promise?.() ?? pool).getConnection() // some pools take callbacks
+    async function close(isBroken) {
+      if (isBroken) return connection.destroy()
+      await connection.query('SET autocommit = @fencelock').then(
+        () => connection.release(),
+        () => connection.destroy(),
+      )
+    }
+    return { connection, close }
+  },
+  async dialect(connection) {
+    const key = connection.connection // the wrapper for promises is new each time
+    if (!mysqlDialects.has(key)) {
+      const [[{ version }]] = await mysql2.execute(connection, { sql: 'SELECT VERSION() version' })
+      mysqlDialects.set(key, /MariaDB/.test(version) ? 'mariadb' : 'mysql')
+    }
+    return mysqlDialects.get(key)
+  },
+  async begin(connection, isolation) {
+    // After BEGIN, a deadlock would bring autocommit back, and later statements would be stored.
+    const [reply] = await connection.query('SET @fencelock = @@autocommit, autocommit = 0')
+    // Like BEGIN, end a transaction that the connection's last user left open, and its snapshot.
+    if (reply.serverStatus & SERVER_STATUS_IN_TRANS) await connection.query('COMMIT')
+    if (isolation) await connection.query(`SET TRANSACTION ISOLATION LEVEL ${isolation}`)
+  },
+  execute: (connection, { sql, values }) =>
+    connection.query({ sql, values, rowsAsArray: false, nestTables: false }),
+}
+
+/**
+ * Returns the adapter for one call, with these additions:
+ *
+ * - `key` is equal for two calls that can share a transaction.
+ * - `start` tells the core if it can trust `begin`.
+ */
+function adapterFor(target, isolation) {
+  if (typeof target?.dialect === 'string') return userAdapter(target, isolation)
+  if (typeof target?.connect === 'function' && 'totalCount' in target) {
+    return new PoolAdapter(pg, target, target, isolation)
+  }
+  const callbackPool = target?.pool ?? target
+  if (typeof target?.getConnection === 'function' && typeof callbackPool.promise === 'function') {
+    return new PoolAdapter(mysql2, target, callbackPool, isolation)
+  }
+  throw new InvalidArgumentError(
+    'target must be a pool of pg or mysql2, or an adapter { dialect, begin, execute }. The page ' +
+      'recipes/node-orms.md has adapters for Prisma, Drizzle, TypeORM, Sequelize and others',
+  )
+}
+
+function userAdapter(target, isolation) {
+  const dialect = check.oneOf(DIALECTS)(target.dialect, 'dialect')
+  for (const method of ['begin', 'execute']) {
+    if (typeof target[method] !== 'function') check.wrongType(target[method], method, 'a function')
+  }
+  if (isolation !== undefined) {
+    throw new InvalidArgumentError(
+      "option isolation is only for pools; choose the level in the adapter's begin",
+    )
+  }
+  return {
+    key: target,
+    start: 'unverified',
+    dialect,
+    begin: (work) => target.begin(work),
+    execute: (tx, statement) => target.execute(tx, statement),
+  }
+}
+
+class PoolAdapter {
+  start = 'own'
+  /** The dialect of the connection that `begin` has opened. */
+  dialect
+  #driver
+  #pool
+
+  constructor(driver, pool, key, isolation) {
+    this.#driver = driver
+    this.#pool = pool
+    this.key = key
+    this.isolation = isolation
+  }
+
+  async begin(work) {
+    const { connection, close } = await this.#driver.open(this.#pool)
+    // If the server closes an idle connection, pg emits an event that would end the process. The
+    // next query fails in any case.
+    const ignore = () => {}
+    connection.on('error', ignore)
+    let isBroken = false
+    try {
+      this.dialect = await this.#driver.dialect(connection)
+      await this.#driver.begin(connection, this.isolation)
+      await work(connection)
+      await connection.query('COMMIT')
+    } catch (error) {
+      await connection.query('ROLLBACK').catch(() => {
+        isBroken = true
+      })
+      throw error
+    } finally {
+      connection.off('error', ignore)
+      // An error after the commit would make the caller repeat the transaction.
+      close(isBroken).catch(({ message }) => {
+        warn(`the body of a transaction must not release its connection: ${message}`)
+      })
+    }
+  }
+
+  execute(connection, statement) {
+    return this.#driver.execute(connection, statement)
+  }
+}
+
+module.exports = { ISOLATION_LEVELS, adapterFor }
