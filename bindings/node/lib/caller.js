@@ -2,13 +2,13 @@
 
 // The caller of a lock: a task and its trace.
 
-const { AsyncLocalStorage } = require('node:async_hooks')
 const { threadId } = require('node:worker_threads')
+const { AsyncContext } = require('./context.js')
 
 /**
  * The id of the task that an asynchronous context belongs to. Each worker has its own ids.
  */
-const currentTask = new AsyncLocalStorage()
+const currentTask = new AsyncContext()
 let lastTaskId = threadId * 2 ** 32
 
 /** Access to traces. opentelemetry.js replaces this. */
@@ -19,14 +19,12 @@ let tracing = { active: () => undefined, link: () => {} }
  * thread, which has the id 0.
  */
 function caller(blocks) {
-  return [currentTask.getStore() ?? (blocks ? 0 : undefined), tracing.active()]
+  return [currentTask.get() ?? (blocks ? 0 : undefined), tracing.active()]
 }
 
 /** Runs `work` as one task, so that its locks and its waits count as those of one caller. */
 function asTask(work) {
-  if (currentTask.getStore() !== undefined) return work()
-  lastTaskId += 1
-  return currentTask.run(lastTaskId, work)
+  return currentTask.run(currentTask.get() ?? ++lastTaskId, work)
 }
 
 /** Links the active span to the trace that held the lock when the wait for it began. */

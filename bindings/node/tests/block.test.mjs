@@ -11,6 +11,7 @@ import {
   lost,
   onEach,
   ownRedis,
+  Program,
   slow,
   uniqueName,
   waitUntil,
@@ -236,4 +237,17 @@ slow('g7 leaving never throws UnavailableError; an explicit release does', async
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await lease.release() // asks the backend again
   await client.close()
+})
+
+test("a finished block leaves no hook on the process's promises", async (t) => {
+  // Node only gives a promise an id while a hook is enabled.
+  const code = `
+    import { executionAsyncId } from 'node:async_hooks'
+    const client = await fencelock.connect('memory:')
+    await client.lock('a').using(() => {})
+    await new Promise(setImmediate)
+    const id = executionAsyncId()
+    await null
+    console.log(executionAsyncId() === id)`
+  assert.equal(await new Program(t, code).line(), 'true')
 })

@@ -2,9 +2,9 @@
 
 // A block is one run of a body. A nested call finds its blocks through the asynchronous context.
 
-const { AsyncLocalStorage } = require('node:async_hooks')
+const { AsyncContext } = require('../context.js')
 
-const scope = new AsyncLocalStorage()
+const scope = new AsyncContext()
 
 /** One run of a body, in a transaction that `leases` have fenced. */
 class Block {
@@ -55,7 +55,7 @@ class Block {
  * - `beforeCall` is set if the caller is a hook that an adapter's `begin` runs.
  */
 function currentScope() {
-  const { enclosing = [], beforeCall } = scope.getStore() ?? {}
+  const { enclosing = [], beforeCall } = scope.get() ?? {}
   return { enclosing: enclosing.filter((block) => !block.hasEnded), beforeCall }
 }
 
