@@ -73,7 +73,7 @@ def test_wheel_has_the_types_and_needs_no_other_package(dist: Path) -> None:
 
 
 def test_npm_packages_have_only_what_they_run(dist: Path) -> None:
-    modules = r"lib/\w+\.(js|d\.ts)|index\.(mjs|d\.mts)|[\w.-]+\.node"
+    modules = r"lib/(fence/)?\w+\.(js|d\.ts)|index\.(mjs|d\.mts)|[\w.-]+\.node"
     about = r"package\.json|LICENSE|README\.md|THIRD-PARTY\.toml"
     for package in ("fencelock-[0-9]*.tgz", "fencelock-linux-*.tgz"):
         for name in files(one(dist, package)):
