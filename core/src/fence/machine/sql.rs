@@ -212,7 +212,7 @@ pub(super) fn token(dialect: Dialect, name: &Name) -> Statement {
     Statement::query(dialect, sql).with([key(dialect, name)])
 }
 
-/// Reads the token of a row, and on MySQL also the attempt's id. Locks the row, or fails at once.
+/// Reads the token of a row, or on MySQL the attempt's id. Locks the row, or fails at once.
 pub(super) fn last_writer(dialect: Dialect, name: &Name) -> Statement {
     let sql = match dialect {
         Dialect::Postgresql => {
@@ -220,7 +220,7 @@ pub(super) fn last_writer(dialect: Dialect, name: &Name) -> Statement {
              FOR UPDATE NOWAIT"
         }
         Dialect::Mysql | Dialect::Mariadb => {
-            "SELECT CONCAT_WS(' ', token, SUBSTRING_INDEX(transaction_id, ' ', -1)) AS fencelock \
+            "SELECT SUBSTRING_INDEX(transaction_id, ' ', -1) AS fencelock \
              FROM fencelock_fence WHERE name = UNHEX(?) FOR UPDATE NOWAIT"
         }
         // SQLite has one writer at a time, so an open transaction began after the last write.

@@ -101,7 +101,7 @@ async fn is_safe(
 async fn was_last_writer(port: &Port, attempt: &Attempt) -> Result<bool, Cause> {
     for (name, token) in &attempt.rows {
         let expected = match attempt.dialect {
-            Dialect::Mysql | Dialect::Mariadb => format!("{token} {}", attempt.id),
+            Dialect::Mysql | Dialect::Mariadb => attempt.id.to_string(),
             _ => token.to_string(),
         };
         if port.execute(sql::last_writer(attempt.dialect, name)).await? != Some(expected) {

@@ -180,7 +180,7 @@ impl Script {
         match self.dialect {
             Postgresql if sql.contains(UPSERT) => value("700 top"),
             Postgresql if sql.contains(PG_STATUS) => value("open"),
-            Mysql | Mariadb if sql.ends_with("NOWAIT") => value(&format!("{TOKEN} {ID}")),
+            Mysql | Mariadb if sql.ends_with("NOWAIT") => value(&ID.to_string()),
             Mysql | Mariadb if sql.contains(MYSQL_IN_TRANSACTION) => code(1568),
             Sqlite if sql == "PRAGMA busy_timeout" => value("5000"),
             Sqlite if sql.contains("changes()") => value("1"),

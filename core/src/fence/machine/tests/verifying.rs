@@ -25,7 +25,7 @@ impl Script {
 
 /// Returns the content of a row that the attempt under test has written.
 fn own_row(dialect: Dialect) -> Reply {
-    value(&if dialect == Mysql { format!("{TOKEN} {ID}") } else { TOKEN.to_string() })
+    value(&if dialect == Mysql { ID.to_string() } else { TOKEN.to_string() })
 }
 
 #[track_caller]
@@ -96,9 +96,9 @@ fn g11_a_commit_inside_succeeds_only_if_nothing_ran_afterwards() {
 
 #[test]
 fn g11_without_a_savepoint_mysql_finds_a_rollback_or_a_later_holder_in_any_row() {
-    let rolled_back = value(&format!("{TOKEN} {}", OwnerId::from_bits(1)));
+    let other_attempt = value(&OwnerId::from_bits(1).to_string());
     for (dialect, locked) in [(Mysql, code(3572)), (Mariadb, code(1205))] {
-        for second_row in [rolled_back.clone(), Ok(None), value("60 other"), locked] {
+        for second_row in [other_attempt.clone(), Ok(None), locked] {
             for start in [Start::Own, Start::Joined] {
                 let mut script = Script::new(dialect);
                 script.names = &["x", "y"];
@@ -129,7 +129,7 @@ fn g11_a_rollback_does_not_pass_for_a_commit() {
         let mut script = fenced(Postgresql, &["x"]);
         assert_ended(script.end(status).on(LAST_WRITER, own_row(Postgresql)).verify(true));
     }
-    let earlier_attempt = value(&format!("{TOKEN} {}", OwnerId::from_bits(1)));
+    let earlier_attempt = value(&OwnerId::from_bits(1).to_string());
     assert_ended(fenced(Mysql, &["x"]).end("").on(LAST_WRITER, earlier_attempt).verify(true));
 
     let mut script = Script::new(Sqlite);
