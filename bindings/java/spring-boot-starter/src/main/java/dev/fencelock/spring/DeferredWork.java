@@ -8,6 +8,8 @@ import java.util.Set;
 import java.util.concurrent.Future;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
+import org.springframework.http.HttpEntity;
+import org.springframework.util.ClassUtils;
 
 /** Recognises results whose work can run after their method has returned. */
 final class DeferredWork {
@@ -31,7 +33,8 @@ final class DeferredWork {
                             "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
                             "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody"));
 
-    private static final Class<?> HTTP_ENTITY = Libraries.find("org.springframework.http.HttpEntity");
+    private static final boolean HAS_WEB =
+            ClassUtils.isPresent("org.springframework.http.HttpEntity", DeferredWork.class.getClassLoader());
 
     private static final ClassValue<Boolean> IS_DEFERRED =
             new ClassValue<Boolean>() {
@@ -42,7 +45,7 @@ final class DeferredWork {
                                     || type.isSynthetic() && type.getName().contains("$$Lambda");
                     // Spring Data's Streamable is a functional interface that holds loaded rows.
                     return isFunction && !Iterable.class.isAssignableFrom(type)
-                            || Reflection.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
+                            || LockedPointcut.supertypes(type).map(Class::getName).anyMatch(TYPES::contains)
                             || ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null;
                 }
             };
@@ -79,8 +82,8 @@ final class DeferredWork {
         if (result instanceof Optional) {
             return findInValue(((Optional<?>) result).orElse(null));
         }
-        if (Libraries.is(HTTP_ENTITY, result)) {
-            return findInValue(Reflection.get(result, "getBody"));
+        if (HAS_WEB && result instanceof HttpEntity) {
+            return findInValue(((HttpEntity<?>) result).getBody());
         }
         return IS_DEFERRED.get(result.getClass()) ? result : null;
     }

@@ -1,8 +1,9 @@
 package dev.fencelock.spring;
 
-import java.util.HashMap;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
-import org.springframework.transaction.support.ResourceHolder;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
@@ -12,12 +13,17 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * follow under the lock. A rejection wouldn't help, because Spring only logs a listener's exception.
  */
 final class EndedTransaction implements AutoCloseable {
-    private final Map<Object, Object> resources = new HashMap<>();
+    private final Map<Object, Object> resources = SpringTransaction.resources();
     private final boolean wasReadOnly = TransactionSynchronizationManager.isCurrentTransactionReadOnly();
 
+    /** Spring only has these during {@code afterCommit}. */
+    private final List<TransactionSynchronization> callbacks = new ArrayList<>();
+
     private EndedTransaction() {
-        resources.putAll(TransactionSynchronizationManager.getResourceMap());
-        resources.values().removeIf(resource -> !(resource instanceof ResourceHolder));
+        if (TransactionSynchronizationManager.isSynchronizationActive()) {
+            callbacks.addAll(TransactionSynchronizationManager.getSynchronizations());
+            TransactionSynchronizationManager.clearSynchronization();
+        }
         resources.keySet().forEach(TransactionSynchronizationManager::unbindResource);
         TransactionSynchronizationManager.setActualTransactionActive(false);
         TransactionSynchronizationManager.setCurrentTransactionReadOnly(false);
@@ -27,7 +33,7 @@ final class EndedTransaction implements AutoCloseable {
     static EndedTransaction suspend() {
         boolean hasEnded =
                 TransactionSynchronizationManager.isActualTransactionActive()
-                        && !TransactionSynchronizationManager.isSynchronizationActive();
+                        && SpringTransaction.current() == null;
         return hasEnded ? new EndedTransaction() : null;
     }
 
@@ -36,5 +42,9 @@ final class EndedTransaction implements AutoCloseable {
         resources.forEach(TransactionSynchronizationManager::bindResource);
         TransactionSynchronizationManager.setActualTransactionActive(true);
         TransactionSynchronizationManager.setCurrentTransactionReadOnly(wasReadOnly);
+        if (!callbacks.isEmpty()) {
+            TransactionSynchronizationManager.initSynchronization();
+            callbacks.forEach(TransactionSynchronizationManager::registerSynchronization);
+        }
     }
 }

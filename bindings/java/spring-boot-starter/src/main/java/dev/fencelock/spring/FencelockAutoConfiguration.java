@@ -1,6 +1,10 @@
 package dev.fencelock.spring;
 
 import dev.fencelock.Fencelock;
+import dev.fencelock.spring.autoconfigure.ClientConfiguration;
+import dev.fencelock.spring.autoconfigure.FencelockProperties;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.core.LockProvider;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.config.AopConfigUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
@@ -9,12 +13,10 @@ import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
 import org.springframework.boot.autoconfigure.AutoConfigureAfter;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
@@ -38,8 +40,7 @@ import org.springframework.transaction.PlatformTransactionManager;
             "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration",
             "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration"
         })
-@EnableConfigurationProperties(FencelockProperties.class)
-@Import({FencelockAutoConfiguration.ProxyCreator.class, IntegrationConfigurations.class, HealthRegistrar.class})
+@Import({FencelockAutoConfiguration.ProxyCreator.class, ClientConfiguration.class})
 public class FencelockAutoConfiguration {
     /** Enables proxies, even in applications that don't use them otherwise. */
     static final class ProxyCreator implements ImportBeanDefinitionRegistrar {
@@ -50,29 +51,6 @@ public class FencelockAutoConfiguration {
         }
     }
 
-    /** Isn't lazy, so that a wrong setting stops the start. */
-    @Bean
-    @Lazy(false)
-    @ConditionalOnMissingBean
-    Fencelock fencelock(
-            FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment) {
-        return new ClientFactory(beans, environment).create(properties);
-    }
-
-    @Bean
-    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static ClientCloser fencelockClientCloser() {
-        return new ClientCloser();
-    }
-
-    @Bean
-    @Lazy(false)
-    @DependsOnDatabaseInitialization
-    @Conditional(FenceTableInitializer.IsNeeded.class)
-    FenceTableInitializer fenceTableInitializer(DatabaseBeans databases, FencelockProperties properties) {
-        return new FenceTableInitializer(databases, properties);
-    }
-
     /** Isn't lazy, because Spring creates no beans during a shutdown, when running methods may still lock. */
     @Bean
     @Lazy(false)
@@ -81,10 +59,9 @@ public class FencelockAutoConfiguration {
             Fencelock client,
             ObjectProvider<PlatformTransactionManager> manager,
             FencelockProperties properties,
-            DatabaseBeans databases,
             Environment environment) {
         FencelockProperties.checkUnits(environment);
-        return new Locks(client, manager::getObject, properties, databases);
+        return new Locks(client, manager::getObject, properties);
     }
 
     /** Runs the lock inside {@code @Async} and, by default, outside {@code @Transactional}. */
@@ -118,9 +95,13 @@ public class FencelockAutoConfiguration {
         return new LockedBeans();
     }
 
-    @Bean
-    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static DatabaseBeans fencelockDatabaseBeans(Environment environment) {
-        return new DatabaseBeans(environment);
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(ExtensibleLockProvider.class)
+    static class ShedLock {
+        @Bean
+        @ConditionalOnMissingBean(LockProvider.class)
+        FencelockLockProvider fencelockProvider(Fencelock client) {
+            return new FencelockLockProvider(client);
+        }
     }
 }

@@ -23,7 +23,7 @@ import org.apache.commons.logging.LogFactory;
 
 /**
  * Keeps the locks of ShedLock. The starter has such a bean; create your own to wrap it in a {@code
- * KeepAliveLockProvider}. These locks raise no fence.
+ * KeepAliveLockProvider}. These locks have no fence.
  *
  * <p>The server keeps a lock for {@code lockAtMostFor} and {@code lockAtLeastFor}, each up to 24 h.
  * Longer times and extensions need this process to keep running.

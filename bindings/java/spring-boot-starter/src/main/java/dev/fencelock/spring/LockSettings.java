@@ -5,11 +5,11 @@ import java.time.Duration;
 
 /** The settings of {@link Locked}, apart from the name. */
 final class LockSettings {
-    static final LockSettings DEFAULTS = new LockSettings(LockOptions.defaults(), false, true, null, false);
+    static final LockSettings FENCED = new LockSettings(LockOptions.defaults(), false, true, null, false);
 
     final LockOptions options;
 
-    /** True if others can have the lock at the same time. */
+    /** True for a reader. */
     final boolean isShared;
 
     final boolean isFenced;

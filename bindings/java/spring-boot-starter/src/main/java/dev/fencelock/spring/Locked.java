@@ -8,33 +8,32 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
 /**
- * Runs a method under a lock, which is released after the commit of the method's transaction.
+ * Runs a method under a lock, which lasts until the method's transaction has ended.
  *
  * <pre>{@code
- * @Locked("product/#{#id}")
+ * @Locked(value = "product/#{#id}", fence = true)
  * @Transactional
  * public Order buy(long id) { … }
  * }</pre>
  *
- * <p>Other holders wait for the commit even if the lock is lost before. The method can call several
- * transactional methods on its thread. You can also annotate the method in an interface or a
- * superclass, or compose an annotation of your own.
+ * <p>If the method joins an open transaction, the lock ends with that transaction. Without a
+ * transaction, it ends with the method. The thread that holds a name can lock it again. You can also
+ * annotate the method in an interface or a superclass, or compose an annotation of your own.
+ *
+ * <p>Without a {@link #fence}, a lock that is known to be lost rolls that transaction back, with a
+ * {@link dev.fencelock.LockLostException}. An interrupt ends the wait for the lock with a {@link
+ * dev.fencelock.CancelledException}.
  *
  * <p><b>The work must be done when the method returns.</b> So it can't return a future, a stream, a
  * function or a reactive type. An {@code @Async} method locks on its own thread, and returns a
  * completed future. An unfinished future keeps the lock until it ends. With a {@link #fence}, the
  * call then fails with {@link dev.fencelock.UnfencedException}, because other threads have no fence.
  *
- * <p><b>The method sees current entities.</b> Hibernate reads those of an open request or
- * transaction again, with one query each. If a row is gone, the call fails with an {@code
- * OptimisticLockingFailureException}. The caches of Hibernate and MyBatis don't answer under a lock.
- *
  * <p><b>Mistakes stop the start</b> with an {@link dev.fencelock.InvalidArgumentException} that lists
  * them. This includes methods that Spring can't proxy.
  *
  * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same object.
- * Such a call stops the start, unless the caller has the same lock. The check misses calls in a
- * method that also uses another instance of the class. Inside the same object, use {@link Locks}.
+ * Use {@link Locks} there.
  *
  * <p>Each text can contain placeholders such as <code>${shop.name}</code>.
  */
@@ -92,16 +91,25 @@ public @interface Locked {
     boolean skipIfLocked() default false;
 
     /**
-     * False for a lock without a fence: for work without a database, for JTA, and for databases
-     * that fencelock doesn't know. If such a lock is lost, the next holder doesn't wait for you.
+     * True to write the lock's token at the start of the method's transaction. The next holder's fenced
+     * transaction then waits for this one, even if the lock is lost. Read and write in that transaction.
+     * The fence doesn't cover other transactions, caches, or entities from before the lock.
      *
-     * @return true if each database transaction of the method raises the fence
+     * <p>If the transaction can't be fenced, the method doesn't run. You then get:
+     *
+     * <ul>
+     *   <li>{@link dev.fencelock.UnsupportedException} without a writable JDBC or MongoDB transaction,
+     *       or without the table {@code fencelock_fence}
+     *   <li>{@link dev.fencelock.InvalidArgumentException} if a joined transaction reads from a snapshot
+     *   <li>{@link dev.fencelock.UnfencedException} if a suspended transaction has the same fence
+     * </ul>
+     *
+     * @return true for a fence, which needs an exclusive lock
      */
-    boolean fence() default true;
+    boolean fence() default false;
 
     /**
-     * The number of callers that may be in the method at the same time, over all processes. With
-     * more than one, the fence rejects each statement that writes.
+     * The number of callers that may be in the method at the same time, over all processes.
      *
      * @return 1 to 1,000,000
      */
@@ -109,7 +117,7 @@ public @interface Locked {
 
     /**
      * True if the method only reads. Any number of readers run at the same time, and an exclusive
-     * lock excludes them. The fence rejects each statement that writes.
+     * lock excludes them. A reader's lock ends with the method, even in a joined transaction.
      *
      * @return true for a reader
      */

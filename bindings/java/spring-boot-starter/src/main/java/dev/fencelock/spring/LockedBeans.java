@@ -16,7 +16,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.support.AopUtils;
-import org.springframework.asm.Type;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.BeanFactoryAware;
 import org.springframework.beans.factory.DisposableBean;
@@ -193,7 +192,7 @@ final class LockedBeans
             }
             return;
         }
-        Object target = Reflection.withoutProxies(bean);
+        Object target = withoutProxies(bean);
         if (AopUtils.isAopProxy(target)) {
             // The target of a scoped proxy is a bean, which has its own check.
             return;
@@ -211,6 +210,11 @@ final class LockedBeans
                                 + " another bean");
             }
         }
+    }
+
+    private static Object withoutProxies(Object bean) {
+        Object target = AopProxyUtils.getSingletonTarget(bean);
+        return target == null ? bean : withoutProxies(target);
     }
 
     /** Returns the outermost proxy of a bean that takes the locks, or null. */
@@ -269,26 +273,17 @@ final class LockedBeans
             return;
         }
         Class<?> type = ClassUtils.getUserClass(beanClass);
-        Map<String, LockedMethod> checked = new TreeMap<>();
         for (Method method : lockedMethods(type)) {
             LockedMethod locked = new LockedMethod(method, type, beans);
-            checked.put(method.getName() + Type.getMethodDescriptor(method), locked);
             locked.mistakes.forEach(mistake -> report.add(method, mistake));
             locked.checkRanges(beans.getBean(Locks.class)).forEach(mistake -> report.add(method, mistake));
             checkModifiers(method, type, report);
-            if (isStarted && locked.settings.isFenced && !report.hasDatabases) {
-                report.hasDatabases = true;
-                beans.getBean(DatabaseBeans.class).hidden.problems().forEach(each -> report.add(method, each));
-            }
             if (isLifecycleMethod(name, method, type)) {
                 report.add(
                         method,
                         "Spring calls a lifecycle method without the proxy, so it takes no lock. At the"
                                 + " start, use an ApplicationRunner. Otherwise, use the bean Locks");
             }
-        }
-        if (!checked.isEmpty()) {
-            checkSelfCalls(type, checked, report);
         }
         if (AnnotatedElementUtils.hasAnnotation(type, Locked.class)) {
             report.add(type.getName(), "@Locked has no effect on a class. Annotate its methods");
@@ -337,22 +332,6 @@ final class LockedBeans
         return annotations.stream().anyMatch(present::isPresent);
     }
 
-    private static void checkSelfCalls(Class<?> type, Map<String, LockedMethod> methods, Report report) {
-        SelfCalls calls = new SelfCalls(type);
-        methods.forEach(
-                (signature, callee) -> {
-                    for (String caller : calls.callersOf(signature)) {
-                        if (!methods.containsKey(caller) || !methods.get(caller).covers(callee)) {
-                            report.add(
-                                    callee.method,
-                                    caller.substring(0, caller.indexOf('(')) + "() calls the method on"
-                                            + " \"this\", which takes no lock. Give the caller the same"
-                                            + " @Locked, or move the method to another bean");
-                        }
-                    }
-                });
-    }
-
     private static Set<Method> lockedMethods(Class<?> type) {
         return LockedPointcut.methodsOf(type).keySet();
     }
@@ -360,9 +339,6 @@ final class LockedBeans
     /** The mistakes of each method. */
     private static final class Report {
         private final Map<String, Set<String>> mistakes = new TreeMap<>();
-
-        /** True once the report has the hidden databases, which concern all fenced methods alike. */
-        boolean hasDatabases;
 
         void add(Method method, String mistake) {
             add(LockedMethod.describe(method), mistake);

@@ -1,170 +1,258 @@
 package dev.fencelock.spring;
 
-import dev.fencelock.Fence;
 import dev.fencelock.FencelockException;
+import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
-import dev.fencelock.UnsupportedException;
+import dev.fencelock.TransactionOptions;
+import dev.fencelock.jdbc.Fence;
+import dev.fencelock.spring.fence.OrmSessions;
+import dev.fencelock.spring.fence.TransactionFence;
 import java.sql.SQLException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
-import java.util.stream.Collectors;
-import java.util.stream.Stream;
-import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.dao.DataAccessException;
-import org.springframework.transaction.CannotCreateTransactionException;
-import org.springframework.transaction.TransactionException;
-import org.springframework.transaction.support.TransactionSynchronization;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
- * One call under a lock. It ties the lock to the transaction in which the body runs.
+ * One call under a lock. {@link #run} acquires the lock outside the method's transaction, and {@link
+ * #runBody} ties it to that transaction from the inside.
  *
  * <ul>
  *   <li>If the call begins the transaction, the lock ends right after the commit, before other
- *       callbacks run.
+ *       callbacks run. After a rollback, it lasts until the call returns, which may try again.
  *   <li>If the call joins an open transaction, the lock ends with that transaction.
  * </ul>
  */
 final class LockedCall {
-    private static final Log LOG = LogFactory.getLog(LockedCall.class);
+    @FunctionalInterface
+    interface Work<T, E extends Throwable> {
+        T run() throws E;
+    }
 
-    private final String name;
+    /** A step whose exception doesn't hide the exception of the work. */
+    private interface Cleanup extends AutoCloseable {
+        @Override
+        void close();
+    }
+
+    private static final Log LOG = LogFactory.getLog(Locked.class);
+
+    private final Locks locks;
+    private final List<String> names;
     private final LockSettings settings;
-    private final DatabaseBeans databases;
+    private final Warnings warnings;
 
-    /** The lock; null for a re-entry. */
-    private final RustLock lock;
+    /** The transaction that was open before the call, or null. */
+    private final SpringTransaction outer = SpringTransaction.current();
 
-    /** The fence of an exclusive lock; null for a re-entry and for other locks. */
-    private final Fence fence;
+    private final Map<Object, Object> outerResources = SpringTransaction.resources();
 
-    /** The link to the transaction that was open before the call, or null. */
-    private final Link outer;
+    /** One hold for each lease that the call re-enters, and one for all other names. */
+    private final List<RustLock> holds = new ArrayList<>();
 
-    /** The {@link #transactions} from before the call. */
-    private final List<Object> older = transactions().collect(Collectors.toList());
+    /** The fence of each hold, if the call is fenced. */
+    private final List<Fence> fences = new ArrayList<>();
 
-    /** Null for a re-entry. */
-    private OrmScope orm;
-
-    /** The fence of a shared lock, which ends with that lock; or null. */
-    Fence readsOnly;
-
-    /** The exception that has ended the body, or null. */
-    private RuntimeException failure;
-
-    private boolean joins;
-    private boolean isReleased;
+    private boolean isReentry = true;
+    private boolean endsWithOuter;
     private boolean isKeptAfterCommit;
+    private boolean isReleased;
 
-    LockedCall(String name, LockSettings settings, DatabaseBeans databases, RustLock lock, Fence fence) {
-        this.name = name;
+    LockedCall(Locks locks, List<String> names, LockSettings settings, Warnings warnings) {
+        this.locks = locks;
+        this.names = names;
         this.settings = settings;
-        this.databases = databases;
-        this.lock = lock;
-        this.fence = fence;
-        this.outer = isInTransaction() ? new Link() : null;
+        this.warnings = warnings;
     }
 
-    LockedCall with(OrmScope scope) {
-        orm = scope;
-        return this;
-    }
-
-    private static boolean isInTransaction() {
-        return TransactionSynchronizationManager.isActualTransactionActive()
-                && TransactionSynchronizationManager.isSynchronizationActive();
-    }
-
-    /** Runs the work. A rollback that fails doesn't hide fencelock's reason for the rollback. */
-    <T, E extends Throwable> T run(Locks.Work<T, E> work) throws E {
-        try {
-            return work.run(this);
-        } catch (DataAccessException | TransactionException error) {
-            if (!(failure instanceof FencelockException) || Locks.unwrap(error) != error) {
-                throw error;
-            }
-            failure.addSuppressed(error);
-            throw failure;
+    /** Runs work that begins the transaction, if any, and calls {@link #runBody}. Returns null for a skip. */
+    <T, E extends Throwable> T run(Work<T, E> work) throws E {
+        try (EndedTransaction ended = EndedTransaction.suspend()) {
+            return acquire(work);
         }
     }
 
-    /** Returns Spring's holder for each database that the thread has open. */
-    private static Stream<Object> transactions() {
-        return TransactionSynchronizationManager.getResourceMap().entrySet().stream()
-                .filter(bound -> bound.getKey() instanceof DataSource || MongoBeans.isFactory(bound.getKey()))
-                .map(Map.Entry::getValue);
+    /** Takes the next hold, or runs the work if the holds have all names. */
+    private <T, E extends Throwable> T acquire(Work<T, E> work) throws E {
+        List<String> missing = new ArrayList<>(names);
+        holds.forEach(hold -> missing.removeAll(hold.tokens().keySet()));
+        if (missing.isEmpty()) {
+            return work.run();
+        }
+        NamedLock lock = nextLock(missing);
+        if (!settings.skipsIfLocked) {
+            return hold(lock, () -> acquire(work));
+        }
+        // The attempt is separate, so that no later timeout can pass for a taken lock.
+        try (RustLock attempt = lock.tryAcquire().orElse(null)) {
+            if (attempt == null) {
+                LOG.debug("lock \"" + lock.name() + "\": taken, so the call is skipped");
+                return null;
+            }
+            return hold(
+                    lock,
+                    () -> {
+                        attempt.close();
+                        return acquire(work);
+                    });
+        }
+    }
+
+    /** Returns a lock that the thread already holds, or else the lock of all these names. */
+    private NamedLock nextLock(List<String> missing) {
+        for (String name : missing) {
+            NamedLock lock = locks.lock(Collections.singletonList(name), settings.options);
+            if (lock.holdCount() > 0) {
+                return lock;
+            }
+        }
+        isReentry = false;
+        return locks.lock(missing, settings.options);
+    }
+
+    private <T, E extends Throwable> T hold(NamedLock lock, Work<T, E> work) throws E {
+        Duration timeout = settings.timeout == null ? locks.properties.getTimeout() : settings.timeout;
+        return settings.isFenced ? holdFenced(lock, timeout, work) : holdPlain(lock, timeout, work);
+    }
+
+    private <T, E extends Throwable> T holdPlain(NamedLock lock, Duration timeout, Work<T, E> work) throws E {
+        RustLock held = lock.acquire(timeout);
+        Cleanup release =
+                () -> {
+                    if (!endsWithOuter) {
+                        held.close();
+                    }
+                };
+        try (Cleanup last = release) {
+            holds.add(held);
+            return work.run();
+        }
+    }
+
+    /** Repeats the work if the fence asks for that, which only happens before the body. */
+    private <T, E extends Throwable> T holdFenced(NamedLock lock, Duration timeout, Work<T, E> work) throws E {
+        Fence.Body<T, E> attempt =
+                fence -> {
+                    fences.add(fence);
+                    holds.add(fence.lock());
+                    try {
+                        return work.run();
+                    } finally {
+                        if (endsWithOuter) {
+                            fence.keep();
+                        } else {
+                            fences.remove(fence);
+                            holds.remove(fence.lock());
+                        }
+                    }
+                };
+        try {
+            boolean evicts = locks.properties.isEvictStale();
+            return Fence.run(lock, TransactionOptions.defaults().timeout(timeout).evictStale(evicts), attempt);
+        } catch (SQLException ofTheWork) {
+            // The fence's own errors are unchecked by now.
+            @SuppressWarnings("unchecked")
+            E declared = (E) ofTheWork;
+            throw declared;
+        }
     }
 
     /** Runs the body. Call this inside the method's transaction, if it has one. */
-    <T, E extends Throwable> T runBody(Locks.Body<T, E> body) throws E {
-        if (isReleased) {
-            // Advice inside the lock repeats the method after its commit.
-            lock.check();
+    <T, E extends Throwable> T runBody(Work<T, E> body) throws E {
+        SpringTransaction transaction = SpringTransaction.current();
+        if (transaction == null && settings.isFenced) {
+            throw TransactionFence.noTransaction(names.get(0));
         }
-        joins = outer != null && !outer.isSuspended;
-        try {
-            if (settings.isFenced && TransactionSynchronizationManager.isActualTransactionActive()) {
-                checkTransaction();
-            }
-            if (isInTransaction() && !joins) {
-                new Link().endsLock = true;
-                // A chain of managers runs the callbacks after the first of its commits.
-                isKeptAfterCommit |= transactions().filter(each -> !older.contains(each)).count() > 1;
-                // A retry needs a rollback, which would detach the caller's entities.
-                if (fence != null && !orm.holdsEntities()) {
-                    fence.enter();
-                    MongoBeans.enter(fence);
-                }
-            }
-        } catch (SQLException error) {
-            throw new CannotCreateTransactionException("The lock's fence was not raised", error);
+        if (isReleased || !settings.isFenced) {
+            // Advice inside the lock may have taken long, or may repeat the method after its commit.
+            checkHolds();
         }
+        if (transaction == null) {
+            return body.run();
+        }
+        return transaction == outer ? runJoined(body) : runInOwn(transaction, body);
+    }
+
+    private <T, E extends Throwable> T runInOwn(SpringTransaction transaction, Work<T, E> body) throws E {
+        Map<Object, Object> resources = SpringTransaction.resources();
+        resources.values().removeAll(outerResources.values());
+        // A chain of managers runs the callbacks after the first of its commits.
+        isKeptAfterCommit |= resources.values().stream().filter(each -> !OrmSessions.isJpa(each)).count() > 1;
+        transaction.afterEnd(
+                hasCommitted -> {
+                    if (hasCommitted && !isKeptAfterCommit) {
+                        release();
+                    }
+                });
+        Runnable check = settings.isFenced ? writeFence(transaction, resources)::verify : this::checkHolds;
         try {
-            failure = null;
-            return orm == null ? body.run() : orm.run(body, joins);
-        } catch (FencelockException | DataAccessException | TransactionException error) {
-            failure = Locks.unwrap(error);
-            throw error;
+            return body.run();
+        } finally {
+            // Spring also commits after a checked exception.
+            transaction.checkBeforeCommit(check);
         }
     }
 
-    /** Fails unless the open transaction uses connections that raise the fence. */
-    private void checkTransaction() throws SQLException {
-        boolean hasDatabase = MongoBeans.checkTransactions(name);
-        for (Map.Entry<Object, Object> bound : TransactionSynchronizationManager.getResourceMap().entrySet()) {
-            Object resource = bound.getKey();
-            if (resource instanceof DataSource) {
-                hasDatabase = true;
-                if (!databases.coversTransaction((DataSource) resource, bound.getValue())) {
-                    throw new UnsupportedException(
-                            "lock \"" + name + "\": the transaction uses a " + resource.getClass().getName()
-                                    + " that isn't a fenced bean, so fencelock can't raise a fence there. Give"
-                                    + " the transaction manager a DataSource bean, or use @Locked(fence = false)");
-                }
+    private <T, E extends Throwable> T runJoined(Work<T, E> body) throws E {
+        if (!isReentry) {
+            warnings.warnOnce(
+                    "joins an open transaction, whose earlier reads and snapshot may be older than the lock."
+                            + " If the work depends on them, lock where the transaction begins");
+        }
+        if (settings.isShared) {
+            // A reader has no write to protect, and its caller may need the exclusive lock next.
+            return body.run();
+        }
+        if (!settings.isFenced) {
+            endWithOuter(this::checkHolds);
+            try (Cleanup check = this::checkHolds) {
+                return body.run();
             }
         }
-        if (!hasDatabase) {
-            throw new UnsupportedException(
-                    "lock \"" + name + "\": the transaction's manager has no DataSource, so fencelock"
-                            + " can't raise a fence. Use a manager for JDBC, JPA or MongoDB, or"
-                            + " @Locked(fence = false)");
+        // The fence is verified at the end of the body, because the caller may roll back to a savepoint.
+        TransactionFence fence = writeFence(outer, outerResources);
+        endWithOuter(fence::verify);
+        try (Cleanup check = fence::verify) {
+            try {
+                return body.run();
+            } catch (RuntimeException | Error failure) {
+                fence.abandon();
+                throw failure;
+            }
         }
     }
 
-    /**
-     * Hands the lock to the transaction that the call has joined. Returns false if the caller must
-     * release the lock now.
-     */
-    boolean handOverToTransaction() {
-        if (lock == null || !joins || settings.isShared) {
-            return false;
+    private void endWithOuter(Runnable check) {
+        endsWithOuter = true;
+        outer.checkBeforeCommit(check);
+        outer.afterEnd(hasCommitted -> release());
+    }
+
+    private TransactionFence writeFence(SpringTransaction transaction, Map<Object, Object> resources) {
+        boolean hasEntities = OrmSessions.hasEntities(outerResources.values());
+        if (hasEntities && !isReentry) {
+            warnings.warnOnce(
+                    "runs with JPA entities from before the lock, which Hibernate doesn't read again. Call"
+                            + " EntityManager.refresh on each one that the lock protects");
         }
-        outer.endsLock =
-                fence == null || fence.isInOpenTransaction() || MongoBeans.isInOpenTransaction(fence);
-        return outer.endsLock;
+        TransactionFence fence =
+                new TransactionFence(fences, resources, locks.properties.getJdbc().isAllowLazyRouting());
+        transaction.afterEnd(hasCommitted -> fence.end());
+        if (transaction == outer) {
+            fence.join();
+            OrmSessions.clearMyBatisCaches();
+        } else {
+            // A retry needs a rollback, which would detach the caller's entities and lose their changes.
+            fence.begin(!hasEntities);
+        }
+        return fence;
+    }
+
+    private void checkHolds() {
+        holds.forEach(RustLock::check);
     }
 
     /** Keeps the lock until the call returns, because its work continues after the commit. */
@@ -173,70 +261,15 @@ final class LockedCall {
     }
 
     private void release() {
-        if (lock == null || isReleased) {
-            return;
-        }
         isReleased = true;
-        if (readsOnly != null) {
-            readsOnly.close();
-        }
-        try {
-            if (fence == null) {
-                lock.close();
-            } else {
-                fence.close();
-            }
-        } catch (FencelockException error) {
-            // The transaction has ended. An error here could make the caller repeat it.
-            LOG.warn(error.getMessage());
-        }
-    }
-
-    /** Follows the transaction that is open when this is created. */
-    private final class Link implements TransactionSynchronization {
-        boolean endsLock;
-        boolean isSuspended;
-
-        Link() {
-            TransactionSynchronizationManager.registerSynchronization(this);
-        }
-
-        @Override
-        public int getOrder() {
-            return HIGHEST_PRECEDENCE;
-        }
-
-        @Override
-        public void suspend() {
-            isSuspended = true;
-        }
-
-        @Override
-        public void resume() {
-            isSuspended = false;
-        }
-
-        /** Without a fence, the clock is the only check that the commit is still under the lock. */
-        @Override
-        public void beforeCommit(boolean readOnly) {
-            if (endsLock && lock != null && fence == null) {
-                lock.check();
+        for (RustLock held : holds) {
+            try {
+                held.close();
+            } catch (FencelockException error) {
+                // The transaction has ended. An error here could make the caller repeat it.
+                LOG.warn(error.getMessage());
             }
         }
-
-        @Override
-        public void afterCommit() {
-            if (endsLock && !isKeptAfterCommit) {
-                release();
-            }
-        }
-
-        /** After a rollback of its own transaction, the call keeps the lock for another attempt. */
-        @Override
-        public void afterCompletion(int status) {
-            if (endsLock && this == outer) {
-                release();
-            }
-        }
+        fences.forEach(Fence::close);
     }
 }

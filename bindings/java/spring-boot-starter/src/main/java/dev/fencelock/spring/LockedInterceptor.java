@@ -87,9 +87,9 @@ final class LockedInterceptor implements MethodInterceptor {
                         new MethodClassKey(invocation.getMethod(), type),
                         key -> parse(invocation.getMethod(), ClassUtils.getUserClass(type)));
         List<String> names = locked.names(invocation.getThis(), invocation.getArguments());
-        Locks.Work<Object, Throwable> work =
-                call -> new MethodCall(locked, names.get(0), call).proceed((ProxyMethodInvocation) invocation);
-        Object result = locks.get().runLocked(names, locked.settings, work);
+        LockedCall call = new LockedCall(locks.get(), names, locked.settings, locked.warnings);
+        Object result =
+                call.run(() -> new MethodCall(locked, names.get(0), call).proceed((ProxyMethodInvocation) invocation));
         boolean isEmpty =
                 result == null
                         && locked.settings.skipsIfLocked

@@ -3,6 +3,7 @@ package dev.fencelock.spring;
 import dev.fencelock.FencelockException;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockOptions;
+import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -36,6 +37,7 @@ final class LockedMethod {
     final Method method;
     final LockSettings settings;
     final boolean isAsync;
+    final Warnings warnings;
 
     /** The mistakes in the annotation and in the method's signature. */
     final List<String> mistakes = new ArrayList<>();
@@ -53,6 +55,7 @@ final class LockedMethod {
     LockedMethod(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
         this.method = method;
         this.beans = beans;
+        warnings = new Warnings("@Locked on " + describe(method));
         isAsync =
                 AnnotatedElementUtils.hasAnnotation(method, Async.class)
                         || AnnotatedElementUtils.hasAnnotation(type, Async.class);
@@ -162,9 +165,11 @@ final class LockedMethod {
         if (locked.skipIfLocked() && !locked.timeout().isEmpty()) {
             mistakes.add("skipIfLocked makes one attempt, so it can't have a timeout. Remove one of them");
         }
-        boolean isShared = locked.shared() || locked.limit() != 1;
+        if (locked.fence() && (locked.shared() || locked.limit() != 1)) {
+            mistakes.add("the fence needs an exclusive lock. Remove either fence, or shared and limit");
+        }
         Duration timeout = parseTime("timeout", locked.timeout());
-        return new LockSettings(options, isShared, locked.fence(), timeout, locked.skipIfLocked());
+        return new LockSettings(options, locked.shared(), locked.fence(), timeout, locked.skipIfLocked());
     }
 
     /** Returns null for an empty text, and for a mistake. */
@@ -217,8 +222,8 @@ final class LockedMethod {
     /** Returns the names and options that the client rejects. This needs no I/O. */
     List<String> checkRanges(Locks locks) {
         List<String> rejected = new ArrayList<>();
-        for (String pattern : patterns()) {
-            collect(rejected, () -> locks.lock(Collections.singletonList(pattern), LockOptions.defaults()));
+        for (NameTemplate name : names) {
+            collect(rejected, () -> locks.lock(Collections.singletonList(name.pattern()), LockOptions.defaults()));
         }
         List<String> any = Collections.singletonList("*");
         collect(rejected, () -> locks.lock(any, LockOptions.defaults().timeout(settings.timeout)));
@@ -234,17 +239,6 @@ final class LockedMethod {
         }
     }
 
-    /** Returns true if this method's lock can stand in for that of a method that it calls. */
-    boolean covers(LockedMethod callee) {
-        return patterns().containsAll(callee.patterns())
-                && (!settings.isShared || callee.settings.isShared)
-                && (settings.isFenced || !callee.settings.isFenced);
-    }
-
-    private List<String> patterns() {
-        return names.stream().map(NameTemplate::pattern).collect(Collectors.toList());
-    }
-
     /** Returns the names that a call locks, sorted and without duplicates. */
     List<String> names(Object bean, Object[] arguments) {
         StandardEvaluationContext context = new StandardEvaluationContext(bean);
@@ -257,7 +251,7 @@ final class LockedMethod {
         names.forEach(name -> all.addAll(name.evaluate(context)));
         if (all.isEmpty()) {
             throw new InvalidArgumentException(
-                    "lock \"" + patterns().get(0) + "\": the collection is empty, so " + describe(method)
+                    "lock \"" + names.get(0).pattern() + "\": the collection is empty, so " + describe(method)
                             + " would run without a lock. Handle an empty collection before the call");
         }
         return new ArrayList<>(all);

@@ -57,7 +57,7 @@ final class LockedPointcut extends StaticMethodMatcherPointcut {
     }
 
     private static Map<Method, List<Method>> findMethods(Class<?> type) {
-        return Reflection.supertypes(type)
+        return supertypes(type)
                 .filter(each -> !each.getName().startsWith("java."))
                 .flatMap(LockedPointcut::declaredMethods)
                 .filter(method -> MergedAnnotations.from(method).isPresent(Locked.class))
@@ -71,5 +71,14 @@ final class LockedPointcut extends StaticMethodMatcherPointcut {
             // This is the type of a lazy bean, which Spring couldn't create either.
             return Stream.empty();
         }
+    }
+
+    /** Returns a type, and then its superclasses and interfaces. */
+    static Stream<Class<?>> supertypes(Class<?> type) {
+        if (type == null) {
+            return Stream.empty();
+        }
+        Stream<Class<?>> parents = Stream.concat(Stream.of(type.getSuperclass()), Arrays.stream(type.getInterfaces()));
+        return Stream.concat(Stream.of(type), parents.flatMap(LockedPointcut::supertypes)).distinct();
     }
 }

@@ -1,8 +1,6 @@
-package dev.fencelock.spring;
+package dev.fencelock.spring.autoconfigure;
 
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
@@ -11,21 +9,18 @@ import org.springframework.core.env.Environment;
 
 /** The properties of fencelock. */
 @ConfigurationProperties("fencelock")
-class FencelockProperties {
+public class FencelockProperties {
     /**
      * The last order that is outside {@code @Transactional}, so a waiter holds no connection. Spring
      * Retry 2 has the same order and is defined earlier, so it runs outside the lock.
      */
-    static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 1;
+    public static final int DEFAULT_ORDER = Ordered.LOWEST_PRECEDENCE - 1;
 
     /**
      * URL of the backend that keeps the locks, such as redis://localhost:6379. By default, the
-     * server of the application's RedisConnectionFactory or MongoClient bean.
+     * server in Spring Boot's properties for Redis or MongoDB.
      */
     private String url;
-
-    /** Name of the Redis or MongoDB bean whose server keeps the locks, if there are several and no URL. */
-    private String serverBean;
 
     /** Longest time that a method with @Locked waits for its lock. */
     private Duration timeout = Duration.ofSeconds(30);
@@ -39,17 +34,14 @@ class FencelockProperties {
     /** Ends the database session of a holder that has lost its lock and blocks the fence. */
     private boolean evictStale;
 
-    /** Names of the beans whose database is used without a fence, such as an audit log's DataSource. */
-    private List<String> unfenced = new ArrayList<>();
-
     private final Jdbc jdbc = new Jdbc();
 
     /** Returns true for a bare number, which Spring would take for milliseconds. */
-    static boolean lacksUnit(String time) {
+    public static boolean lacksUnit(String time) {
         return time.trim().matches("[+-]?0*[1-9]\\d*");
     }
 
-    static void checkUnits(Environment environment) {
+    public static void checkUnits(Environment environment) {
         for (String name : new String[] {"fencelock.timeout", "fencelock.ttl"}) {
             String time = Binder.get(environment).bind(name, String.class).orElse("");
             if (lacksUnit(time)) {
@@ -64,14 +56,6 @@ class FencelockProperties {
 
     public void setUrl(String url) {
         this.url = url;
-    }
-
-    public String getServerBean() {
-        return serverBean;
-    }
-
-    public void setServerBean(String serverBean) {
-        this.serverBean = serverBean;
     }
 
     public Duration getTimeout() {
@@ -106,22 +90,25 @@ class FencelockProperties {
         this.evictStale = evictStale;
     }
 
-    public List<String> getUnfenced() {
-        return unfenced;
-    }
-
-    public void setUnfenced(List<String> unfenced) {
-        this.unfenced = unfenced;
-    }
-
     public Jdbc getJdbc() {
         return jdbc;
     }
 
-    /** The table of the fences. */
-    static class Jdbc {
+    /** The fence in SQL databases. */
+    public static class Jdbc {
         /** Creates the table of the fences at the start if it is missing. */
         private InitializeSchema initializeSchema = InitializeSchema.EMBEDDED;
+
+        /** Allows a fence on a lazy routing data source. The route must be chosen before the locked method. */
+        private boolean allowLazyRouting;
+
+        public boolean isAllowLazyRouting() {
+            return allowLazyRouting;
+        }
+
+        public void setAllowLazyRouting(boolean allowLazyRouting) {
+            this.allowLazyRouting = allowLazyRouting;
+        }
 
         public InitializeSchema getInitializeSchema() {
             return initializeSchema;
@@ -133,12 +120,12 @@ class FencelockProperties {
     }
 
     /** The mode for creating the table of the fences at the start. */
-    enum InitializeSchema {
+    public enum InitializeSchema {
         /** Your migrations create the table. */
         NEVER,
-        /** The table is created in each H2 database that is in memory. */
+        /** The table is created if the primary data source is H2 in memory. */
         EMBEDDED,
-        /** The table is created in each fenced database that lacks it. */
+        /** The table is created in the primary data source. */
         ALWAYS
     }
 }

@@ -1,9 +1,10 @@
-package dev.fencelock.spring;
+package dev.fencelock.spring.autoconfigure;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.FencelockException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
+import java.util.stream.Stream;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.support.AbstractBeanDefinition;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
@@ -12,6 +13,7 @@ import org.springframework.context.EnvironmentAware;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotationMetadata;
+import org.springframework.util.ClassUtils;
 
 /**
  * Registers a health indicator that asks the backend for the state of a lock. The indicator is a proxy,
@@ -22,9 +24,12 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
 
     /** The interface of this Spring Boot, or null without Actuator. */
     private static final Class<?> INDICATOR =
-            Libraries.find(
-                    "org.springframework.boot.health.contributor.HealthIndicator",
-                    "org.springframework.boot.actuate.health.HealthIndicator");
+            Stream.of("health.contributor", "actuate.health")
+                    .map(part -> "org.springframework.boot." + part + ".HealthIndicator")
+                    .filter(name -> ClassUtils.isPresent(name, HealthRegistrar.class.getClassLoader()))
+                    .findFirst()
+                    .map(name -> ClassUtils.resolveClassName(name, HealthRegistrar.class.getClassLoader()))
+                    .orElse(null);
 
     private boolean isEnabled;
 
@@ -74,8 +79,8 @@ final class HealthRegistrar implements ImportBeanDefinitionRegistrar, Environmen
             builder =
                     withDetails
                             ? builder.getClass().getMethod("down", Throwable.class).invoke(builder, error)
-                            : Reflection.get(builder, "down");
+                            : builder.getClass().getMethod("down").invoke(builder);
         }
-        return Reflection.get(builder, "build");
+        return builder.getClass().getMethod("build").invoke(builder);
     }
 }

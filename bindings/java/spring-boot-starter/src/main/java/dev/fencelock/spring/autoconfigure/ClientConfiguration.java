@@ -1,4 +1,4 @@
-package dev.fencelock.spring;
+package dev.fencelock.spring.autoconfigure;
 
 import dev.fencelock.Fencelock;
 import dev.fencelock.micrometer.FencelockMetrics;
@@ -6,20 +6,51 @@ import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.binder.MeterBinder;
 import java.util.ArrayList;
 import java.util.List;
-import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
-import net.javacrumbs.shedlock.core.LockProvider;
+import javax.sql.DataSource;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Lazy;
+import org.springframework.context.annotation.Role;
 import org.springframework.integration.support.locks.LockRegistry;
 
-/** Configures beans for each library that the application has. */
+/** Configures the client, the table of the fences, and beans for the application's libraries. */
 @Configuration(proxyBeanMethods = false)
-class IntegrationConfigurations {
+@EnableConfigurationProperties(FencelockProperties.class)
+@Import(HealthRegistrar.class)
+public class ClientConfiguration {
+    /** Isn't lazy, so that a wrong setting stops the start. */
+    @Bean
+    @Lazy(false)
+    @ConditionalOnMissingBean
+    Fencelock fencelock(FencelockProperties properties, ApplicationContext context) {
+        return ClientFactory.connect(properties, context);
+    }
+
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static ClientCloser fencelockClientCloser() {
+        return new ClientCloser();
+    }
+
+    @Bean
+    @Lazy(false)
+    @DependsOnDatabaseInitialization
+    @Conditional(FenceTableInitializer.IsNeeded.class)
+    FenceTableInitializer fencelockTableInitializer(
+            ObjectProvider<DataSource> sources, FencelockProperties properties) {
+        return new FenceTableInitializer(sources, properties.getJdbc().getInitializeSchema());
+    }
+
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(MeterBinder.class)
     static class Micrometer {
@@ -67,16 +98,6 @@ class IntegrationConfigurations {
         @ConditionalOnMissingBean
         LockRegistry fencelockRegistry(Fencelock client) {
             return key -> client.lock(key.toString());
-        }
-    }
-
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(ExtensibleLockProvider.class)
-    static class ShedLock {
-        @Bean
-        @ConditionalOnMissingBean(LockProvider.class)
-        FencelockLockProvider fencelockProvider(Fencelock client) {
-            return new FencelockLockProvider(client);
         }
     }
 }

@@ -1,4 +1,4 @@
-package dev.fencelock.spring;
+package dev.fencelock.spring.autoconfigure;
 
 import dev.fencelock.Fencelock;
 import java.util.List;

@@ -1,0 +1,81 @@
+package dev.fencelock.spring;
+
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Consumer;
+import org.springframework.transaction.support.ResourceHolder;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** Follows one of Spring's transactions, for all locked calls in it. */
+final class SpringTransaction implements TransactionSynchronization {
+    private final List<Runnable> checks = new ArrayList<>();
+    private final Deque<Consumer<Boolean>> cleanups = new ArrayDeque<>();
+    private boolean hasEnded;
+
+    private SpringTransaction() {
+        TransactionSynchronizationManager.registerSynchronization(this);
+    }
+
+    /** Returns the thread's open transaction, which is the same object until its end, or else null. */
+    static SpringTransaction current() {
+        if (!TransactionSynchronizationManager.isActualTransactionActive()
+                || !TransactionSynchronizationManager.isSynchronizationActive()) {
+            return null;
+        }
+        for (TransactionSynchronization each : TransactionSynchronizationManager.getSynchronizations()) {
+            if (each instanceof SpringTransaction) {
+                return ((SpringTransaction) each).hasEnded ? null : (SpringTransaction) each;
+            }
+        }
+        return new SpringTransaction();
+    }
+
+    /** Returns Spring's holder of each connection or session that the thread has open, by its factory. */
+    static Map<Object, Object> resources() {
+        Map<Object, Object> resources = new HashMap<>(TransactionSynchronizationManager.getResourceMap());
+        resources.values().removeIf(holder -> !(holder instanceof ResourceHolder));
+        return resources;
+    }
+
+    /** Adds a check whose exception rolls back. It follows the callbacks so far, which may still write. */
+    void checkBeforeCommit(Runnable check) {
+        if (checks.isEmpty()) {
+            TransactionSynchronizationManager.registerSynchronization(
+                    new TransactionSynchronization() {
+                        @Override
+                        public void beforeCommit(boolean readOnly) {
+                            checks.forEach(Runnable::run);
+                        }
+                    });
+        }
+        checks.add(check);
+    }
+
+    /** Adds a step that runs before the application's callbacks. It gets true after a commit. */
+    void afterEnd(Consumer<Boolean> cleanup) {
+        cleanups.push(cleanup);
+    }
+
+    @Override
+    public int getOrder() {
+        return HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public void afterCommit() {
+        afterCompletion(STATUS_COMMITTED);
+    }
+
+    @Override
+    public void afterCompletion(int status) {
+        hasEnded = true;
+        while (!cleanups.isEmpty()) {
+            cleanups.pop().accept(status == STATUS_COMMITTED);
+        }
+    }
+}
