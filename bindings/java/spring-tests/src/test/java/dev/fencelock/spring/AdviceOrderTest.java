@@ -55,7 +55,7 @@ class AdviceOrderTest {
 
     static class Service {
         @Retryable(value = LockTimeoutException.class, backoff = @Backoff(1))
-        @Locked(value = Race.NAME, timeout = "0s")
+        @Locked(value = Race.NAME, timeout = "0s", fence = true)
         @Transactional
         public String buy() {
             return "sold";
@@ -75,11 +75,11 @@ class AdviceOrderTest {
         @Locked("#{T(dev.fencelock.spring.AdviceOrderTest).place()}")
         @Transactional
         public List<String> place() {
-            return LockNamesTest.held();
+            return App.held();
         }
 
         @Async
-        @Locked(value = Race.NAME, fence = false)
+        @Locked(Race.NAME)
         @Transactional
         public CompletableFuture<String> endless() {
             return new CompletableFuture<>();
@@ -186,7 +186,7 @@ class AdviceOrderTest {
         try (App app = new App(database).beans(Shop.class, OtherThreadFirst.class).start()) {
             Shop shop = app.bean(Shop.class);
             shop.lockedWithoutTransaction(1, shop::sell);
-            assertThat(database.fences()).isEqualTo(1);
+            assertThat(database.sold()).isEqualTo(1);
         }
     }
 

@@ -3,12 +3,15 @@ package dev.fencelock.spring;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.fencelock.Fencelock;
+import dev.fencelock.LockInfo;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import org.springframework.boot.SpringBootVersion;
@@ -28,17 +31,16 @@ final class App implements AutoCloseable {
     // Arguments for `with`. They match the names of all versions of Spring Boot.
     static final String JDBC = "DataSource|DataSourceTransactionManager|JdbcTemplate";
     static final String JPA = "HibernateJpa";
-    static final String JPA_REPOSITORIES = "(Data)?JpaRepositories";
     static final String MYBATIS = "Mybatis";
     static final String REDIS = "(Data)?Redis";
     static final String MONGODB = "Mongo|MongoData|DataMongo";
     static final String HEALTH = "Health(Contributor|ContributorRegistry|Endpoint)|Endpoint";
-    static final String WEB =
-            "ServletWebServerFactory|TomcatServletWebServer|DispatcherServlet|WebMvc|HttpMessageConverters";
 
     private static final String ALWAYS =
             "Fencelock.*|Aop|PropertyPlaceholder|ConfigurationProperties|Transaction(ManagerCustomization)?";
     private static final List<String> AUTO_CONFIGURATIONS = autoConfigurations();
+
+    private static final Set<App> RUNNING = ConcurrentHashMap.newKeySet();
 
     @Configuration(proxyBeanMethods = false)
     @EnableAutoConfiguration
@@ -61,8 +63,7 @@ final class App implements AutoCloseable {
                 "spring.main.register-shutdown-hook=false",
                 "spring.datasource.hikari.minimum-idle=0",
                 "spring.datasource.hikari.maximum-pool-size=8",
-                "spring.jpa.hibernate.ddl-auto=none",
-                "spring.jpa.properties.hibernate.cache.use_second_level_cache=false");
+                "spring.jpa.hibernate.ddl-auto=none");
     }
 
     /** Prepares an application with JDBC. All applications on one database share their locks. */
@@ -87,9 +88,11 @@ final class App implements AutoCloseable {
             assertTrue(AUTO_CONFIGURATIONS.stream().anyMatch(names.asPredicate()), "no match for " + pattern);
             excluded.removeIf(names.asPredicate());
         }
-        if (Arrays.asList(patterns).contains(WEB)) {
-            set("spring.main.web-application-type=servlet", "server.port=0");
-        }
+        return this;
+    }
+
+    App withoutStarter() {
+        excluded.add(FencelockAutoConfiguration.class.getName());
         return this;
     }
 
@@ -120,6 +123,7 @@ final class App implements AutoCloseable {
     App start() {
         properties.put("spring.autoconfigure.exclude", String.join(",", excluded));
         context = builder.run(properties.entrySet().stream().map(each -> "--" + each).toArray(String[]::new));
+        RUNNING.add(this);
         return this;
     }
 
@@ -129,6 +133,21 @@ final class App implements AutoCloseable {
 
     <T> T bean(Class<T> type) {
         return context.getBean(type);
+    }
+
+    /** Returns the sorted names that the current thread holds in any running application. */
+    static List<String> held() {
+        Set<String> names = new TreeSet<>();
+        for (App app : RUNNING) {
+            if (app.context.isActive()) {
+                Fencelock client = app.bean(Fencelock.class);
+                client.list().stream()
+                        .map(LockInfo::name)
+                        .filter(name -> client.lock(name).isHeldByCurrentThread())
+                        .forEach(names::add);
+            }
+        }
+        return new ArrayList<>(names);
     }
 
     /** Returns a second client for {@code fencelock.url}, which stands for another process. */
@@ -141,6 +160,7 @@ final class App implements AutoCloseable {
 
     @Override
     public void close() {
+        RUNNING.remove(this);
         if (context != null) {
             context.close();
         }

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.spring.BareApplication.Service;
+import dev.fencelock.spring.autoconfigure.FencelockProperties;
 import io.micrometer.core.instrument.MeterRegistry;
 import java.io.File;
 import java.io.InputStream;
@@ -89,7 +90,7 @@ class AutoConfigurationTest {
                 new URLClassLoader(urls.toArray(new URL[0]), ClassLoader.getSystemClassLoader().getParent())) {
             Class<?> type = bare.loadClass(BareApplication.class.getName());
             String outcome = (String) type.getMethod("run").invoke(null);
-            assertTrue(outcome.startsWith("HELD, ") && outcome.contains("can't raise a fence"), outcome);
+            assertTrue(outcome.startsWith("HELD, ") && outcome.contains("the fence needs"), outcome);
         } finally {
             Thread.currentThread().setContextClassLoader(before);
         }
@@ -236,7 +237,7 @@ class AutoConfigurationTest {
         try (InputStream metadata = FencelockProperties.class.getResourceAsStream(file)) {
             String text = StreamUtils.copyToString(metadata, StandardCharsets.UTF_8);
             for (String name :
-                    Arrays.asList("url", "server-bean", "timeout", "ttl", "jdbc.initialize-schema")) {
+                    Arrays.asList("url", "timeout", "ttl", "jdbc.initialize-schema")) {
                 assertTrue(text.contains("\"fencelock." + name + "\""), name);
             }
             assertTrue(text.contains("URL of the backend"), text);

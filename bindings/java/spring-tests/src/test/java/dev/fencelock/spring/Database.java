@@ -1,7 +1,7 @@
 package dev.fencelock.spring;
 
-import dev.fencelock.Fence;
 import com.zaxxer.hikari.HikariDataSource;
+import dev.fencelock.jdbc.Fence;
 import java.net.URI;
 import java.util.Locale;
 import java.util.Objects;

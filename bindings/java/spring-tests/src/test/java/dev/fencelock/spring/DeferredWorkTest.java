@@ -32,14 +32,14 @@ class DeferredWorkTest {
 
     static class Service {
         @Async
-        @Locked(Race.NAME)
+        @Locked(value = Race.NAME, fence = true)
         @Transactional
         public CompletableFuture<String> fenced(Supplier<CompletableFuture<String>> body) {
             return body.get();
         }
 
         @Async
-        @Locked(value = Race.NAME, fence = false)
+        @Locked(Race.NAME)
         @Transactional
         public CompletableFuture<String> unfenced(Supplier<CompletableFuture<String>> body) {
             return body.get();

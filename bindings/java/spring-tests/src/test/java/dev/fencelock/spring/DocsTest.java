@@ -45,7 +45,7 @@ class DocsTest {
                         "    %s",
                         "}");
         String page = read("../../../README.md");
-        String section = page.substring(page.indexOf("## Sell the last unit once"));
+        String section = page.substring(page.lastIndexOf("```java", page.indexOf("\n@Locked(")));
         assertSellsOneUnit(String.format(around, block(section)));
     }
 

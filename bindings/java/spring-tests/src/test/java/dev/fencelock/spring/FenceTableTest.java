@@ -6,7 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.fencelock.Fence;
+import dev.fencelock.jdbc.Fence;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Collections;
@@ -20,8 +20,6 @@ import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
-import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
-import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests {@code fencelock.jdbc.initialize-schema}. */
@@ -123,31 +121,10 @@ class FenceTableTest {
     }
 
     @Test
-    void everyFencedDatabaseGetsTheTable() {
-        try (Database second = withoutTable("h2");
-                Database route = withoutTable("h2");
-                Database fallback = withoutTable("h2");
-                Database audit = withoutTable("h2")) {
-            AbstractRoutingDataSource router =
-                    new AbstractRoutingDataSource() {
-                        @Override
-                        protected Object determineCurrentLookupKey() {
-                            return null;
-                        }
-                    };
-            router.setTargetDataSources(Collections.singletonMap("route", route.source()));
-            router.setDefaultTargetDataSource(fallback.source());
-            router.afterPropertiesSet();
-            App app = new App().set(ALWAYS, "fencelock.unfenced=alias");
-            app.customize(builder -> builder.initializers(it -> it.getBeanFactory().registerAlias("audit", "alias")));
-            withSource(app, "main", new LazyConnectionDataSourceProxy(router));
-            withSource(app, "second", second.source());
-            withSource(app, "audit", audit.source()).start().close();
-            assertTrue(hasTable(second));
-            assertTrue(hasTable(route));
-            assertTrue(hasTable(fallback));
-            assertFalse(hasTable(audit));
-        }
+    void withoutAPrimaryDataSourceTheErrorAsksForAMigration() {
+        App app = withSource(new App().set(ALWAYS), "orders", new DriverManagerDataSource());
+        withSource(app, "audit", new DriverManagerDataSource());
+        Checks.fails(IllegalStateException.class, app::start, "in a migration");
     }
 
     @Test
@@ -171,6 +148,6 @@ class FenceTableTest {
         withSource(new App(), "down", down).start().close();
         App always = withSource(new App(), "down", down).set(ALWAYS);
         Exception error = assertThrows(IllegalStateException.class, always::start);
-        assertTrue(error.getMessage().contains("in the data source \"down\""), error.getMessage());
+        assertTrue(error.getMessage().contains("in the primary data source"), error.getMessage());
     }
 }

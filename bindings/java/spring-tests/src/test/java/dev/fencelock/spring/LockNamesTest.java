@@ -1,5 +1,6 @@
 package dev.fencelock.spring;
 
+import static dev.fencelock.spring.App.held;
 import static java.util.Arrays.asList;
 import static java.util.Collections.emptyList;
 import static java.util.Collections.singletonList;
@@ -7,7 +8,6 @@ import static java.util.Collections.singletonMap;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
-import dev.fencelock.Fence;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.RustLock;
 import java.lang.annotation.Retention;
@@ -38,13 +38,6 @@ class LockNamesTest {
     private static Database database;
     private static App app;
     private static Service service;
-
-    /** Returns the names that the current thread holds with a fence. */
-    static List<String> held() {
-        List<String> names = new ArrayList<>();
-        Fence.ofThisThread().forEach(fence -> names.addAll(fence.lock().tokens().keySet()));
-        return names;
-    }
 
     @Component("tenant")
     public static class Tenant {
@@ -144,13 +137,13 @@ class LockNamesTest {
         @Locked(value = "cooldown", minHold = "${shop.pause:1h}")
         public void withMinHold() {}
 
-        @Locked({"account/#{#from}", "account/#{#to}"})
+        @Locked(value = {"account/#{#from}", "account/#{#to}"}, fence = true)
         @Transactional
         public List<String> transfer(long from, long to) {
             return held();
         }
 
-        @Locked({"user/#{#user}", "product/#{#ids}"})
+        @Locked(value = {"user/#{#user}", "product/#{#ids}"}, fence = true)
         @Transactional
         public List<String> cart(long user, List<Long> ids, Runnable body) {
             body.run();

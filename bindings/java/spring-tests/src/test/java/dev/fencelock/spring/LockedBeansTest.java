@@ -1,6 +1,6 @@
 package dev.fencelock.spring;
 
-import static dev.fencelock.spring.LockNamesTest.held;
+import static dev.fencelock.spring.App.held;
 import static dev.fencelock.spring.LockedMistakesTest.failureOf;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
@@ -181,7 +181,7 @@ class LockedBeansTest {
 
         @Bean
         Job lambda() {
-            return LockNamesTest::held;
+            return App::held;
         }
 
         @Bean
@@ -234,7 +234,7 @@ class LockedBeansTest {
         @Override
         Optional<Product> findById(Integer id);
 
-        @Locked("stock/#{#stock}")
+        @Locked(value = "stock/#{#stock}", timeout = "0s")
         List<Product> findByStock(int stock);
 
         @Locked("product/#{#id}")
@@ -252,15 +252,16 @@ class LockedBeansTest {
 
     @Test
     @Tag("slow")
-    void g11_aRepositoryTakesTheLocksOfItsInterface() {
+    void aRepositoryTakesTheLocksOfItsInterface() {
         try (Database database = new Database("postgresql");
                 App app = new App(database).with(App.JPA).beans(Repositories.class).start()) {
             Products products = app.bean(Products.class);
             assertThat(products.inDefaultMethod(2)).containsExactly("product/2");
             assertThat(products.findByStock(100)).hasSize(2);
-            assertThat(database.fences()).isEqualTo(1);
             assertThat(products.findById(1)).isPresent();
-            assertThat(database.fences()).isEqualTo(2);
+            try (RustLock taken = app.other().acquire("stock/100")) {
+                assertThatThrownBy(() -> products.findByStock(100)).isInstanceOf(LockTimeoutException.class);
+            }
             JpaRepository<Product, Integer> generic = products;
             try (RustLock taken = app.other().acquire("product/1")) {
                 assertThatThrownBy(() -> generic.findById(1)).isInstanceOf(LockTimeoutException.class);

@@ -148,6 +148,10 @@ class LockedMistakesTest {
         @Reports("not both")
         public void sharedWithLimit() {}
 
+        @Locked(value = "a", shared = true, fence = true)
+        @Reports("needs an exclusive lock")
+        public void sharedWithFence() {}
+
         @Locked(value = "a", skipIfLocked = true, timeout = "1s")
         @Reports({"can't have a timeout", "no boolean to return"})
         public boolean skip() {
@@ -261,111 +265,6 @@ class LockedMistakesTest {
         <T extends Comparable<T>> T validRecursiveType();
     }
 
-    abstract static class Template<T> {
-        public void run(T value) {
-            handle(value);
-        }
-
-        abstract void handle(T value);
-    }
-
-    static class Calls extends Template<Long> {
-        Calls self;
-
-        @Locked("order/#{#id}")
-        @Override
-        @Reports("run() calls the method on \"this\"")
-        public void handle(Long id) {}
-
-        @Locked("product/#{#id}")
-        @Reports({
-            "direct()",
-            "throughHelper()",
-            "inLambda()",
-            "byReference()",
-            "inInnerClass()",
-            "init()",
-            "otherLock()",
-            "reader()"
-        })
-        public void buy(long id) {}
-
-        public void direct() {
-            buy(1);
-        }
-
-        public void throughHelper() {
-            helper();
-        }
-
-        private void helper() {
-            buy(1);
-        }
-
-        public void inLambda(List<Long> ids) {
-            ids.forEach(id -> buy(id + 1));
-        }
-
-        public void byReference(List<Long> ids) {
-            ids.forEach(this::buy);
-        }
-
-        public Runnable inInnerClass() {
-            return new Runnable() {
-                @Override
-                public void run() {
-                    buy(1);
-                }
-            };
-        }
-
-        @PostConstruct
-        private void init() {
-            buy(1);
-        }
-
-        @Locked("user/#{#id}")
-        public void otherLock(long id) {
-            buy(id);
-        }
-
-        @Locked(value = "product/#{#id}", shared = true)
-        public void reader(long id) {
-            buy(id);
-        }
-
-        @Locked("product/#{#ids}")
-        public void validCart(List<Long> ids) {
-            helper();
-            ids.forEach(this::buy);
-            new Runnable() {
-                @Override
-                public void run() {
-                    helperOfCart();
-                }
-            }.run();
-        }
-
-        private void helperOfCart() {
-            buy(1);
-        }
-
-        public Runnable validInnerClassOnProxy() {
-            return new Runnable() {
-                @Override
-                public void run() {
-                    self.buy(1);
-                }
-            };
-        }
-
-        public void validOnProxy(List<Long> ids) {
-            self.buy(1);
-            ids.forEach(id -> self.buy(id));
-            ids.forEach(self::buy);
-        }
-    }
-
     /** Returns the message with which the start fails. */
     static String failureOf(App app) {
         Throwable error = assertThrows(RuntimeException.class, app.set("logging.level.root=off")::start);
@@ -384,12 +283,12 @@ class LockedMistakesTest {
 
     @BeforeAll
     static void start() {
-        App app = new App().beans(Names.class, Options.class, Modifiers.class, Calls.class);
+        App app = new App().beans(Names.class, Options.class, Modifiers.class);
         report = failureOf(app.beans(OnClass.class, LazyResults.class));
     }
 
     static Stream<Method> methods() {
-        return Stream.of(Names.class, Options.class, Modifiers.class, Results.class, Calls.class)
+        return Stream.of(Names.class, Options.class, Modifiers.class, Results.class)
                 .flatMap(type -> Arrays.stream(type.getDeclaredMethods()))
                 .filter(method -> !method.isSynthetic() && method.isAnnotationPresent(Locked.class));
     }

@@ -7,10 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.zaxxer.hikari.HikariDataSource;
-import dev.fencelock.Fence;
 import dev.fencelock.Fencelock;
 import dev.fencelock.FencelockException;
-import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
 import dev.fencelock.LockOptions;
@@ -18,6 +16,8 @@ import dev.fencelock.LockTimeoutException;
 import dev.fencelock.RustLock;
 import dev.fencelock.UnfencedException;
 import dev.fencelock.UnsupportedException;
+import dev.fencelock.jdbc.Fence;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -86,7 +86,6 @@ class LockedTest {
         awaitFree();
         assertTrue(TransactionSynchronizationManager.getResourceMap().isEmpty());
         assertFalse(TransactionSynchronizationManager.isSynchronizationActive());
-        assertTrue(Fence.ofThisThread().isEmpty());
         HikariDataSource pool = app.bean(DataSource.class).unwrap(HikariDataSource.class);
         assertEquals(0, pool.isRunning() ? pool.getHikariPoolMXBean().getActiveConnections() : 0);
         if (!SHARED.containsValue(app)) {
@@ -194,9 +193,11 @@ class LockedTest {
     @MethodSource("dev.fencelock.spring.Database#kinds")
     void aNewTransactionInsideDoesNotWaitForItsOuterOne(String kind) throws Exception {
         start(kind);
-        int stock = shop.locked(1, () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell)));
-        assertEquals(100, stock);
-        assertEquals(99, shop.stock());
+        assertEquals(100, shop.locked(1, () -> shop.inNewTransaction(() -> shop.plain(1, shop::sell))));
+        assertEquals(99, shop.plain(1, () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell))));
+        Callable<Integer> inner = () -> shop.inNewTransaction(() -> shop.locked(1, shop::sell));
+        fails(UnfencedException.class, "Remove REQUIRES_NEW", () -> shop.locked(1, inner));
+        assertEquals(98, shop.stock());
     }
 
     @ParameterizedTest
@@ -227,20 +228,41 @@ class LockedTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
-    void aReadOnlyTransactionRaisesTheFence(String kind) throws Exception {
+    void aNestedCallSharesTheFenceOfItsName(String kind) throws Exception {
         start(kind);
-        assertEquals(100, shop.lockedAndReadOnly(1, shop::stock));
-        assertEquals(1, shop.fences());
+        shop.locked(1, () -> shop.sell() + shop.locked(1, shop::sell) + shop.locked(1, shop::sell));
+        shop.transactional(() -> shop.locked(1, shop::sell) + shop.locked(1, shop::sell));
+        assertEquals(95, shop.stock());
     }
 
     // The errors.
 
-    @ParameterizedTest
-    @MethodSource("dev.fencelock.spring.Database#kinds")
-    void aReadOnlyTransactionCannotWrite(String kind) throws Exception {
-        start(kind);
-        assertThrows(DataAccessException.class, () -> shop.lockedAndReadOnly(1, shop::sell));
+    @Test
+    void g11_withoutAWritableTransactionTheBodyDoesNotRun() {
+        start("postgresql");
+        fails(UnsupportedException.class, "Add @Transactional", () -> shop.fencedWithoutTransaction(1, shop::sell));
+        fails(UnsupportedException.class, "Remove readOnly", () -> shop.lockedAndReadOnly(1, shop::sell));
         assertEquals(100, shop.stock());
+    }
+
+    @Test
+    void g11_aCheckedExceptionKeepsItsTypeAndItsCommitIsVerified() {
+        start("postgresql");
+        Callable<Object> checked =
+                () -> {
+                    shop.sell();
+                    throw new SQLException("no paper for the invoice");
+                };
+        assertThrows(SQLException.class, () -> shop.locked(1, checked));
+        Callable<Object> ended =
+                () -> {
+                    app.bean(JdbcTemplate.class).execute("ROLLBACK");
+                    return checked.call();
+                };
+        assertThrows(UnfencedException.class, () -> shop.locked(1, ended));
+        assertThrows(
+                UnfencedException.class, () -> shop.transactional(() -> Race.errorOf(() -> shop.locked(1, ended))));
+        assertEquals(99, shop.stock());
     }
 
     @ParameterizedTest
@@ -334,9 +356,9 @@ class LockedTest {
                         shop.lockedWithoutTransaction(
                                 1,
                                 () -> {
-                                    shop.transactional(shop::sell);
+                                    shop.locked(1, shop::sell);
                                     database.run("UPDATE fencelock_fence SET token = token + 1");
-                                    return shop.transactional(shop::sell);
+                                    return shop.locked(1, shop::sell);
                                 }));
         assertEquals(99, shop.stock());
     }
@@ -349,14 +371,14 @@ class LockedTest {
         Callable<Integer> overtaken =
                 () -> {
                     database.run("UPDATE fencelock_fence SET token = token + 1");
-                    return shop.inNewTransaction(shop::sell);
+                    return shop.locked(1, shop::sell);
                 };
         Callable<Integer> first =
                 () -> {
                     afterCommit(() -> fails(LockLostException.class, OVERTAKEN, overtaken));
                     return shop.sell();
                 };
-        shop.lockedWithoutTransaction(1, () -> shop.transactional(first));
+        shop.lockedWithoutTransaction(1, () -> shop.locked(1, first));
         assertEquals(99, shop.stock());
     }
 
@@ -366,7 +388,7 @@ class LockedTest {
         start("postgresql");
         shop.locked(1, shop::sell);
         database.run("UPDATE fencelock_fence SET token = 9000000000000000000");
-        shop.lockedAndReadOnly(
+        shop.shared(
                 2,
                 () -> {
                     fails(
@@ -429,10 +451,6 @@ class LockedTest {
                     return stock;
                 };
         fails(UnfencedException.class, "a statement failed", () -> shop.locked(1, body));
-        fails(
-                UnfencedException.class,
-                "a statement failed",
-                () -> shop.locked(1, () -> shop.inNewTransaction(body)));
         assertEquals(100, shop.stock());
     }
 
@@ -446,15 +464,13 @@ class LockedTest {
                     app.bean(JdbcTemplate.class).execute("ROLLBACK");
                     return shop.sell();
                 };
-        String says = "would bypass the fence";
-        fails(UnfencedException.class, says, () -> shop.locked(1, body));
-        fails(UnfencedException.class, says, () -> shop.locked(1, () -> shop.inNewTransaction(body)));
+        assertThrows(UnfencedException.class, () -> shop.locked(1, body));
         assertEquals(100, shop.stock());
     }
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
-    void workAfterARollbackInsideTheMethodHasANewFence(String kind) throws Exception {
+    void workAfterARollbackInsideTheMethodIsNotCommitted(String kind) throws Exception {
         start(kind);
         Callable<Integer> body =
                 () -> {
@@ -465,15 +481,14 @@ class LockedTest {
                     return stock;
                 };
         Race race = Race.run(app, database, () -> shop.locked(1, body), () -> shop.locked(1, shop::sell));
-        assertInstanceOf(LockLostException.class, race.a, race.toString());
+        assertInstanceOf(UnfencedException.class, race.a, race.toString());
         assertEquals(1, database.sold());
     }
 
-    @ParameterizedTest
-    @MethodSource("dev.fencelock.spring.Database#kinds")
-    void aTransactionUnderTwoLocksRaisesBothFences(String kind) throws Exception {
-        start(kind);
-        assertEquals(100, shop.lockedWithoutTransaction(1, () -> shop.locked(2, shop::sell)));
+    @Test
+    void aTransactionUnderTwoLocksWritesBothFences() throws Exception {
+        start("postgresql");
+        assertEquals(100, shop.locked(1, () -> shop.locked(2, shop::sell)));
         assertEquals(2, shop.fences());
     }
 
@@ -498,7 +513,7 @@ class LockedTest {
     }
 
     @Test
-    void readersAndSemaphoresRunTogetherButProtectNoWrite() throws Exception {
+    void readersAndSemaphoresRunTogether() throws Exception {
         start("postgresql");
         LockOptions reader = LockOptions.defaults().shared();
         int stock =
@@ -514,13 +529,9 @@ class LockedTest {
                 1,
                 () -> {
                     other.lock(NAME, LockOptions.defaults().limit(2)).acquire(Duration.ZERO).close();
-                    fails(
-                            InvalidArgumentException.class,
-                            "can't protect a write",
-                            () -> shop.transactional(shop::sell));
-                    return null;
+                    return shop.transactional(shop::sell);
                 });
-        assertEquals(100, shop.stock());
+        assertEquals(99, shop.stock());
     }
 
     @Test

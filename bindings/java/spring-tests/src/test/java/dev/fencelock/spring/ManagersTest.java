@@ -1,21 +1,31 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.fencelock.FencelockException;
+import dev.fencelock.LockInfo;
+import dev.fencelock.UnsupportedException;
 import jakarta.persistence.EntityManagerFactory;
+import jakarta.transaction.Status;
+import jakarta.transaction.UserTransaction;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.DatabaseMetaData;
 import java.util.Collections;
 import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
 import javax.sql.DataSource;
 import org.hibernate.SessionFactory;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.Advisor;
+import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Qualifier;
@@ -23,7 +33,6 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.PriorityOrdered;
-import org.springframework.dao.DataAccessException;
 import org.springframework.data.transaction.ChainedTransactionManager;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -35,21 +44,26 @@ import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.annotation.TransactionManagementConfigurer;
 import org.springframework.transaction.interceptor.MatchAlwaysTransactionAttributeSource;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
+import org.springframework.transaction.jta.JtaTransactionManager;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Transaction managers and routes: each set-up is fenced, or its error names the cure. */
 class ManagersTest {
     private static Database database;
+    private static Database east;
 
     @BeforeAll
     static void createDatabase() {
         database = new Database("postgresql");
+        east = new Database("postgresql");
     }
 
     @AfterAll
     static void dropDatabase() {
         database.close();
+        east.close();
     }
 
     private static App app(Class<?>... beans) {
@@ -125,7 +139,7 @@ class ManagersTest {
 
         @Bean
         DataSource second() {
-            return database.source();
+            return east.source();
         }
 
         @Bean
@@ -144,10 +158,35 @@ class ManagersTest {
 
     @ParameterizedTest
     @Tag("slow")
-    @ValueSource(classes = {WithAdvisor.class, WithConfigurer.class, WithConfigurerAndBean.class, WithChain.class})
+    @ValueSource(classes = {WithAdvisor.class, WithConfigurer.class, WithConfigurerAndBean.class})
     void g11_eachWayToSetAManagerIsFenced(Class<?> beans) {
         try (App app = app(beans).start()) {
             Checks.sellsOnce(app, database);
+        }
+    }
+
+    @Test
+    void g11_aChainIsFencedAndKeepsTheLockUntilItsLastCommit() throws Exception {
+        try (App app = app(WithChain.class).start()) {
+            east.reset(1);
+            database.reset(1);
+            Shop shop = app.bean(Shop.class);
+            Executable buy = () -> shop.locked(1, shop::sell);
+            Race race = Race.run(app, () -> database.hasWaiter() || east.hasWaiter(), buy, buy);
+            assertEquals("A: ok; B: ok", race.toString());
+            assertEquals(1, database.sold());
+            assertEquals(1, database.fences());
+            assertEquals(1, east.fences());
+
+            TransactionSynchronization afterFirstCommit =
+                    new TransactionSynchronization() {
+                        @Override
+                        public void afterCommit() {
+                            assertEquals(LockInfo.State.HELD, app.other().inspect(Race.NAME).state());
+                        }
+                    };
+            Runnable body = () -> TransactionSynchronizationManager.registerSynchronization(afterFirstCommit);
+            shop.plain(1, Executors.callable(body));
         }
     }
 
@@ -172,29 +211,16 @@ class ManagersTest {
         }
     }
 
-    static class Enforcing {
-        @Bean
-        PlatformTransactionManager manager(DataSource source) {
-            DataSourceTransactionManager manager = new DataSourceTransactionManager(source);
-            manager.setEnforceReadOnly(true);
-            return manager;
-        }
-    }
-
     @ParameterizedTest
     @Tag("slow")
     @ValueSource(strings = {"postgresql", "mysql"})
-    void g11_anEnforcedReadOnlyTransactionOnAPoolWithoutAutoCommitIsFenced(String kind) throws Exception {
+    void g11_aPoolWithoutAutoCommitIsFenced(String kind) throws Exception {
         try (Database own = new Database(kind);
                 App app =
                         new App(own)
-                                .beans(Shop.class, Enforcing.class)
+                                .beans(Shop.class)
                                 .set("spring.datasource.hikari.auto-commit=false")
                                 .start()) {
-            Shop shop = app.bean(Shop.class);
-            assertEquals(100, shop.lockedAndReadOnly(1, shop::stock));
-            assertEquals(1, own.fences());
-            assertThrows(DataAccessException.class, () -> shop.lockedAndReadOnly(1, shop::sell));
             Checks.sellsOnce(app, own);
         }
     }
@@ -202,7 +228,6 @@ class ManagersTest {
     // Routes.
 
     private static final ThreadLocal<String> ROUTE = new ThreadLocal<>();
-    private static Database east;
 
     private static <T> T inEast(Callable<T> work) throws Exception {
         ROUTE.set("east");
@@ -222,7 +247,7 @@ class ManagersTest {
 
         @Override
         protected Object determineCurrentLookupKey() {
-            return TransactionSynchronizationManager.isCurrentTransactionReadOnly() ? "replica" : ROUTE.get();
+            return ROUTE.get();
         }
     }
 
@@ -266,46 +291,88 @@ class ManagersTest {
     @ParameterizedTest
     @Tag("slow")
     @ValueSource(classes = {LazyRoutes.class, TracedLazyRoutes.class, LazyRoutesToBeans.class})
-    void g11_theFenceFollowsARouteThatTheMethodChooses(Class<?> beans) {
-        try (Database second = new Database("postgresql")) {
-            east = second;
-            try (App app = app(beans).start()) {
-                Shop shop = app.bean(Shop.class);
-                Checks.sellsOnce(app, east, () -> shop.locked(1, () -> inEast(shop::sell)));
-                assertEquals(0, database.fences());
-
-                // The outer transaction holds the row in one database, and the inner one in the other.
-                Callable<Integer> both = () -> shop.stock() + inEast(() -> shop.inNewTransaction(shop::sell));
-                east.reset(1);
-                Race race =
-                        Race.run(
-                                app,
-                                east::hasWaiter,
-                                () -> shop.locked(1, both),
-                                () -> shop.locked(1, () -> inEast(shop::sell)));
-                assertEquals(1, east.sold(), race.toString());
-                assertEquals(0, database.sold());
-            }
+    void g11_aLazyRouteIsOnlyFencedIfItIsChosenBeforeTheCall(Class<?> beans) throws Exception {
+        east.reset(100);
+        try (App app = app(beans).start()) {
+            Shop shop = app.bean(Shop.class);
+            Checks.fails(UnsupportedException.class, () -> shop.locked(1, shop::sell), "allow-lazy-routing");
+            shop.plain(1, () -> inEast(shop::sell));
+            assertEquals(1, east.sold());
         }
-    }
+        try (App app = app(beans).set("fencelock.jdbc.allow-lazy-routing=true").start()) {
+            Shop shop = app.bean(Shop.class);
+            Checks.sellsOnce(app, east, () -> inEast(() -> shop.locked(1, shop::sell)));
+            assertEquals(0, database.fences());
 
-    static class ReadsFromReplica {
-        @Bean
-        DataSource source() {
-            DataSource replica = new DriverManagerDataSource(Database.url("postgresql_replica", database.name));
-            return new LazyConnectionDataSourceProxy(new Router(database.source(), "replica", replica));
+            // The outer transaction holds the row in one database, and the inner one in the other.
+            east.reset(1);
+            shop.locked(1, () -> inEast(() -> shop.inNewTransaction(() -> shop.locked(1, shop::sell))));
+            assertEquals(1, east.fences());
+            assertEquals(1, database.fences());
         }
     }
 
     @Test
     @Tag("slow")
-    void g11_aReadFromAReplicaIsRejected() {
-        JdbcTemplate replica =
-                new JdbcTemplate(new DriverManagerDataSource(Database.url("postgresql_replica", database.name)));
+    void g11_aReplicaOnlyAllowsAPlainLock() throws Exception {
+        String url = Database.url("postgresql_replica", database.name);
+        JdbcTemplate replica = new JdbcTemplate(new DriverManagerDataSource(url));
         Race.await("the replica's tables", () -> Race.errorOf(() -> replica.execute("TABLE product")) == null);
-        try (App app = app(ReadsFromReplica.class).start()) {
+        try (App app = app().set("spring.datasource.url=" + url).start()) {
             Shop shop = app.bean(Shop.class);
-            Checks.fails(FencelockException.class, () -> shop.lockedAndReadOnly(1, shop::stock), "a replica");
+            Checks.fails(FencelockException.class, () -> shop.locked(1, shop::stock), "a replica");
+            shop.plain(1, shop::stock);
+        }
+    }
+
+    // Set-ups without a fence.
+
+    /** Stands in for a JTA provider. Its transactions have no resources. */
+    static class Jta {
+        @Bean
+        JtaTransactionManager manager() {
+            int[] status = {Status.STATUS_NO_TRANSACTION};
+            InvocationHandler handler =
+                    (self, method, arguments) -> {
+                        if (method.getName().equals("begin")) {
+                            status[0] = Status.STATUS_ACTIVE;
+                        }
+                        return method.getName().equals("getStatus") ? (Object) status[0] : null;
+                    };
+            Class<?>[] types = {UserTransaction.class};
+            return new JtaTransactionManager(
+                    (UserTransaction) Proxy.newProxyInstance(Jta.class.getClassLoader(), types, handler));
+        }
+    }
+
+    /** Makes the database call itself Oracle. */
+    static class Oracle {
+        @Bean
+        DataSource source() {
+            return disguise(DataSource.class, database.source());
+        }
+
+        private static <T> T disguise(Class<T> type, Object target) {
+            InvocationHandler handler =
+                    (self, method, arguments) -> {
+                        Object result = AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
+                        if (result instanceof Connection || result instanceof DatabaseMetaData) {
+                            return disguise(method.getReturnType(), result);
+                        }
+                        return method.getName().equals("getDatabaseProductName") ? "Oracle" : result;
+                    };
+            return type.cast(Proxy.newProxyInstance(Oracle.class.getClassLoader(), new Class<?>[] {type}, handler));
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(classes = {Jta.class, Oracle.class})
+    void g11_jtaAndUnknownDatabasesOnlyAllowAPlainLock(Class<?> beans) throws Exception {
+        try (App app = app(beans).start()) {
+            Shop shop = app.bean(Shop.class);
+            Checks.fails(UnsupportedException.class, () -> shop.locked(1, shop::sell), "fence");
+            assertEquals(100, shop.plain(1, shop::sell));
+            assertEquals(99, database.stock());
         }
     }
 }

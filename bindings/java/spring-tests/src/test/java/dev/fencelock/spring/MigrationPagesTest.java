@@ -338,7 +338,7 @@ class MigrationPagesTest {
             String code = replace(section("mongodb.md", "After"), PAGE_URL, ownLocks(server));
             code = replace(code, "@Bean", "");
             code = replace(code, "@Transactional", "");
-            code = replace(code, "@Locked(\"product/#{#id}\")", "@Locked(value = \"product/#{#id}\", fence = false)");
+            code = replace(code, ", fence = true", "");
             Release unfenced = release(code);
             assertSellsEachUnitOnce(database, unfenced.start(app(server)), unfenced.start(app(server)));
         }
@@ -419,7 +419,7 @@ class MigrationPagesTest {
         void g11WithTheAnnotationAPauseGivesOutDistinctCodes() throws IOException {
             String code = section("zookeeper.md", "Spring") + own("After");
             code = replace(replace(code, "orderLock.lock();", ""), "orderLock.unlock();", "");
-            String annotations = "@dev.fencelock.spring.Locked(\"order-code\") @Transactional ";
+            String annotations = "@dev.fencelock.spring.Locked(value = \"order-code\", fence = true) @Transactional ";
             Release fenced = release(replace(code, "public String next", annotations + "public String next"));
             App paused = fenced.start(app());
             App next = fenced.start(app());

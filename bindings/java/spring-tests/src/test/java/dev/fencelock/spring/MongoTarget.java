@@ -1,12 +1,10 @@
 package dev.fencelock.spring;
 
-import com.mongodb.client.ClientSession;
 import dev.fencelock.spring.MongoShop.Commands;
 import dev.fencelock.spring.ScenarioTest.Buyer;
 import org.bson.Document;
+import org.springframework.data.mongodb.MongoDatabaseUtils;
 import org.springframework.data.mongodb.core.MongoTemplate;
-import org.springframework.test.util.ReflectionTestUtils;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** The scenarios' target for {@code MongoTemplate} with a {@code MongoTransactionManager}. */
 final class MongoTarget implements ScenarioTest.Target {
@@ -36,8 +34,9 @@ final class MongoTarget implements ScenarioTest.Target {
 
     @Override
     public void commit() {
-        Object holder = TransactionSynchronizationManager.getResource(mongo.getMongoDatabaseFactory());
-        ReflectionTestUtils.<ClientSession>invokeMethod(holder, "getSession").commitTransaction();
+        // Spring doesn't hand out its session, so only a command can commit.
+        MongoDatabaseUtils.getDatabase("admin", mongo.getMongoDatabaseFactory())
+                .runCommand(new Document("commitTransaction", 1));
     }
 
     @Override

@@ -8,18 +8,16 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.zaxxer.hikari.HikariDataSource;
-import dev.fencelock.Fence;
 import dev.fencelock.Fencelock;
 import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockInfo;
 import dev.fencelock.LockLostException;
 import dev.fencelock.RustLock;
-import dev.fencelock.TransactionOptions;
 import dev.fencelock.UnfencedException;
+import dev.fencelock.UnsupportedException;
 import java.sql.Connection;
 import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -52,19 +50,19 @@ class OpenTransactionsTest {
     private static final Map<String, App> SHARED_APPS = new HashMap<>();
 
     static class Steps {
-        @Locked(Race.NAME)
+        @Locked(value = Race.NAME, fence = true)
         @Transactional(propagation = Propagation.REQUIRES_NEW)
         public <T> T inNewTransaction(Callable<T> body) throws Exception {
             return body.call();
         }
 
-        @Locked(Race.NAME)
+        @Locked(value = Race.NAME, fence = true)
         @Transactional(propagation = Propagation.NESTED)
         public <T> T afterSavepoint(Callable<T> body) throws Exception {
             return body.call();
         }
 
-        @Locked(value = Race.NAME, fence = false)
+        @Locked(Race.NAME)
         @Transactional
         public <T> T unfenced(Callable<T> body) throws Exception {
             return body.call();
@@ -76,7 +74,7 @@ class OpenTransactionsTest {
         }
 
         @TransactionalEventListener
-        @Locked(Race.NAME)
+        @Locked(value = Race.NAME, fence = true)
         @Transactional(propagation = Propagation.REQUIRES_NEW)
         public void onPaid(Paid event) {
             event.work.run();
@@ -119,7 +117,6 @@ class OpenTransactionsTest {
     @AfterEach
     void assertNoLeaks() {
         assertTrue(isFree());
-        assertEquals(Collections.emptyList(), Fence.ofThisThread());
         assertEquals(0, app.bean(HikariDataSource.class).getHikariPoolMXBean().getActiveConnections());
     }
 
@@ -149,18 +146,9 @@ class OpenTransactionsTest {
 
     @ParameterizedTest
     @MethodSource(DATABASES)
-    void g11_aReadOnlyTransactionKeepsAnOlderHoldersWriteOut(String kind) {
+    void g11_aFencedReadKeepsAnOlderHoldersWriteOut(String kind) {
         start(kind);
-        assertOlderHolderCannotWriteAfter(() -> steps.readOnly(shop::stock));
-        assertOlderHolderCannotWriteAfter(shop::stock);
-    }
-
-    /** The pool rolls the read back when it gets the connection back. */
-    @Test
-    @Tag("slow")
-    void g11_aReadWithoutACommitKeepsAnOlderHoldersWriteOut() {
-        start("postgresql", "spring.datasource.hikari.auto-commit=false");
-        assertOlderHolderCannotWriteAfter(shop::stock);
+        assertOlderHolderCannotWriteAfter(() -> shop.locked(1, shop::stock));
     }
 
     /** A reads, B reads, A writes, and B writes. */
@@ -194,7 +182,7 @@ class OpenTransactionsTest {
                 () -> {
                     int stock = read.call();
                     pause.run();
-                    return shop.transactional(() -> write(stock));
+                    return shop.locked(1, () -> write(stock));
                 });
     }
 
@@ -207,7 +195,7 @@ class OpenTransactionsTest {
 
     @ParameterizedTest
     @MethodSource(DATABASES)
-    void g11_aNewTransactionFailsIfTheOuterOneHasDiedAndANewerHolderHasSold(String kind) {
+    void g11_aFencedNewTransactionFailsIfTheOuterOneHasDiedAndANewerHolderHasSold(String kind) {
         start(kind);
         database.reset(1);
         Callable<Object> body =
@@ -216,9 +204,9 @@ class OpenTransactionsTest {
                     killOwnSession();
                     app.other().forceRelease(Race.NAME);
                     assertNull(Race.spawn(() -> shop.locked(1, shop::sell)).join());
-                    return shop.inNewTransaction(() -> write(stock));
+                    return assertThrows(UnfencedException.class, () -> steps.inNewTransaction(() -> write(stock)));
                 };
-        assertThrows(LockLostException.class, () -> shop.locked(1, body));
+        assertThrows(RuntimeException.class, () -> shop.locked(1, body));
         assertEquals(1, database.sold());
     }
 
@@ -269,11 +257,37 @@ class OpenTransactionsTest {
     }
 
     @Test
-    void aMethodWithoutADatabaseReleasesItsLockAtOnce() {
+    void onlyAReaderReleasesItsLockBeforeTheJoinedTransactionEnds() throws Exception {
         start("postgresql");
-        Callable<Boolean> work = () -> shop.lockedWithoutTransaction(1, () -> !isFree()) && isFree();
-        assertTrue(inOpenTransaction(Connection.TRANSACTION_REPEATABLE_READ, work));
-        assertEquals(0, database.fences());
+        assertTrue(shop.transactional(() -> shop.shared(1, () -> !isFree()) && isFree()));
+        assertFalse(shop.transactional(() -> shop.lockedByTwo(1, this::isFree) || isFree()));
+        assertFalse(shop.transactional(() -> shop.lockedWithoutTransaction(1, this::isFree) || isFree()));
+    }
+
+    @Test
+    void aJoinedCallKeepsALockThatItsCallerReleasesBeforeTheCommit() throws Exception {
+        start("postgresql");
+        Callable<Boolean> work =
+                () -> {
+                    try (RustLock held = app.bean(Fencelock.class).acquire(Race.NAME)) {
+                        shop.plain(1, shop::sell);
+                    }
+                    return isFree();
+                };
+        assertFalse(shop.transactional(work));
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aFenceThatASavepointHasUndoneIsWrittenAgain(String kind) {
+        start(kind);
+        Callable<Integer> undone = () -> Math.negateExact(shop.locked(1, () -> Integer.MIN_VALUE));
+        Callable<Integer> work =
+                () -> {
+                    assertThrows(ArithmeticException.class, () -> shop.afterSavepoint(undone));
+                    return shop.locked(1, shop::sell);
+                };
+        Checks.sellsOnce(app, database, () -> inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
     }
 
     @ParameterizedTest
@@ -298,7 +312,7 @@ class OpenTransactionsTest {
     void g11_aReadOnlyTransactionThatHasReadCannotBeJoined() {
         start("postgresql");
         Executable joined = () -> steps.readOnly(() -> shop.stock() + shop.locked(1, shop::stock));
-        Checks.fails(UnfencedException.class, joined, "begin a new transaction");
+        Checks.fails(UnsupportedException.class, joined, "Remove readOnly");
     }
 
     private void assertSnapshotIsRejected(Callable<Integer> work) {
@@ -318,7 +332,7 @@ class OpenTransactionsTest {
                 };
         assertEquals(100, inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work));
         assertEquals(1, database.sold());
-        assertEquals(2, database.fences());
+        assertEquals(1, database.fences());
     }
 
     @ParameterizedTest
@@ -369,16 +383,6 @@ class OpenTransactionsTest {
         return null;
     }
 
-    @Test
-    void aLockOfAnotherClientIsNotAReentry() {
-        start("postgresql");
-        try (Fencelock elsewhere = Fencelock.connect("memory:elsewhere-" + database.name)) {
-            Fence.Body<Object, Exception> body = fence -> steps.unfenced(shop::sell);
-            Executable nested = () -> Fence.run(elsewhere.lock(Race.NAME), TransactionOptions.defaults(), body);
-            Checks.fails(InvalidArgumentException.class, nested, "another client");
-        }
-    }
-
     // Without a fence.
 
     @Test
@@ -405,6 +409,8 @@ class OpenTransactionsTest {
                     return 0;
                 };
         assertThrows(LockLostException.class, () -> steps.unfenced(work));
+        Callable<Integer> lostAfterTheCall = () -> steps.unfenced(shop::sell) + work.call();
+        assertThrows(LockLostException.class, () -> shop.transactional(lostAfterTheCall));
         assertEquals(0, database.sold());
     }
 

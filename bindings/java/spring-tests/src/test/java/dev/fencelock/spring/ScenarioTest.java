@@ -1,7 +1,6 @@
 package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -9,13 +8,9 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import dev.fencelock.FencelockException;
 import dev.fencelock.LockInfo;
-import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Paths;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
-import java.util.Locale;
 import java.util.concurrent.Callable;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -28,17 +23,31 @@ import org.springframework.aop.framework.Advised;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
 
-/** Runs Spring's rows of the scenario table in {@code databases.md}. A and B want the last unit. */
+/** Runs the seven scenarios on each library and database. A and B want the last unit. */
 class ScenarioTest {
     private static final String SOLD_ONCE = "sold once";
+    private static final List<String> SQL_DATABASES =
+            Arrays.asList("postgresql", "pgbouncer", "mariadb", "mysql", "h2");
+    private static final List<String> SCENARIOS =
+            Arrays.asList(
+                    "Overtaken before the fence",
+                    "Paused after the read",
+                    "Commit inside",
+                    "Caught failure inside",
+                    "Open transaction",
+                    "Two names",
+                    "Frozen holder");
 
     /** A running application with the bean {@link Buyer}, and its library for the database. */
     interface Target extends AutoCloseable {
         App app();
 
-        // These four run in a buyer's transaction.
+        // These five run in a buyer's transaction.
 
         int read();
+
+        /** Reads the objects from before the lock again, which the fence leaves to the application. */
+        default void refresh() {}
 
         /** Stores the stock, records a sale, and sends both to the database. */
         void sell(int stockLeft);
@@ -66,19 +75,19 @@ class ScenarioTest {
     }
 
     static class Buyer {
-        @Locked("product/#{#id}")
+        @Locked(value = "product/#{#id}", fence = true)
         @Transactional
         public boolean locked(long id, Callable<Boolean> body) throws Exception {
             return body.call();
         }
 
-        @Locked("product/#{#ids}")
+        @Locked(value = "product/#{#ids}", fence = true)
         @Transactional
         public boolean lockedAll(List<Long> ids, Callable<Boolean> body) throws Exception {
             return body.call();
         }
 
-        @Locked(value = "product/#{#id}", timeout = "1s")
+        @Locked(value = "product/#{#id}", timeout = "1s", fence = true)
         @Transactional
         public boolean lockedWithinASecond(long id, Callable<Boolean> body) throws Exception {
             return body.call();
@@ -99,42 +108,52 @@ class ScenarioTest {
 
     private Buyer buyer;
 
-    private static Target open(String row, String kind) {
-        switch (row) {
-            case "Spring: JdbcTemplate":
+    private static Target open(String library, String kind) {
+        switch (library) {
+            case "JdbcTemplate":
                 return new SqlTarget.Jdbc().start(kind);
-            case "Spring: JPA":
+            case "JPA":
                 return new SqlTarget.Jpa().start(kind);
-            case "Spring: MyBatis":
+            case "MyBatis":
                 return new SqlTarget.MyBatis().start(kind);
-            case "Spring: MongoTemplate":
+            case "MongoTemplate":
                 return new MongoTarget();
             default:
-                return fail("unknown target: " + row);
+                return fail("unknown target: " + library);
         }
     }
 
-    static List<Arguments> cells() throws IOException {
-        List<String> page = Files.readAllLines(Paths.get("../../../core/docs/databases.md"));
-        List<Arguments> cases = new ArrayList<>();
-        String[] header = null;
-        for (String line : page.subList(page.indexOf("## Scenarios"), page.size())) {
-            String[] cells = line.replace("`", "").split("\\s*\\|\\s*");
-            if (line.startsWith("| Target |")) {
-                header = cells;
-            } else if (line.startsWith("| Spring: ")) {
-                for (String kind : cells[2].toLowerCase(Locale.ROOT).split(", ")) {
-                    if (Database.QUICK && !kind.equals("postgresql")) {
-                        continue;
-                    }
-                    for (int i = 3; i < header.length; i++) {
-                        cases.add(Arguments.of(cells[1], kind, header[i], cells[i]));
-                    }
+    static List<Arguments> cells() {
+        List<Arguments> cells = new ArrayList<>();
+        for (String library : Arrays.asList("JdbcTemplate", "JPA", "MyBatis", "MongoTemplate")) {
+            for (String kind : library.equals("MongoTemplate") ? Arrays.asList("mongodb") : SQL_DATABASES) {
+                if (!Database.QUICK || kind.equals("postgresql")) {
+                    SCENARIOS.forEach(scenario -> cells.add(Arguments.of(library, kind, scenario)));
                 }
             }
         }
-        assertFalse(cases.isEmpty(), "the table has no row for Spring");
-        return cases;
+        return cells;
+    }
+
+    /** The unit is sold once without an error, apart from these cases. */
+    private static String expected(String library, String kind, String scenario) {
+        switch (scenario) {
+            case "Commit inside":
+                // MongoDB itself rejects the next operation.
+                String rejected = App.BOOT == 2 ? "MongoTransactionException" : "ClientSessionException";
+                return kind.equals("mongodb") ? rejected : "UNFENCED";
+            case "Caught failure inside":
+                if (kind.matches("postgresql|pgbouncer|mongodb")) {
+                    return "UNFENCED";
+                }
+                return library.equals("JPA") ? "UnexpectedRollbackException" : SOLD_ONCE;
+            case "Open transaction":
+                return kind.matches("mariadb|mysql|mongodb") ? "INVALID_ARGUMENT" : SOLD_ONCE;
+            case "Frozen holder":
+                return "TIMEOUT";
+            default:
+                return SOLD_ONCE;
+        }
     }
 
     @AfterAll
@@ -149,19 +168,19 @@ class ScenarioTest {
 
     @ParameterizedTest(name = "{0}, {1}: {2}")
     @MethodSource("cells")
-    void g11_eachScenarioEndsAsTheTableSays(String row, String kind, String scenario, String expected)
-            throws Throwable {
-        if (!(row + kind).equals(targetName)) {
+    void g11_eachScenarioSellsTheUnitOnce(String library, String kind, String scenario) throws Throwable {
+        String expected = expected(library, kind, scenario);
+        if (!(library + kind).equals(targetName)) {
             closeTarget();
-            target = open(row, kind);
-            targetName = row + kind;
+            target = open(library, kind);
+            targetName = library + kind;
         }
         target.reset();
         buyer = target.app().bean(Buyer.class);
 
         Throwable error = run(scenario);
         if (!outcome(error).equals(expected)) {
-            fail(row + ", " + kind + ", " + scenario + ": " + outcome(error) + ", not " + expected, error);
+            fail(library + ", " + kind + ", " + scenario + ": " + outcome(error) + ", not " + expected, error);
         }
         assertEquals(sales.get(), target.sold(), "reported and stored sales");
         if (error == null) {
@@ -182,7 +201,7 @@ class ScenarioTest {
         return error == null ? SOLD_ONCE : error.getClass().getSimpleName();
     }
 
-    /** Returns the error that the table names, or null. */
+    /** Returns the scenario's error, or null. */
     private Throwable run(String scenario) {
         switch (scenario) {
             case "Overtaken before the fence":
@@ -270,6 +289,11 @@ class ScenarioTest {
     private boolean readAndLock() throws Exception {
         assertEquals(1, target.read());
         Race.pause();
-        return buyer.locked(1, this::buyAfterB);
+        return buyer.locked(
+                1,
+                () -> {
+                    target.refresh();
+                    return buyAfterB();
+                });
     }
 }

@@ -29,7 +29,7 @@ import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 /** Tests that a shutdown never frees the lock of a running method. */
 class ShutdownTest {
     public static class Jobs {
-        @Locked(value = "#{#name}", fence = false)
+        @Locked("#{#name}")
         public void run(String name, Runnable work) {
             work.run();
         }

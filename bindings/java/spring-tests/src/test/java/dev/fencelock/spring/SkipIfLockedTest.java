@@ -39,18 +39,18 @@ class SkipIfLockedTest {
     private static Jobs jobs;
 
     static class Jobs {
-        @Locked(value = Race.NAME, skipIfLocked = true)
+        @Locked(value = Race.NAME, skipIfLocked = true, fence = true)
         @Transactional
         public <T> T run(Callable<T> body) throws Exception {
             return body.call();
         }
 
-        @Locked(value = Race.NAME, skipIfLocked = true, fence = false)
+        @Locked(value = Race.NAME, skipIfLocked = true)
         public Optional<String> optional() {
             return Optional.of("ran");
         }
 
-        @Locked(value = Race.NAME, timeout = "0s")
+        @Locked(value = Race.NAME, timeout = "0s", fence = true)
         @Transactional
         public void submit() {}
     }

@@ -107,6 +107,11 @@ abstract class SqlTarget implements ScenarioTest.Target {
         }
 
         @Override
+        public void refresh() {
+            entities().refresh(entities().find(Product.class, 1));
+        }
+
+        @Override
         public void sell(int stockLeft) {
             entities().find(Product.class, 1).stock = stockLeft;
             entities().flush();

@@ -31,7 +31,7 @@ class StarterGuardTest {
     };
 
     public static class Service {
-        @Locked(value = "job", fence = false)
+        @Locked("job")
         public State run(Supplier<State> work) {
             return work.get();
         }
