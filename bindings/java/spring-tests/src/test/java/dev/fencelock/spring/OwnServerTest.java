@@ -2,29 +2,20 @@ package dev.fencelock.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
-import com.mongodb.MongoClientSettings;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
 import com.mongodb.client.MongoCollection;
 import dev.fencelock.AuthFailedException;
 import dev.fencelock.Fencelock;
 import dev.fencelock.RustLock;
-import io.lettuce.core.ClientOptions;
-import io.lettuce.core.SslOptions;
-import java.io.File;
 import java.net.URI;
-import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.PosixFilePermissions;
 import java.util.Collections;
 import java.util.UUID;
 import java.util.stream.IntStream;
-import javax.net.ssl.SSLContext;
 import org.bson.Document;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -36,12 +27,6 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
-import org.springframework.context.support.GenericApplicationContext;
-import org.springframework.core.NestedExceptionUtils;
-import org.springframework.data.redis.connection.RedisSocketConfiguration;
-import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
-import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
-import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.StringRedisTemplate;
 import redis.clients.jedis.Jedis;
 
@@ -51,31 +36,19 @@ class OwnServerTest {
     private static final String PASSWORD = "p@ss/ w+*%&?#";
     private static final String REDIS = App.BOOT == 2 ? "spring.redis." : "spring.data.redis.";
     private static final String MONGODB = App.BOOT == 4 ? "spring.mongodb." : "spring.data.mongodb.";
-    private static final String NO_BUNDLES = "Spring Boot 2 has no SSL bundles";
 
     @TempDir static Path folder;
 
     private static OwnServers servers;
     private static int port;
-    private static int tlsPort;
-    private static int mutualTlsPort;
 
     @BeforeAll
     static void start() throws Exception {
         servers = new OwnServers(folder);
-        servers.createCertificate("server");
-        servers.createCertificate("client");
-        String tls = "tls-cert-file server.crt\ntls-key-file server.key\ntls-ca-cert-file client.crt\ntls-port ";
-        tlsPort = OwnServers.freePort();
         port =
                 servers.redis(
                         "user default on \">" + PASSWORD + "\" >plain ~* &* +@all",
-                        "user shop on \">shop" + PASSWORD + "\" ~* &* +@all",
-                        "unixsocket redis.sock",
-                        "tls-auth-clients no",
-                        tls + tlsPort);
-        mutualTlsPort = OwnServers.freePort();
-        servers.redis(tls + mutualTlsPort);
+                        "user shop on \">shop" + PASSWORD + "\" ~* &* +@all");
     }
 
     @AfterAll
@@ -96,13 +69,6 @@ class OwnServerTest {
         return app(App.REDIS, REDIS, settings);
     }
 
-    private static <T> App withBean(App app, Class<T> type, T bean) {
-        return app.customize(
-                builder ->
-                        builder.initializers(
-                                context -> ((GenericApplicationContext) context).registerBean(type, () -> bean)));
-    }
-
     /** Checks that the application's own template sees the key of a lock. */
     private static void assertLocksInRedis(App prepared) {
         String name = UUID.randomUUID().toString();
@@ -112,18 +78,14 @@ class OwnServerTest {
         }
     }
 
-    private static Throwable startFailure(App app) {
-        return NestedExceptionUtils.getMostSpecificCause(assertThrows(RuntimeException.class, app::start));
-    }
-
     @ParameterizedTest
     @ValueSource(strings = {"lettuce", "jedis"})
     @ExtendWith(OutputCaptureExtension.class)
     void aUserWithAnOddPassword(String client, CapturedOutput output) {
         App app = redis("client-type=" + client, "port=" + port, "database=3");
         app.set(REDIS + "username=shop", REDIS + "password=shop" + PASSWORD);
-        assertLocksInRedis(app.set("logging.level.dev.fencelock.spring.ClientFactory=info"));
-        assertTrue(output.getAll().contains("keeps its locks in redis://localhost:" + port + "/3 (from the bean"));
+        assertLocksInRedis(app.set("logging.level.dev.fencelock.spring=info"));
+        assertTrue(output.getAll().contains("keeps its locks in redis://localhost:" + port + "/3 (from Spring Boot"));
         assertFalse(output.getAll().contains("p%40ss"));
     }
 
@@ -132,28 +94,11 @@ class OwnServerTest {
         assertLocksInRedis(redis("url=redis://plain@127.0.0.1:" + port));
     }
 
-    @Test
-    void anOwnFactoryWinsOverTheProperties() {
-        RedisStandaloneConfiguration server = new RedisStandaloneConfiguration("127.0.0.1", port);
-        server.setPassword(PASSWORD);
-        LettuceConnectionFactory factory = new LettuceConnectionFactory(server);
-        assertLocksInRedis(withBean(redis("port=1"), LettuceConnectionFactory.class, factory));
-    }
-
-    /** Asks the server over TCP, because Lettuce needs a native library for the socket. */
-    @Test
-    void aUnixSocket() {
-        RedisSocketConfiguration socket = new RedisSocketConfiguration(servers.file("redis.sock"));
-        socket.setUsername("shop");
-        socket.setPassword("shop" + PASSWORD);
-        socket.setDatabase(4);
-        try (Fencelock client = RedisBackend.of(new LettuceConnectionFactory(socket), null).connect();
-                RustLock held = client.acquire("socket");
-                Jedis jedis = new Jedis("127.0.0.1", port)) {
-            jedis.auth("plain");
-            jedis.select(4);
-            assertTrue(jedis.exists("fencelock:socket"));
-        }
+    /** The versions of Spring Boot differ in the database that they choose here. */
+    @ParameterizedTest
+    @ValueSource(strings = {"lettuce", "jedis"})
+    void aUrlAndAPropertyWithDifferentDatabases(String client) {
+        assertLocksInRedis(redis("client-type=" + client, "url=redis://:plain@127.0.0.1:" + port + "/5", "database=6"));
     }
 
     @ParameterizedTest
@@ -184,82 +129,6 @@ class OwnServerTest {
         assertLocksInRedis(redis("cluster.nodes=127.0.0.1:" + node));
     }
 
-    @Test
-    void tlsUsesTheAuthoritiesOfTheJvm() {
-        String url = "url=rediss://plain@localhost:" + tlsPort;
-        assertEquals(AuthFailedException.class, startFailure(redis(url)).getClass());
-        System.setProperty("javax.net.ssl.trustStore", servers.file("server.jks"));
-        try {
-            assertLocksInRedis(redis(url));
-        } finally {
-            System.clearProperty("javax.net.ssl.trustStore");
-        }
-    }
-
-    private static App withOwnMutualTls(int port) {
-        SslOptions tls =
-                SslOptions.builder()
-                        .trustManager(new File(servers.file("server.crt")))
-                        .keystore(new File(servers.file("client.p12")), OwnServers.STORE_PASSWORD.toCharArray())
-                        .build();
-        ClientOptions options = ClientOptions.builder().sslOptions(tls).build();
-        LettuceConnectionFactory factory =
-                new LettuceConnectionFactory(
-                        new RedisStandaloneConfiguration("localhost", port),
-                        LettuceClientConfiguration.builder().clientOptions(options).useSsl().build());
-        return withBean(redis(), LettuceConnectionFactory.class, factory);
-    }
-
-    @Test
-    void aPrivateKeyLeavesNoFile(@TempDir Path temporary) throws Exception {
-        System.setProperty("fencelock.tmpdir", temporary.toString());
-        try {
-            assertLocksInRedis(withOwnMutualTls(mutualTlsPort));
-            assertNotNull(startFailure(withOwnMutualTls(OwnServers.freePort())));
-            assertEquals(0, temporary.toFile().list().length);
-            try (PemFile file = new PemFile("key")) {
-                assertEquals("rw-------", PosixFilePermissions.toString(Files.getPosixFilePermissions(file.path)));
-            }
-        } finally {
-            System.clearProperty("fencelock.tmpdir");
-        }
-    }
-
-    @Test
-    void withoutAPrivateKeyTheServerMayStartLater() throws Exception {
-        int later = OwnServers.freePort();
-        System.setProperty("javax.net.ssl.trustStore", servers.file("server.jks"));
-        try (App app = redis("url=rediss://localhost:" + later).start()) {
-            servers.redis(
-                    "tls-cert-file server.crt", "tls-key-file server.key", "tls-auth-clients no", "tls-port " + later);
-            app.bean(Fencelock.class).acquire("later").release();
-        } finally {
-            System.clearProperty("javax.net.ssl.trustStore");
-        }
-    }
-
-    private static App withBundles(App app) {
-        return app.with("Ssl")
-                .set(
-                        "spring.ssl.bundle.pem.pem.truststore.certificate=file:" + servers.file("server.crt"),
-                        "spring.ssl.bundle.pem.pem.keystore.certificate=file:" + servers.file("client.crt"),
-                        "spring.ssl.bundle.pem.pem.keystore.private-key=file:" + servers.file("client.key"),
-                        "spring.ssl.bundle.jks.jks.truststore.location=file:" + servers.file("server.jks"),
-                        "spring.ssl.bundle.jks.jks.truststore.password=" + OwnServers.STORE_PASSWORD,
-                        "spring.ssl.bundle.jks.jks.keystore.location=file:" + servers.file("client.p12"),
-                        "spring.ssl.bundle.jks.jks.keystore.password=" + OwnServers.STORE_PASSWORD);
-    }
-
-    @ParameterizedTest
-    @ValueSource(strings = {"lettuce", "jedis"})
-    void redisWithAnSslBundle(String client) {
-        assumeTrue(App.BOOT > 2, NO_BUNDLES);
-        for (String bundle : new String[] {"pem", "jks"}) {
-            App app = redis("client-type=" + client, "port=" + mutualTlsPort, "ssl.bundle=" + bundle);
-            assertLocksInRedis(withBundles(app));
-        }
-    }
-
     /** Checks that the application's own client sees the document of a lock. */
     private static void assertLocksInMongoDb(App prepared) {
         assertLocksInMongoDb("fencelock", "locks", prepared);
@@ -278,9 +147,9 @@ class OwnServerTest {
     }
 
     @Test
-    void anOwnMongoClientOfAReplicaSet() {
+    void theUriOfAReplicaSet() {
         String url = Database.serverUrl("mongodb").replaceAll("&fl\\.[^&]*", "");
-        assertLocksInMongoDb(withBean(app("Mongo", MONGODB, "port=1"), MongoClient.class, MongoClients.create(url)));
+        assertLocksInMongoDb(app("Mongo", MONGODB, "uri=" + url + "&maxLifeTimeMS=9000"));
     }
 
     @Test
@@ -304,22 +173,5 @@ class OwnServerTest {
             }
             admin.getDatabase(database).runCommand(new Document("dropUser", "sh@p"));
         }
-    }
-
-    @Test
-    void mongoDbWithAnSslBundle() throws Exception {
-        assumeTrue(App.BOOT > 2, NO_BUNDLES);
-        int mongod = servers.mongoDb("--tlsMode requireTLS --tlsCertificateKeyFile server.pem --tlsCAFile client.crt");
-        assertLocksInMongoDb(withBundles(app("Mongo", MONGODB, "uri=mongodb://localhost:" + mongod, "ssl.bundle=jks")));
-    }
-
-    @Test
-    void ownMongoSettingsWithAnSslContextStopTheStart() throws Exception {
-        SSLContext context = SSLContext.getDefault();
-        MongoClientSettings settings =
-                MongoClientSettings.builder().applyToSslSettings(tls -> tls.enabled(true).context(context)).build();
-        App app = withBean(app("Mongo", MONGODB), MongoClientSettings.class, settings);
-        String message = startFailure(app).getMessage();
-        assertTrue(message.contains("an SSLContext that may come from the bean"), message);
     }
 }

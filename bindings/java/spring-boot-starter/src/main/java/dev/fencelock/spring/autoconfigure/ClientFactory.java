@@ -1,0 +1,155 @@
+package dev.fencelock.spring.autoconfigure;
+
+import dev.fencelock.ClientOptions;
+import dev.fencelock.Fencelock;
+import dev.fencelock.InvalidArgumentException;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.BeanFactoryUtils;
+import org.springframework.beans.factory.annotation.AnnotatedBeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.context.properties.source.InvalidConfigurationPropertyValueException;
+import org.springframework.context.ApplicationContext;
+import org.springframework.core.type.MethodMetadata;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.StringUtils;
+
+/**
+ * Creates the client from {@code fencelock.url}, or else from Spring Boot's properties for Redis or
+ * MongoDB. Those only count if no bean of the application can override them.
+ */
+final class ClientFactory {
+    private static final String REDIS = "org.springframework.data.redis.connection.";
+
+    private final ApplicationContext context;
+
+    private ClientFactory(ApplicationContext context) {
+        this.context = context;
+    }
+
+    /** Returns a client whose server may start later. Fails unless that server is certain. */
+    static Fencelock connect(FencelockProperties properties, ApplicationContext context) {
+        String url = properties.getUrl();
+        if (StringUtils.hasText(url)) {
+            return connect(url, "fencelock.url");
+        } else if (url != null) {
+            // An empty URL is usually a missing secret. Other services keep their locks at the real URL.
+            throw needsUrl("The property fencelock.url or the variable FENCELOCK_URL is empty");
+        }
+        try {
+            return connect(urlOf(context), "Spring Boot's properties");
+        } catch (InvalidArgumentException error) {
+            throw needsUrl("fencelock can't use the application's own server: " + error.getMessage());
+        }
+    }
+
+    private static Fencelock connect(String url, String origin) {
+        Fencelock client = Fencelock.connect(url, ClientOptions.defaults().lazy(true));
+        LogFactory.getLog(ClientFactory.class)
+                .info("fencelock keeps its locks in " + ServerUrl.withoutSecrets(url) + " (from " + origin + ")");
+        return client;
+    }
+
+    private static RuntimeException needsUrl(String reason) {
+        String cure = ". Set fencelock.url to the server that keeps the locks, such as redis://host:6379";
+        return new InvalidConfigurationPropertyValueException("fencelock.url", null, reason + cure);
+    }
+
+    /** Never prefers one server to the other, because a new dependency would then move the locks. */
+    static String urlOf(ApplicationContext context) {
+        ClientFactory factory = new ClientFactory(context);
+        List<String> redis = factory.beans(REDIS + "RedisConnectionFactory");
+        List<String> mongoDb =
+                factory.beans("com.mongodb.client.MongoClient", "com.mongodb.reactivestreams.client.MongoClient");
+        if (redis.isEmpty() && mongoDb.isEmpty()) {
+            throw new InvalidArgumentException("there is no RedisConnectionFactory bean and no MongoClient bean");
+        } else if (!redis.isEmpty() && !mongoDb.isEmpty()) {
+            throw new InvalidArgumentException("there are beans for both Redis and MongoDB");
+        }
+        return redis.isEmpty() ? factory.mongoDbUrl(mongoDb) : factory.redisUrl(redis);
+    }
+
+    private String redisUrl(List<String> factories) {
+        checkAutoConfigured(factories);
+        checkAutoConfigured(beans(REDIS + "RedisConfiguration", "io.lettuce.core.resource.ClientResources"));
+        checkAutoConfigured(redisBeans("RedisConnectionDetails"));
+        checkAutoConfigured(redisBeans("LettuceClientConfigurationBuilderCustomizer"));
+        checkAutoConfigured(redisBeans("JedisClientConfigurationBuilderCustomizer"));
+        ServerUrl server = properties(redisBeans("RedisProperties"));
+        if (definingClass(factories.get(0)).startsWith("org.redisson.")) {
+            checkAutoConfigured(beans("org.redisson.api.RedissonClient"));
+            checkAutoConfigured(beans("org.redisson.spring.starter.RedissonAutoConfigurationCustomizer"));
+            properties(beans("org.redisson.spring.starter.RedissonProperties")).reject("file", "config");
+            // Only some versions of Redisson read the URL.
+            server.reject("url");
+        }
+        return server.redis(context.getBean(factories.get(0)));
+    }
+
+    private String mongoDbUrl(List<String> clients) {
+        checkAutoConfigured(clients);
+        checkAutoConfigured(beans("com.mongodb.MongoClientSettings"));
+        checkAutoConfigured(mongoDbBeans("MongoConnectionDetails"));
+        checkAutoConfigured(mongoDbBeans("MongoClientSettingsBuilderCustomizer"));
+        // An embedded server only chooses its port when the client is created.
+        context.getBean(clients.get(0));
+        if (context.getEnvironment().containsProperty("local.mongo.port")) {
+            throw new InvalidArgumentException("local.mongo.port is set");
+        }
+        return properties(mongoDbBeans("MongoProperties")).mongoDb();
+    }
+
+    private ServerUrl properties(List<String> names) {
+        if (names.size() != 1) {
+            throw new InvalidArgumentException("its properties must be in one bean, but are in " + names);
+        }
+        return new ServerUrl(context.getBean(names.get(0)));
+    }
+
+    private void checkAutoConfigured(List<String> names) {
+        for (String name : names) {
+            if (!definingClass(name).matches("org\\.(springframework\\.boot|redisson\\.spring\\.starter)\\..*")) {
+                throw new InvalidArgumentException("the bean \"" + name + "\" can override Spring Boot's properties");
+            }
+        }
+    }
+
+    /** Returns the name of the class with the bean's {@code @Bean} method, or an empty text. */
+    private String definingClass(String name) {
+        ConfigurableListableBeanFactory beans =
+                (ConfigurableListableBeanFactory) context.getAutowireCapableBeanFactory();
+        Object definition = beans.containsBeanDefinition(name) ? beans.getBeanDefinition(name) : null;
+        if (!(definition instanceof AnnotatedBeanDefinition)) {
+            return "";
+        }
+        MethodMetadata method = ((AnnotatedBeanDefinition) definition).getFactoryMethodMetadata();
+        return method == null ? "" : method.getDeclaringClassName();
+    }
+
+    // Spring Boot 4 has moved these types, and has renamed some of them.
+
+    private List<String> redisBeans(String type) {
+        return beans(
+                "org.springframework.boot.autoconfigure.data.redis." + type,
+                "org.springframework.boot.data.redis.autoconfigure." + type.replace("Redis", "DataRedis"));
+    }
+
+    private List<String> mongoDbBeans(String type) {
+        return beans(
+                "org.springframework.boot.autoconfigure.mongo." + type,
+                "org.springframework.boot.mongodb.autoconfigure." + type);
+    }
+
+    private List<String> beans(String... types) {
+        List<String> names = new ArrayList<>();
+        for (String type : types) {
+            if (ClassUtils.isPresent(type, context.getClassLoader())) {
+                Class<?> found = ClassUtils.resolveClassName(type, context.getClassLoader());
+                names.addAll(Arrays.asList(BeanFactoryUtils.beanNamesForTypeIncludingAncestors(context, found)));
+            }
+        }
+        return names;
+    }
+}
