@@ -33,7 +33,10 @@ final class JdbcSession implements Fence.Session {
 
     @Override
     public String execute(String sql, String[] values) throws SQLException {
-        Connection direct = Druid.bypassFilters(connection);
+        if (Wrappers.isShardingSphere(connection)) {
+            throw unsupported("ShardingSphere rewrites the fence's statements, and commits each shard separately");
+        }
+        Connection direct = Wrappers.bypassDruid(connection);
         // MySQL can't prepare a savepoint.
         if (values.length == 0) {
             try (Statement statement = direct.createStatement()) {
@@ -59,11 +62,13 @@ final class JdbcSession implements Fence.Session {
     private static String firstValue(Statement statement) throws SQLException {
         try (ResultSet rows = statement.getResultSet()) {
             if (rows == null) {
-                throw new UnsupportedException(
-                        "the connection drops the result of the fence's statement, as ShardingSphere's does."
-                                + " Use the DataSource of the database itself, or lock without a fence");
+                throw unsupported("the connection drops the result of the fence's statement");
             }
             return rows.next() ? rows.getString(1) : null;
         }
+    }
+
+    private static UnsupportedException unsupported(String reason) {
+        return new UnsupportedException(reason + ". Use the DataSource of the database itself, or lock without a fence");
     }
 }
