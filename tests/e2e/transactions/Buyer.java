@@ -27,12 +27,15 @@ class Buyer {
 
     private final DataSource shop;
     private final String locks;
+    private final String database;
     private final int attempts;
     private RedissonClient redisson;
+    private SpringBuyer spring;
 
     private Buyer(String locks, String database, int attempts) throws SQLException {
-        this.shop = lending(shop(database));
+        this.shop = pausing(shop(database));
         this.locks = locks;
+        this.database = database;
         this.attempts = attempts;
     }
 
@@ -53,6 +56,8 @@ class Buyer {
         NamedLock lock = client.lock(product, LockOptions.defaults().ttl(ttl));
         if (way.equals("redisson") && redisson == null) {
             redisson = redisson(URI.create(locks), ttl);
+        } else if (way.equals("spring") && spring == null) {
+            spring = SpringBuyer.start(locks, jdbcUrl(database), ttl);
         }
         waitAt("ready");
         for (int attempt = 0; attempt < Math.max(1, attempts); attempt++) {
@@ -80,6 +85,7 @@ class Buyer {
         return switch (way) {
             case "transaction" -> lock.inTransaction(shop, connection -> inOne(connection, product));
             case "two transactions" -> inTwo(lock, product);
+            case "spring" -> spring.buy(product, connection -> inOne(connection, product));
             case "redisson" -> underRedisson(redisson.getLock(product), product);
             default -> throw new AssertionError("no such way: " + way);
         };
@@ -155,7 +161,7 @@ class Buyer {
         }
     }
 
-    private DataSource lending(DataSource pool) {
+    private DataSource pausing(DataSource pool) {
         return (DataSource)
                 Proxy.newProxyInstance(
                         Buyer.class.getClassLoader(),
@@ -168,14 +174,18 @@ class Buyer {
                         });
     }
 
+    private static String jdbcUrl(String url) {
+        String driver = url.startsWith("postgresql:") ? "postgresql" : "mariadb";
+        return "jdbc:" + driver + "://" + url.substring(url.indexOf('@') + 1) + "?user=shop";
+    }
+
     private static DataSource shop(String url) throws SQLException {
-        String address = url.substring(url.indexOf('@') + 1) + "?user=shop";
         if (url.startsWith("postgresql:")) {
             PGSimpleDataSource postgresql = new PGSimpleDataSource();
-            postgresql.setURL("jdbc:postgresql://" + address);
+            postgresql.setURL(jdbcUrl(url));
             return postgresql;
         }
-        return new MariaDbDataSource("jdbc:mariadb://" + address);
+        return new MariaDbDataSource(jdbcUrl(url));
     }
 
     private static RedissonClient redisson(URI locks, Duration ttl) {

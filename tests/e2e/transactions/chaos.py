@@ -3,7 +3,7 @@
 usage: testkit run redis,postgresql,mariadb python tests/e2e/transactions/chaos.py [MINUTES]
 
 Fails unless every round sells out, and each safe way sells every unit exactly once. A run that
-passes rewrites the published tables. The buyers' error messages are in target/chaos/buyers.log.
+passes rewrites the tables in results.md. The buyers' errors are in target/chaos/buyers.log.
 """
 
 import os
@@ -32,16 +32,14 @@ class Row:
 
 
 CONTROL = Row("a plain fencelock lock around the transaction", ("plain lock",))
-FRONT_PAGE = [
+ROWS = [
     Row("`lock.transaction` in Python, Node and Java", ("transaction",), LANGUAGES, is_safe=True),
+    Row("`@Locked(fence = true) @Transactional` in Spring", ("spring",), ("java",), is_safe=True),
     Row("`SELECT … FOR UPDATE`", ("for update",), is_safe=True),
     Row("the database's advisory lock", ("advisory lock",), is_safe=True),
     CONTROL,
     Row("Redisson's `RLock` with its watchdog, around the transaction", ("redisson",), ("java",)),
     Row("redis-py's `Lock` around the transaction", ("redis-py",)),
-]
-ROWS = [
-    *FRONT_PAGE,
     Row(
         "`lease.transaction`, twice under one lease", ("two transactions",), LANGUAGES, is_safe=True
     ),
@@ -86,17 +84,15 @@ def play(kind: str, end: float, log: IO[str]) -> tuple[str, Sales]:
         return version(shop), sales
 
 
-def figures(sales: Sales, rows: list[Row], names_errors: bool) -> str:
+def figures(sales: Sales) -> str:
     lines = []
-    for row in rows:
+    for row in ROWS:
         rounds = sales[row]
         errors = sum((one.errors for one in rounds), Counter[str]())
         kinds = ", ".join(f"{count} `{kind}`" for kind, count in errors.most_common())
         oversold = f"{sum(one.is_oversold for one in rounds)} of {len(rounds)}"
         sold = f"{sum(one.orders for one in rounds):,} of {UNITS * len(rounds):,}"
-        lines.append(
-            [row.title, oversold, sold, kinds if names_errors and kinds else str(errors.total())]
-        )
+        lines.append([row.title, oversold, sold, kinds or "0"])
     return table(["The workers used", "Rounds that oversold", "Units sold", "Errors"], lines)
 
 
@@ -104,7 +100,7 @@ def details(database: str, sales: Sales) -> str:
     faults = sum((one.faults for rounds in sales.values() for one in rounds), Counter[str]())
     return (
         f"**{database}.** The test paused {faults['pause']:,} workers, killed {faults['kill']:,}, "
-        f"and emptied Redis {faults['flush']:,} times.\n\n{figures(sales, ROWS, names_errors=True)}"
+        f"and emptied Redis {faults['flush']:,} times.\n\n{figures(sales)}"
     )
 
 
@@ -125,7 +121,6 @@ def main(minutes: float) -> None:
     if not any(one.is_oversold for one in total[CONTROL]):
         sys.exit("even the plain lock never oversold, so the faults prove nothing; run for longer")
     publish("sales", report)
-    publish("sales in short", figures(total, FRONT_PAGE, names_errors=False))
 
 
 if __name__ == "__main__":

@@ -46,8 +46,12 @@ def java_buyer() -> str:
     """Compiles the buyer, and returns the class path to run it with."""
     folder = ROOT / "target" / "buyer"
     libraries = (ROOT / "target" / "interop" / "classpath").read_text()
-    path = f"{ROOT}/bindings/java/fencelock/target/fencelock-0.1.0.jar:{libraries}"
-    subprocess.run(["javac", "-cp", path, "-d", folder, HERE / "Buyer.java"], check=True)
+    modules = ROOT / "bindings" / "java"
+    jar = modules / "fencelock/target/fencelock-0.1.0.jar"
+    starter = modules / "spring-boot-starter/target/fencelock-spring-boot-starter-0.1.0.jar"
+    path = f"{jar}:{starter}:{libraries}"
+    sources = HERE.glob("*.java")
+    subprocess.run(["javac", "-parameters", "-cp", path, "-d", folder, *sources], check=True)
     return f"{folder}:{path}"
 
 

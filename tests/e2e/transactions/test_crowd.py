@@ -24,6 +24,10 @@ def test_a_correct_sale_passes(language: str) -> None:
     assert outcome.complaint(is_safe=True) is None
 
 
+def test_a_sale_in_spring_passes() -> None:
+    assert sale("java", way="spring") == Round(orders=UNITS, stock=0)
+
+
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_buyers_that_sell_nothing_fail_and_their_errors_count(language: str) -> None:
     outcome = sale(language, "ALTER TABLE orders ADD CHECK (false)")

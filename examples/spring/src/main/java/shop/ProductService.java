@@ -20,7 +20,7 @@ public class ProductService {
     }
 
     /** Buys one unit. Returns the number of the order, or nothing if the product is sold out. */
-    @Locked("product/#{#id}")
+    @Locked(value = "product/#{#id}", fence = true)
     @Transactional
     public Optional<String> order(String id) {
         int left = left(id);
