@@ -156,7 +156,9 @@ docs: tools-java dev-python $(NODE_MODULES) ## the reference of each language, b
 	RUSTDOCFLAGS='-D warnings' cargo doc $(LOCKED) --no-deps -p fencelock --all-features --lib --examples
 	@mkdir -p target/docs && rm -rf target/docs/*
 	cp -r target/doc target/docs/rust
-	$(VENV)/python -W error -m pdoc --docformat google fencelock -o target/docs/python
+	@# pdoc only finds the names of the fence after their first use.
+	$(VENV)/python -W error -c 'from fencelock import *; from pdoc.__main__ import cli; cli()' \
+		--docformat google fencelock -o target/docs/python
 	cd bindings/node && node_modules/.bin/typedoc
 	$(MVN) compile javadoc:javadoc -DskipTests
 	cp -r bindings/java/fencelock/target/reports/apidocs target/docs/java

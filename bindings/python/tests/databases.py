@@ -6,11 +6,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from sqlalchemy import URL, create_engine, make_url, text
+from sqlalchemy import __version__, create_engine, text
+from sqlalchemy.engine import URL, make_url
 
+PSYCOPG = "psycopg2" if __version__.startswith("1.") else "psycopg"
 DRIVERS = {
-    "postgresql": "postgresql+psycopg",
-    "pgbouncer": "postgresql+psycopg",
+    "postgresql": f"postgresql+{PSYCOPG}",
+    "pgbouncer": f"postgresql+{PSYCOPG}",
     "mariadb": "mysql+pymysql",
     "mysql": "mysql+pymysql",
 }

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from django.db import connections
-from sqlalchemy import URL
+from sqlalchemy.engine import URL
 
 import fencelock
 from databases import database
@@ -73,8 +73,7 @@ def lock(urls: list[URL], locks: fencelock.Client, name: str) -> Iterator[fencel
         assert [info.name for info in locks.list() if info.state != "free"] == []
         for connection in connections.all():
             assert not connection.in_atomic_block
-            assert len(connection.execute_wrappers) <= 1  # only the check of threads stays
-            assert not {"_cursor", "close", "set_autocommit"} & vars(connection).keys()
+            assert not connection.execute_wrappers
 
 
 def configure(alias: str = "default", **settings: Any) -> None:

@@ -9,7 +9,7 @@ import django
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connections, models
-from sqlalchemy import URL
+from sqlalchemy.engine import URL
 
 import fencelock
 from fencelock.django import atomic
@@ -42,7 +42,6 @@ django.setup()
 
 class Product(models.Model):
     stock = models.IntegerField()
-    seats = models.JSONField(default=list, editable=False)
     objects: "models.Manager[Product]" = models.Manager()
 
     class Meta:

@@ -22,8 +22,6 @@ class Item(models.Model):
 
 
 class DjangoShop(Shop):
-    name = "Django"
-
     async def connect(self) -> None:
         forget_connections()  # defining a model has made one with the initial settings
         connections.settings = connections.configure_settings({"default": settings_of(self.url)})

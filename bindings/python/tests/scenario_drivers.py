@@ -23,7 +23,7 @@ import pymongo
 import pymysql
 
 import fencelock
-from fencelock._fence import maybe_await
+from fencelock.fence.coroutines import maybe_await
 from scenario_targets import Shop, mongodb_url
 
 
@@ -47,14 +47,11 @@ class DriverShop(Shop):
 
 
 class Psycopg(DriverShop):
-    name = "psycopg"
-
     async def connect(self) -> Any:
         return psycopg.connect(self.dsn, **self.psycopg_options)
 
 
 class PsycopgAsync(DriverShop):
-    name = "psycopg, async"
     is_async = True
 
     async def connect(self) -> Any:
@@ -62,14 +59,11 @@ class PsycopgAsync(DriverShop):
 
 
 class PsycopgPool(DriverShop):
-    name = "psycopg pool"
-
     async def connect(self) -> Any:
         return psycopg_pool.ConnectionPool(self.dsn, min_size=1, open=True)
 
 
 class PsycopgPoolAsync(DriverShop):
-    name = "psycopg pool, async"
     is_async = True
 
     async def connect(self) -> Any:
@@ -79,15 +73,11 @@ class PsycopgPoolAsync(DriverShop):
 
 
 class Psycopg2(DriverShop):
-    name = "psycopg2"
-
     async def connect(self) -> Any:
         return psycopg2.connect(self.dsn)
 
 
 class Psycopg2Pool(DriverShop):
-    name = "psycopg2 pool"
-
     async def connect(self) -> Any:
         return psycopg2.pool.ThreadedConnectionPool(1, 1, self.dsn)
 
@@ -96,14 +86,11 @@ class Psycopg2Pool(DriverShop):
 
 
 class Pg8000(DriverShop):
-    name = "pg8000"
-
     async def connect(self) -> Any:
         return pg8000.dbapi.connect(**self.address)
 
 
 class Asyncpg(DriverShop):
-    name = "asyncpg"
     is_async = True
     writes_after_commit = True
 
@@ -124,22 +111,16 @@ class Asyncpg(DriverShop):
 
 
 class AsyncpgPool(Asyncpg):
-    name = "asyncpg pool"
-
     async def connect(self) -> Any:
         return await asyncpg.create_pool(self.dsn, min_size=1)
 
 
 class Pymysql(DriverShop):
-    name = "PyMySQL"
-
     async def connect(self) -> Any:
         return pymysql.connect(**self.address)
 
 
 class Mysqlclient(DriverShop):
-    name = "mysqlclient"
-
     async def connect(self) -> Any:
         import MySQLdb  # only the slow tier has it
 
@@ -147,15 +128,11 @@ class Mysqlclient(DriverShop):
 
 
 class MysqlConnector(DriverShop):
-    name = "mysql-connector"
-
     async def connect(self) -> Any:
         return mysql.connector.connect(**self.address)
 
 
 class MysqlConnectorPool(DriverShop):
-    name = "mysql-connector pool"
-
     async def connect(self) -> Any:
         return mysql.connector.pooling.MySQLConnectionPool(pool_size=1, **self.address)
 
@@ -164,7 +141,6 @@ class MysqlConnectorPool(DriverShop):
 
 
 class Aiomysql(DriverShop):
-    name = "aiomysql"
     is_async = True
 
     async def connect(self) -> Any:
@@ -173,7 +149,6 @@ class Aiomysql(DriverShop):
 
 
 class AsyncmyPool(DriverShop):
-    name = "asyncmy pool"
     is_async = True
 
     async def connect(self) -> Any:
@@ -185,14 +160,11 @@ class AsyncmyPool(DriverShop):
 
 
 class Sqlite(DriverShop):
-    name = "sqlite3"
-
     async def connect(self) -> Any:
         return sqlite3.connect(str(self.url.database))
 
 
 class Aiosqlite(DriverShop):
-    name = "aiosqlite"
     is_async = True
 
     async def connect(self) -> Any:
@@ -215,8 +187,6 @@ class PeeweeAdapter:
 
 
 class Peewee(DriverShop):
-    name = "Adapter for peewee"
-
     async def connect(self) -> Any:
         address = self.address
         database = address.pop("database")
@@ -243,7 +213,6 @@ class Peewee(DriverShop):
 class Pymongo(Shop):
     """Its operations have no ``session=``, so they rely on the bound session."""
 
-    name = "pymongo"
     writes_after_commit = True
 
     async def connect(self) -> Any:
@@ -268,5 +237,4 @@ class Pymongo(Shop):
 
 
 class PymongoAsync(Pymongo):
-    name = "pymongo, async"
     is_async = True

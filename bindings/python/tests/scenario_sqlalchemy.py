@@ -18,7 +18,7 @@ from sqlalchemy.orm import (
     sessionmaker,
 )
 
-from fencelock._fence import maybe_await
+from fencelock.fence.coroutines import maybe_await
 from scenario_targets import Shop
 from sqlalchemy_tests.shop import ASYNC_DRIVERS
 
@@ -34,8 +34,6 @@ class Product(Base):
 
 
 class EngineShop(Shop):
-    name = "SQLAlchemy Engine"
-
     def engine(self) -> Any:
         if self.is_async:
             backend = self.url.get_backend_name()
@@ -63,21 +61,16 @@ class EngineShop(Shop):
 
 
 class AsyncEngineShop(EngineShop):
-    name = "SQLAlchemy AsyncEngine"
     is_async = True
 
 
 class ConnectionShop(EngineShop):
-    name = "SQLAlchemy Connection"
-
     async def connect(self) -> Any:
         return self.engine().connect()
 
 
 class SessionShop(EngineShop):
     """Keeps its product in the identity map, where a stale value would survive."""
-
-    name = "SQLAlchemy Session"
 
     async def connect(self) -> Any:
         make = AsyncSession if self.is_async else Session
@@ -93,34 +86,25 @@ class SessionShop(EngineShop):
 
 
 class AsyncSessionShop(SessionShop):
-    name = "SQLAlchemy AsyncSession"
     is_async = True
 
 
 class SessionmakerShop(SessionShop):
-    name = "SQLAlchemy sessionmaker"
-
     async def connect(self) -> Any:
         return sessionmaker(self.engine())
 
 
 class AsyncSessionmakerShop(AsyncSessionShop):
-    name = "SQLAlchemy async_sessionmaker"
-
     async def connect(self) -> Any:
         return async_sessionmaker(self.engine())
 
 
 class ScopedSessionShop(SessionShop):
-    name = "SQLAlchemy scoped_session"
-
     async def connect(self) -> Any:
         return scoped_session(sessionmaker(self.engine(), expire_on_commit=False))
 
 
 class FlaskShop(SessionShop):
-    name = "Flask-SQLAlchemy"
-
     async def connect(self) -> Any:
         app = Flask(__name__)
         app.config["SQLALCHEMY_DATABASE_URI"] = self.url

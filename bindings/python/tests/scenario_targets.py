@@ -12,7 +12,8 @@ from sqlalchemy import URL, create_engine, text
 
 from databases import database
 from fencelock import _native
-from fencelock._fence import Statement, maybe_await, run_on_cursor
+from fencelock.fence.connection import Statement, run_on_cursor
+from fencelock.fence.coroutines import maybe_await
 
 
 class Store:
@@ -88,13 +89,11 @@ def open_store(kind: str, folder: Path) -> Iterator[Store]:
 class Shop:
     """One buyer's use of a target. Each buyer has its own instance, in its own thread.
 
-    A subclass sets ``name`` and implements ``connect``. The other methods fit DB-API. They are all
+    A subclass implements ``connect``. The other methods fit DB-API. They are all
     coroutines, but only run in an event loop if ``is_async`` is set. ``handle`` is the value of the
     block.
     """
 
-    name: ClassVar[str]
-    """The row's ``Target`` in the table, after ``Python: ``."""
     is_async: ClassVar[bool] = False
     writes_after_commit: ClassVar[bool] = False
     """True if the driver is in autocommit after a commit, so that the block can't undo a write."""

@@ -1,20 +1,18 @@
 """Tests of ``fencelock.django.atomic`` on one database."""
 
 import asyncio
-import copy
-import pickle
-import sys
 import unittest
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
-from typing import Any, assert_type
+from typing import assert_type
 from unittest.mock import Mock, patch
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.core.handlers.base import BaseHandler
-from django.db import DatabaseError, Error, IntegrityError, connection, transaction
+from django.db import DatabaseError, IntegrityError, connection, transaction
 from django.db.models import F
 from django.http import HttpRequest, HttpResponse
 from django.test import RequestFactory, TestCase
@@ -25,6 +23,7 @@ from django_fixtures import SERVERS, configure, only_on, use_snapshots
 from django_shop import Product, Voucher, buy, closing_connections, elsewhere, execute, sell, stock
 from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, Unfenced
 from fencelock.django import atomic
+from support import wait_until
 
 
 def assert_fenced(lock: Lock, locks: Client) -> None:
@@ -83,12 +82,25 @@ def test_a_reentrant_lock_stays_with_its_owner(lock: Lock, locks: Client) -> Non
     assert stock() == 99
 
 
-def test_the_lock_is_free_before_on_commit_callbacks_run(lock: Lock, locks: Client) -> None:
-    with atomic(lock):
+def test_on_commit_callbacks_run_under_the_lock_and_may_reenter(lock: Lock) -> None:
+    def callback() -> None:
+        assert elsewhere(lock.try_acquire) is None
+        buy(lock)
+        assert (elsewhere(stock), lease.held) == (98, True)
+        with pytest.raises(InvalidArgument, match="would wait for itself"):
+            lock.acquire()
+
+    with atomic(lock) as lease:
         sell()
-        transaction.on_commit(lambda: buy(locks.lock(lock.name, timeout=0)))
-        transaction.on_commit(lambda: lock.acquire(timeout=0).release())
+        transaction.on_commit(callback)
     assert stock() == 98
+
+
+def test_a_callback_may_take_a_reentrant_lock(lock: Lock, locks: Client) -> None:
+    rlock = locks.rlock(lock.name)
+    with atomic(rlock):
+        transaction.on_commit(rlock(sell))
+    assert stock() == 99
 
 
 def test_the_error_of_a_callback_leaves_the_sale_stored(lock: Lock) -> None:
@@ -153,10 +165,15 @@ def test_g11_a_raw_commit_at_the_end_is_a_success(lock: Lock) -> None:
 
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
 @pytest.mark.parametrize("is_joined", [False, True])
-def test_g11_work_after_a_raw_end_is_not_stored(lock: Lock, end: str, is_joined: bool) -> None:
+def test_g11_work_after_a_raw_end_is_not_stored(
+    lock: Lock, end: str, is_joined: bool, locks: Client
+) -> None:
     outer = transaction.atomic() if is_joined else nullcontext()
     with pytest.raises(Unfenced, match="may be stored"), outer, atomic(lock):
         execute(end)
+        if connection.vendor == "mysql":  # mysqlclient has no status, so only a rival shows the end
+            locks.force_release(lock.name)
+            elsewhere(atomic(lock)(stock))
         sell()
     assert stock() == 100
 
@@ -185,7 +202,7 @@ def test_g11_a_new_connection_inside_the_block_runs_no_statement(lock: Lock) -> 
 
 @only_on("postgresql")
 def test_a_signal_before_the_commit_leaves_no_transaction_open(lock: Lock) -> None:
-    interrupted = patch("fencelock.django._target.Work.end")
+    interrupted = patch("fencelock.fence.block.Block.exit")
 
     def handler(error: object) -> None:
         interrupted.stop()
@@ -235,64 +252,51 @@ def test_at_a_snapshot_level_only_the_same_names_nest(lock: Lock, locks: Client)
     assert stock() == 98
 
 
-def test_a_joined_block_keeps_the_lock_until_the_outer_commit(lock: Lock, locks: Client) -> None:
+def test_a_joined_block_keeps_the_fence_until_the_outer_commit(lock: Lock, locks: Client) -> None:
     with transaction.atomic():
         assert stock() == 100
         transaction.on_commit(lambda: lock.acquire(timeout=0).release())
         buy(lock)
         buy(locks.lock(lock.name, timeout=0))
-        assert lock.locked()
+        assert not lock.locked()
         assert_fenced(lock, locks)
     assert stock() == 98
 
 
-@only_on("sqlite")
-def test_one_transaction_holds_more_locks_than_the_stack_has_frames(
-    lock: Lock, locks: Client
-) -> None:
-    with transaction.atomic():
-        for number in range(sys.getrecursionlimit()):
-            with atomic(locks.lock(f"{lock.name}/{number}")):
-                pass
-
-
-@only_on("postgresql")
+@pytest.mark.parametrize("first_fails", [False, True])
 def test_a_second_block_does_not_wait_for_a_holder_that_waits_for_it(
-    lock: Lock, locks: Client
+    lock: Lock, first_fails: bool
 ) -> None:
-    with transaction.atomic():
+    with ThreadPoolExecutor(1) as thread, transaction.atomic():
+        with suppress(KeyError), atomic(lock):
+            sell()
+            if first_fails:
+                raise KeyError
+        rival = thread.submit(closing_connections(lambda: buy(lock)))
+        wait_until(lock.locked)
         buy(lock)
-        locks.force_release(lock.name)
-        with lock.acquire():  # this holder would wait at the fence
-            buy(locks.lock(lock.name, timeout=0))
-    assert stock() == 98
+    rival.result()
+    assert stock() == 97 + first_fails
 
 
-@pytest.mark.parametrize("end", ["commit", "rollback", "close", "lost connection"])
-def test_a_joined_lock_is_released_however_the_transaction_ends(lock: Lock, end: str) -> None:
-    with suppress(KeyError, Error), transaction.atomic():
-        buy(lock)
-        assert lock.locked()
-        if end == "rollback":
-            raise KeyError
-        if end == "close":
-            connection.close()
-            assert not lock.locked()
-        if end == "lost connection":
-            connection.connection.close()
-            raise KeyError
-    assert not lock.locked()
-    assert elsewhere(stock) == (99 if end == "commit" else 100)
+@pytest.mark.parametrize("rolls_back", [False, True])
+def test_g1_the_next_transaction_needs_the_lock_again(lock: Lock, rolls_back: bool) -> None:
+    @transaction.atomic
+    def request() -> None:
+        with atomic(lock, timeout=0):
+            sell()
+        transaction.set_rollback(rolls_back)
+
+    request()
+    with lock, pytest.raises(LockTimeout):
+        request()
 
 
-def test_after_a_savepoint_rollback_the_lock_stays_and_the_next_block_fences_again(
-    lock: Lock, locks: Client
-) -> None:
+def test_after_a_savepoint_rollback_the_next_block_fences_again(lock: Lock, locks: Client) -> None:
     with transaction.atomic():
         with suppress(KeyError), transaction.atomic():
             buy(lock)
             raise KeyError
-        assert lock.locked()
         buy(lock)
         assert_fenced(lock, locks)
     assert stock() == 99
@@ -355,132 +359,20 @@ def test_a_view_joins_atomic_requests(lock: Lock) -> None:
     configure(ATOMIC_REQUESTS=True)
     response = BaseHandler().make_view_atomic(view)(RequestFactory().post("/"))
     assert isinstance(response, HttpResponse)
-    assert (response.content, lock.locked(), stock()) == (b"True", False, 99)
-
-
-@only_on(*SERVERS)
-@pytest.mark.parametrize("is_overtaken", [False, True])
-def test_the_admin_saves_unless_its_object_has_changed(lock: Lock, is_overtaken: bool) -> None:
-    from django.contrib import admin  # needs the settings
-
-    class Stock(admin.ModelAdmin):  # type: ignore[type-arg]
-        log_change = Mock(side_effect=lambda *_: held.append(lock.locked()))
-        response_change = Mock()
-
-        def save_model(self, request: HttpRequest, obj: Product, form: Any, change: bool) -> None:
-            if is_overtaken:
-                elsewhere(lambda: buy(lock))
-            with atomic(lock):
-                obj.save()
-
-    held: list[bool] = []
-    request: Any = RequestFactory().post("/", {"stock": 5})
-    request.user, request._dont_enforce_csrf_checks = Mock(), True
-    with pytest.raises(Unfenced, match="Product 1") if is_overtaken else nullcontext():
-        Stock(Product, admin.site).changeform_view(request, "1")
-    assert (held, stock()) == (([], 99) if is_overtaken else ([True], 5))
-
-
-WRITES: dict[str, Callable[[Product], object]] = {
-    "save": lambda product: product.save(),
-    "one field": lambda product: product.save(update_fields=["stock"]),
-    "bulk": lambda product: Product.objects.bulk_update([product], ["stock"]),
-}
-
-
-@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
-def test_g11_an_old_instance_does_not_overwrite_a_sale(
-    lock: Lock, write: Callable[[Product], object]
-) -> None:
-    product = Product.objects.get(pk=1)
-    buy(lock)
-    with pytest.raises(Unfenced, match="`stock` may have changed"), atomic(lock):
-        assert stock() == 99  # another instance is up to date
-        product.refresh_from_db(fields=["id"])
-        product.stock -= 1
-        write(product)
+    assert (response.content, lock.locked(), stock()) == (b"False", False, 99)
 
 
 @only_on("postgresql")
-def test_g11_an_instance_of_an_outer_block_is_older_than_the_inner_lock(
-    lock: Lock, locks: Client
-) -> None:
-    with atomic(locks.lock(f"{lock.name}/outer")):
-        product = Product.objects.get(pk=1)
-        elsewhere(lambda: buy(lock))
-        with pytest.raises(Unfenced, match="may have changed"), atomic(lock):
-            product.save()
-
-
-def test_g11_json_that_is_changed_in_place_is_compared_as_it_was_loaded(lock: Lock) -> None:
-    def book(product: Product) -> None:
-        with atomic(lock):
-            product.seats.append("A1")
-            product.save()
-
-    first, second = Product.objects.get(pk=1), Product.objects.get(pk=1)
-    book(first)
-    with pytest.raises(Unfenced, match="`seats` may have changed"):
-        book(second)
-
-
-@only_on("sqlite")
-def test_g11_an_instance_from_an_unfenced_alias_is_old(lock: Lock) -> None:
-    Product.objects.using("other").update_or_create(pk=1, defaults={"stock": 101})
-    with pytest.raises(Unfenced, match="may have changed"), atomic(lock, unfenced=["other"]):
-        Product.objects.using("other").get(pk=1).save(using="default")
-
-
-@only_on("sqlite")
-def test_g11_an_old_instance_does_not_bring_back_a_deleted_row(lock: Lock) -> None:
+def test_instances_from_before_the_block_can_be_saved(lock: Lock) -> None:
     product = Product.objects.get(pk=1)
-    Product.objects.all().delete()
-    with pytest.raises(Unfenced, match="deleted"), atomic(lock):
-        product.save()
-
-
-@only_on("sqlite")
-@pytest.mark.parametrize("fields", [None, ["stock"]])
-@pytest.mark.parametrize("write", WRITES)
-def test_an_instance_that_is_up_to_date_is_saved(lock: Lock, fields: Any, write: str) -> None:
-    product = Product.objects.get(pk=1)
-    buy(lock)
+    elsewhere(lambda: buy(lock))
     with atomic(lock):
-        product.refresh_from_db(fields=fields)
-    for _ in range(2):
-        with atomic(lock):
-            product.stock -= 1
-            WRITES[write](product)
-    assert stock() == 97
+        product.stock = F("stock") - 1
+        product.save(update_fields=["stock"])
+    assert stock() == 98
 
 
-@only_on("sqlite")
-def test_a_copy_knows_its_row_and_a_pickle_does_not(lock: Lock) -> None:
-    product = Product.objects.get(pk=1)
-    pickled = pickle.dumps(product)
-    assert b"fencelock.django" not in pickled
-    with patch("django.apps.apps.get_model", return_value=Product), atomic(lock):
-        copy.deepcopy(product).save()  # as after `setUpTestData`
-        with pytest.raises(Unfenced, match="refresh_from_db"):
-            pickle.loads(pickled).save()
-
-
-@only_on("sqlite")
-def test_new_rows_and_instances_of_the_block_are_not_compared(lock: Lock) -> None:
-    new, clone = Product(pk=2, stock=1), Product.objects.get(pk=1)
-    clone.pk = 3
-    with atomic(lock):
-        new.save()
-        clone.save()
-        product = Product.objects.get(pk=1)
-        Product.objects.update(stock=F("stock") + 1)
-        with atomic(lock):
-            product.save()
-    assert (Product.objects.count(), stock()) == (3, 100)
-
-
-@pytest.mark.parametrize("snapshots", [False, True])
-def test_a_test_case_may_be_around(lock: Lock, kind: str, snapshots: bool) -> None:
+def test_a_test_case_may_be_around(lock: Lock, kind: str) -> None:
     class Case(TestCase):
         databases = frozenset({"default", "other"})  # type: ignore[assignment]
 
@@ -491,11 +383,9 @@ def test_a_test_case_may_be_around(lock: Lock, kind: str, snapshots: bool) -> No
                 with transaction.atomic():  # as ATOMIC_REQUESTS
                     buy(lock)
                     buy(lock, Voucher)
-            assert (stock(), stock(Voucher), lock.locked(), callbacks) == (98, 99, False, [])
+            assert (stock(), stock(Voucher), lock.locked()) == (98, 99, False)
+            assert kind == "mysql" or not callbacks  # MySQL can't report the commit itself
 
-    if snapshots and kind != "sqlite":
-        use_snapshots()
-        use_snapshots("other")
     result = unittest.TestResult()
     unittest.TestSuite([Case("test")]).run(result)
     assert (result.testsRun, result.errors, result.failures) == (1, [], [])
@@ -519,21 +409,6 @@ def test_an_async_view_calls_a_block_with_sync_to_async(lock: Lock) -> None:
 
     async_to_sync(view)()
     assert stock() == 97
-
-
-@only_on("postgresql")
-def test_g11_a_query_that_the_block_sends_to_another_thread_is_refused(lock: Lock) -> None:
-    def in_thread(function: Callable[[], object]) -> None:
-        async_to_sync(sync_to_async(closing_connections(function), thread_sensitive=False))()
-
-    with pytest.raises(Unfenced, match="another thread"), atomic(lock):
-        sell()
-        with pytest.raises(Unfenced):
-            in_thread(stock)
-    with atomic(lock, unfenced=["other"]):
-        in_thread(lambda: sell(Voucher))
-        transaction.on_commit(lambda: in_thread(sell))
-    assert (stock(), stock(Voucher)) == (99, 99)
 
 
 @only_on("postgresql")

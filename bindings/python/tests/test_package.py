@@ -1,5 +1,7 @@
 """Tests of the package itself: exceptions, types and stubs."""
 
+import ast
+import graphlib
 import pickle
 import subprocess
 import sys
@@ -81,3 +83,30 @@ def test_the_stubs_are_those_of_the_native_module(tmp_path: Path) -> None:
         text=True,
     )
     assert checked.returncode == 0, checked.stdout + checked.stderr
+
+
+def imports_of(file: Path, root: Path) -> set[Path]:
+    """Returns the modules that a file imports at run time, also inside its functions."""
+    found, nodes = set(), list[ast.AST](ast.parse(file.read_text()).body)
+    for node in nodes:
+        is_for_types = isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
+        nodes += getattr(node, "orelse", []) if is_for_types else ast.iter_child_nodes(node)
+        if isinstance(node, ast.ImportFrom):
+            base = file.parents[node.level - 1] if node.level else root.parent
+            module = base.joinpath(*(node.module or "").split("."))
+            for alias in node.names:
+                options = [f"{module}/{alias.name}.py{end}" for end in ("", "i")]
+                options += [f"{module}.py", f"{module}/__init__.py"]
+                found.update([path for path in map(Path, options) if path.exists()][:1])
+    return {path for path in found if root in path.parents}
+
+
+def test_the_package_has_no_import_cycle_and_few_modules_know_the_fence() -> None:
+    root = Path(fencelock.__file__).parent
+    graph = {file: imports_of(file, root) for file in root.rglob("*.py")}
+    graphlib.TopologicalSorter(graph).prepare()
+    fence = set(root.glob("fence/*.py"))
+    users = {
+        file.relative_to(root).as_posix() for file in graph.keys() - fence if graph[file] & fence
+    }
+    assert users == {"__init__.py", "_transactional.py", "django/__init__.py"}

@@ -1,46 +1,93 @@
-"""Runs the scenarios of core/docs/databases.md on each Python target. The table gives the outcomes.
+"""Runs seven scenarios on each Python target. ``expected`` gives the outcomes.
 
 One unit is in stock. Buyer A follows the scenario, and buyer B runs in another thread.
 """
 
 import asyncio
-import importlib
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 import fencelock
+import scenario_drivers as drivers
+import scenario_sqlalchemy as orm
 from fencelock import Client, FencelockError, LockTimeout
-from fencelock._fence import run_blocking
+from fencelock.fence.coroutines import run_blocking
+from scenario_django import DjangoShop
 from scenario_targets import Shop, Store
 from support import HANG_TIMEOUT, MAX_LATENESS
 
-HERE = Path(__file__).parent
-PREFIX = "Python: "
+SCENARIOS = [
+    "overtaken_before_the_fence",
+    "paused_after_the_read",
+    "commit_inside",
+    "caught_failure_inside",
+    "open_transaction",
+    "two_names",
+    "frozen_holder",
+]
+POSTGRESQL, MYSQL = ["postgresql", "pgbouncer"], ["mariadb", "mysql"]
+POOLS: dict[type[Shop], list[str]] = {
+    drivers.PsycopgPool: ["postgresql"],
+    drivers.PsycopgPoolAsync: ["postgresql"],
+    drivers.Psycopg2Pool: ["postgresql"],
+    drivers.AsyncpgPool: ["postgresql"],
+    drivers.MysqlConnectorPool: ["mysql"],
+    drivers.AsyncmyPool: ["mariadb"],
+    drivers.Pymongo: ["mongodb"],
+    drivers.PymongoAsync: ["mongodb"],
+    orm.EngineShop: [*POSTGRESQL, *MYSQL, "sqlite"],
+    orm.AsyncEngineShop: ["postgresql"],
+    orm.SessionmakerShop: ["postgresql"],
+    orm.AsyncSessionmakerShop: ["postgresql"],
+}
+"""The targets that can't have an open transaction, with their databases."""
+SHOPS: dict[type[Shop], list[str]] = {
+    **POOLS,
+    drivers.Psycopg: POSTGRESQL,
+    drivers.PsycopgAsync: ["postgresql"],
+    drivers.Psycopg2: POSTGRESQL,
+    drivers.Pg8000: ["postgresql"],
+    drivers.Asyncpg: ["postgresql"],
+    drivers.Pymysql: MYSQL,
+    drivers.Mysqlclient: MYSQL,
+    drivers.MysqlConnector: ["mysql"],
+    drivers.Aiomysql: ["mysql"],
+    drivers.Sqlite: ["sqlite"],
+    drivers.Aiosqlite: ["sqlite"],
+    drivers.Peewee: ["postgresql", "mysql", "sqlite"],
+    DjangoShop: [*POSTGRESQL, *MYSQL, "sqlite"],
+    orm.ConnectionShop: ["postgresql", "mysql"],
+    orm.SessionShop: [*POSTGRESQL, *MYSQL, "sqlite"],
+    orm.AsyncSessionShop: ["postgresql", "mysql", "sqlite"],
+    orm.ScopedSessionShop: ["postgresql"],
+    orm.FlaskShop: ["postgresql"],
+}
+TARGETS = [(shop, kind) for shop, kinds in SHOPS.items() for kind in kinds]
 
 
-def read_table() -> list[dict[str, str]]:
-    """Returns the rows of Python's targets."""
-    page = (HERE.parents[2] / "core/docs/databases.md").read_text()
-    section = page.partition("## Scenarios")[2].partition("\n## ")[0]
-    lines = [line for line in section.splitlines() if line.startswith("|")]
-    head, _, *rows = ([c.strip().replace("`", "") for c in line.split("|")[1:-1]] for line in lines)
-    return [dict(zip(head, row, strict=True)) for row in rows if row[0].startswith(PREFIX)]
-
-
-def find_shops() -> dict[str, type[Shop]]:
-    modules = [importlib.import_module(file.stem) for file in sorted(HERE.glob("scenario_*.py"))]
-    classes = [item for module in modules for item in vars(module).values() if type(item) is type]
-    return {PREFIX + c.name: c for c in classes if issubclass(c, Shop) and "name" in vars(c)}
-
-
-ROWS = read_table()
-SHOPS = find_shops()
+def expected(shop: type[Shop], kind: str, scenario: str) -> str:
+    """Returns "sold once", or the error that A gets. With a frozen holder, B gets the error."""
+    match scenario:
+        case "commit_inside" if (shop, kind) == (drivers.Peewee, "sqlite"):
+            return "driver's error"
+        case "commit_inside" if not issubclass(shop, orm.SessionShop):
+            return "UNFENCED"
+        case "caught_failure_inside" if shop is DjangoShop or kind in (*POSTGRESQL, "mongodb"):
+            return "UNFENCED"
+        case "open_transaction" if shop in (drivers.Asyncpg, drivers.Peewee):
+            return "INVALID_ARGUMENT"  # only the caller can commit
+        case "open_transaction" if kind in MYSQL and shop is not DjangoShop:
+            return "INVALID_ARGUMENT"  # Django's default is READ COMMITTED
+        case "open_transaction" if kind == "sqlite" and not issubclass(shop, orm.EngineShop):
+            return "TIMEOUT"  # under SQLAlchemy, a read begins no transaction
+        case "frozen_holder":
+            return "TIMEOUT"
+    return "sold once"
 
 
 class Sale:
@@ -142,28 +189,20 @@ def client() -> Iterator[Client]:
         yield client
 
 
-def kinds(row: dict[str, str]) -> list[str]:
-    return row["Database"].lower().split(", ")
-
-
 def cells() -> Iterator[Any]:
-    for row in ROWS:
-        for column, expected in list(row.items())[2:]:
-            scenario = column.lower().replace(" ", "_")
-            marks = [pytest.mark.slow] if scenario == "frozen_holder" else []
-            for kind in kinds(row) if expected != "n/a" else ():
-                yield pytest.param(row["Target"], kind, scenario, expected, marks=marks)
+    for scenario in SCENARIOS:
+        marks = [pytest.mark.slow] if scenario == "frozen_holder" else []
+        for shop, kind in TARGETS:
+            if scenario != "open_transaction" or shop not in POOLS:
+                yield pytest.param(shop, kind, scenario, marks=marks)
 
 
-def test_each_target_has_a_row_and_each_row_a_target() -> None:
-    assert {row["Target"] for row in ROWS} == set(SHOPS)
-
-
-@pytest.mark.parametrize(("target", "kind", "scenario", "expected"), list(cells()))
+@pytest.mark.parametrize(("shop", "kind", "scenario"), list(cells()))
 def test_g11_scenario(
-    stores: Any, client: Client, name: str, target: str, kind: str, scenario: str, expected: str
+    stores: Any, client: Client, name: str, shop: type[Shop], kind: str, scenario: str
 ) -> None:
-    sale = Sale(SHOPS[target], stores(kind), client, name)
+    sale = Sale(shop, stores(kind), client, name)
+    outcome = expected(shop, kind, scenario)
     error = None
     try:
         sale.run(getattr(sale, scenario))
@@ -172,8 +211,8 @@ def test_g11_scenario(
     except Exception as raised:
         error = raised
     code = error.code if isinstance(error, FencelockError) else "driver's error"
-    if ("sold once" if error is None else code) != expected:
-        raise AssertionError(f"expected {expected}, but got {error!r}") from error
+    if ("sold once" if error is None else code) != outcome:
+        raise AssertionError(f"expected {outcome}, but got {error!r}") from error
     if error is None:
         assert sale.store.sales() == 1
     elif not (scenario == "commit_inside" and sale.shop.writes_after_commit):
@@ -183,13 +222,12 @@ def test_g11_scenario(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("target", "kind"),
-    [(r["Target"], kinds(r)[-1]) for r in ROWS if kinds(r)[-1] not in ("sqlite", "mongodb")],
+    ("shop", "kind"), [pair for pair in TARGETS if pair[1] not in ("sqlite", "mongodb")]
 )
 def test_evict_stale_lets_the_next_buyer_pass_a_frozen_holder(
-    stores: Any, client: Client, name: str, target: str, kind: str
+    stores: Any, client: Client, name: str, shop: type[Shop], kind: str
 ) -> None:
-    sale = Sale(SHOPS[target], stores(kind), client, name)
+    sale = Sale(shop, stores(kind), client, name)
     with pytest.raises(Exception) as raised:  # each driver has its own error
         sale.run(sale.evicted_holder)
     assert not isinstance(raised.value, AssertionError | LockTimeout)

@@ -24,7 +24,7 @@ import trio
 
 import fencelock
 from conftest import backend_url
-from fencelock import Client, InvalidArgument, LockLost, LockTimeout, Unfenced, _entry
+from fencelock import Client, InvalidArgument, LockLost, LockTimeout, Unfenced
 from scenario_targets import Store
 from support import HANG_TIMEOUT, wait_until
 
@@ -197,7 +197,7 @@ def test_wrong_arguments_are_rejected(client: Client, name: str, db: Any) -> Non
         client.lock(name, shared=True).transaction(db)
     with pytest.raises(InvalidArgument, match="timeout"):
         lock.transaction(db, timeout=-1)
-    with pytest.raises(TypeError, match="can only list the block's pool"):
+    with pytest.raises(TypeError, match="further binds"):
         lock.transaction(db, unfenced=["replica"]).__enter__()
     with pytest.raises(TypeError, match=r"write a `fencelock\.Adapter`"):
         lock.transaction("postgresql://localhost/shop").__enter__()
@@ -294,9 +294,10 @@ def test_the_same_name_is_a_reentry(client: Client, name: str) -> None:
         with client.lock(name).transaction(db), both.transaction(db):
             assert fencelock.current_lease() is lease
         assert lease.held
-        for names in ([name, f"{name}/3"], [f"{name}/3"]):
-            with pytest.raises(InvalidArgument, match="lock_all"):
-                client.lock_all(names).transaction(db).__enter__()
+        with pytest.raises(InvalidArgument, match="lock_all"):
+            client.lock_all([name, f"{name}/3"]).transaction(db).__enter__()
+        with client.lock(f"{name}/3").transaction(db):
+            assert fencelock.current_lease() is not lease
     assert not both.locked()
 
 
@@ -320,7 +321,7 @@ def test_one_name_can_fence_two_databases_but_not_one_twice(
             lease = fencelock.current_lease()
             with lock.transaction(db):
                 assert fencelock.current_lease() is lease
-            monkeypatch.setattr(_entry, "SECOND_TARGET_TIMEOUT", 0.1)
+            monkeypatch.setattr("fencelock.fence.block.DEADLOCK_TIMEOUT", 0.1)
             with pytest.raises(LockTimeout):
                 lock.transaction(second).__enter__()
             assert lease.held

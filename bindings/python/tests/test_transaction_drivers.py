@@ -23,7 +23,7 @@ from psycopg.rows import scalar_row
 import fencelock
 import scenario_drivers as drivers
 from fencelock import Client, InvalidArgument, LockTimeout, Unfenced
-from fencelock._fence import run_blocking
+from fencelock.fence.coroutines import run_blocking
 from scenario_targets import MongoStore, Shop, Store
 from support import HANG_TIMEOUT, wait_until
 
@@ -127,18 +127,22 @@ def test_an_implicit_transaction_that_has_only_read_is_committed_by_the_block(
 
 
 @each_driver
-def test_an_earlier_write_is_neither_committed_nor_lost(
-    client: Client, name: str, kind: str, store: Store, shop: type[Shop]
+@pytest.mark.parametrize("commit", [True, False])
+def test_only_the_option_decides_if_an_open_transaction_is_committed(
+    client: Client, name: str, kind: str, store: Store, shop: type[Shop], commit: bool
 ) -> None:
     with connect(shop, store) as connection:
         if kind in ("mysql", "mariadb"):
             run(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
         run(connection, "INSERT INTO sale VALUES ('before')")
-        with pytest.raises(InvalidArgument, match="Commit or roll back"):
-            client.lock(name).transaction(connection).__enter__()
-        assert store.sales() == 0
+        with suppress(KeyError), client.lock(name).transaction(connection, commit=False):
+            run(connection, SELL)
+            raise KeyError
+        with client.lock(name).transaction(connection, commit=commit):
+            run(connection, SELL)
+        assert store.sales() == int(commit)
         connection.commit()
-        assert store.sales() == 1
+        assert (store.sales(), store.run(STOCK)) == (1, 0)
 
 
 @pytest.mark.parametrize(("kind", "shop"), [pair for pair in BLOCKING if pair[0] != "postgresql"])
@@ -180,17 +184,19 @@ def test_an_explicit_transaction_keeps_the_fence_until_its_own_end(
 
     with psycopg.connect(dsn) as connection, ThreadPoolExecutor(1) as thread:
         with connection.transaction():
-            with lock.transaction(connection):
+            with pytest.raises(InvalidArgument, match="commit=False"):
+                lock.transaction(connection).__enter__()
+            with lock.transaction(connection, commit=False):
                 connection.execute(SELL)
             next_holder = thread.submit(read)
             wait_until(lock.locked)
             # The next holder waits for this transaction, so a wait for the lock would never end.
-            with lock.transaction(connection):
+            with lock.transaction(connection, commit=False):
                 connection.execute(SELL)
             assert store.run(STOCK) == 1
         assert next_holder.result() == (-1,)
         with lock, connection.transaction(), pytest.raises(LockTimeout):
-            lock.transaction(connection, timeout=0).__enter__()
+            lock.transaction(connection, timeout=0, commit=False).__enter__()
 
 
 def test_a_connection_of_asyncpgs_pool_can_be_in_a_transaction(
@@ -200,7 +206,7 @@ def test_a_connection_of_asyncpgs_pool_can_be_in_a_transaction(
         async with asyncpg.create_pool(dsn, min_size=1) as pool, pool.acquire() as connection:
             async with connection.transaction():
                 for _ in range(2):
-                    async with client.lock(name).transaction(connection):
+                    async with client.lock(name).transaction(connection, commit=False):
                         await connection.execute(SELL)
                 assert store.run(STOCK) == 1
             assert store.run(STOCK) == -1
@@ -215,7 +221,7 @@ def test_an_explicit_transaction_is_refused_on_mysql(
     with pymysql.connect(**drivers.DriverShop(store).address, autocommit=True) as connection:
         run(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
         connection.begin()
-        with pytest.raises(InvalidArgument, match="Commit or roll back"):
+        with pytest.raises(InvalidArgument, match="commit=False"):
             client.lock(name).transaction(connection).__enter__()
 
 
@@ -296,35 +302,6 @@ def test_the_timeout_covers_the_wait_for_the_pool(client: Client, name: str, dsn
     assert not lock.locked()
 
 
-def test_g11_a_block_gets_no_second_connection(client: Client, name: str, dsn: str) -> None:
-    lock = client.lock(name)
-    with psycopg_pool.ConnectionPool(dsn, min_size=2) as pool:
-        with pytest.raises(Unfenced, match="second connection"), lock.transaction(pool):
-            pool.connection().__enter__()
-        with lock.transaction(pool, unfenced=[pool]), pool.connection() as second:
-            run(second, STOCK)
-
-    async def main() -> None:
-        async with asyncpg.create_pool(dsn, min_size=2) as pool:
-
-            @client.lock(f"{name}/child").transaction(pool)
-            async def child() -> None:
-                pass
-
-            async with lock.transaction(pool):
-                await asyncio.create_task(child())  # a block of its own has a fence
-                with pytest.raises(Unfenced, match="second connection"):
-                    await asyncio.gather(pool.execute(SELL))
-            assert await pool.fetchval(STOCK) == 1
-        async with psycopg_pool.AsyncConnectionPool(dsn, min_size=2, open=False) as other:
-            for _ in range(2):  # the guard must still look asynchronous to the second block
-                async with lock.transaction(other):
-                    with pytest.raises(Unfenced, match="second connection"):
-                        await other.getconn()
-
-    asyncio.run(main())
-
-
 SQLITE_MODES: list[dict[str, Any]] = [{"isolation_level": None}, {"isolation_level": "IMMEDIATE"}]
 if sys.version_info >= (3, 12):
     SQLITE_MODES += [{"autocommit": True}, {"autocommit": False}]
@@ -347,8 +324,9 @@ def test_each_mode_of_sqlite(client: Client, name: str, store: Store, mode: Any)
         if not was_open:
             connection.execute("BEGIN")
         connection.execute(SELL)
-        with pytest.raises(InvalidArgument, match="a transaction is open"):
-            block.__enter__()
+        with client.lock(name).transaction(connection, commit=False):
+            pass
+        assert store.run(STOCK) == 4
         connection.execute("COMMIT")
         assert store.run(STOCK) == 3
 
@@ -441,8 +419,6 @@ def test_pymongo(client: Client, name: str, store: MongoStore) -> None:
     with pytest.raises(Unfenced, match="nested block failed"), block, suppress(KeyError), block:
         shop.sale.insert_one({})
         raise KeyError
-    with pytest.raises(Unfenced, match="second connection or session"), block:
-        store.client.start_session()
     assert store.sales() == 0
     with block as session:
         shop.sale.insert_one({})
@@ -450,3 +426,16 @@ def test_pymongo(client: Client, name: str, store: MongoStore) -> None:
     assert store.sales() == 1
     with pytest.raises(TypeError, match="pass the database"):
         lock.transaction(store.client).__enter__()
+
+
+@pytest.mark.parametrize("kind", ["mariadb"])
+def test_a_second_block_on_mysql_does_not_wait_forever(
+    client: Client, name: str, store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencelock.fence.block.DEADLOCK_TIMEOUT", 0.05)
+    with connect(drivers.Pymysql, store) as connection:
+        block = client.lock(name).transaction(connection, commit=False)
+        with block:
+            run(connection, SELL)
+        with client.lock(name), pytest.raises(LockTimeout):
+            block.__enter__()

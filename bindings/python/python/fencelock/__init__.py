@@ -7,9 +7,10 @@
 The same lock serves asyncio: ``async with client.lock("orders/42") as lease``.
 """
 
+from typing import TYPE_CHECKING
+
 # The native module needs `_callbacks`, even when a first import is no longer possible.
 from . import _callbacks  # noqa: F401
-from ._adapter import Adapter, AsyncAdapter
 from ._client import Client, ClientOptions, LockOptions, connect, connect_async
 from ._errors import (
     AuthFailed,
@@ -40,8 +41,22 @@ from ._lease import Lease, Lost
 from ._lock import Lock
 from ._native import __version__
 from ._rlock import RLock
-from ._transaction import Transaction, current_lease
 from ._transactional import Transactional
+
+if TYPE_CHECKING:
+    from .fence.adapter import Adapter, AsyncAdapter
+    from .fence.transaction import Transaction, current_lease
+else:
+
+    def __getattr__(name: str) -> object:
+        """Imports the fence on first use."""
+        if name not in ("Adapter", "AsyncAdapter", "Transaction", "current_lease"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from .fence import adapter, transaction
+
+        module = adapter if name.endswith("Adapter") else transaction
+        return globals().setdefault(name, getattr(module, name))
+
 
 __all__ = [
     "Adapter",

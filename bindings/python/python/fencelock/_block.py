@@ -6,7 +6,9 @@ import asyncio
 import functools
 import inspect
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, cast
 
@@ -47,6 +49,34 @@ def current_owner() -> object:
     if task is not None:
         return task
     return threading.current_thread(), vars(_this_thread).setdefault("itself", object())
+
+
+_kept: ContextVar[tuple[tuple[object, object, Lease], ...]] = ContextVar(
+    "fencelock_kept", default=()
+)
+"""The owner, the client and the lease of each lock that waits for callbacks to return."""
+
+
+@contextmanager
+def running_callbacks(leases: Iterable[tuple[object, Lease]]) -> Iterator[None]:
+    """Marks leases, each with its client or None, that stay held while callbacks run."""
+    owner = current_owner()
+    token = _kept.set((*_kept.get(), *((owner, client, lease) for client, lease in leases)))
+    try:
+        yield
+    finally:
+        _kept.reset(token)
+
+
+def check_not_kept(client: object, lock: Any) -> None:
+    """Raises InvalidArgument if a callback would wait for a lock that waits for the callback."""
+    for owner, holder, lease in _kept.get():
+        is_same_lock = holder in (None, client) and lease.tokens.keys() & lock.names
+        if is_same_lock and lease.held and owner == current_owner():
+            raise InvalidArgument(
+                f'lock "{lock.name}": it stays held until this callback returns, so the callback '
+                "would wait for itself. Use `transaction` or `atomic` here, or an `rlock` for both"
+            )
 
 
 class Block:

@@ -12,7 +12,6 @@ from ._info import Guarantee, LockInfo, Stats, from_json
 from ._lock import Lock
 from ._python310 import Self, Unpack
 from ._rlock import OwnedLeases, RLock
-from ._targets import watch_sqlalchemy
 from ._wait import wait
 
 
@@ -127,7 +126,6 @@ class Client:
     def __init__(self, native: _native.Client) -> None:
         self._native = native
         self._owned_leases = OwnedLeases()
-        watch_sqlalchemy()
 
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock. No I/O. ``options``: see ``LockOptions``.

@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
-from ._block import LOCK_TIMEOUT, Block, UseLockTimeout
+from ._block import LOCK_TIMEOUT, Block, UseLockTimeout, check_not_kept
 from ._caller import caller, link
 from ._errors import InvalidArgument
 from ._info import LockInfo, from_json
@@ -85,6 +85,8 @@ class Lock(Block, Transactional):
         return run(self._acquire_call(timeout), self._name)
 
     def _acquire_call(self, timeout: float | UseLockTimeout | None) -> _native.Call:
+        if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) != 0:
+            check_not_kept(self._client, self._native)
         return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, *caller())
 
     def _try_acquire_call(self) -> _native.Call:

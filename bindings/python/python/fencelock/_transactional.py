@@ -4,13 +4,16 @@ The protocols here only tell a type checker what the block gets. They name no li
 types also work where a library isn't installed.
 """
 
-from collections.abc import Awaitable, Callable, Collection
-from typing import Any, Protocol, TypedDict, TypeVar, overload
+from __future__ import annotations
 
-from ._adapter import Adapter, AsyncAdapter
+from collections.abc import Awaitable, Callable, Collection
+from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar, overload
+
 from ._python310 import Unpack
-from ._targets import target_for
-from ._transaction import Transaction
+
+if TYPE_CHECKING:
+    from .fence.adapter import Adapter, AsyncAdapter
+    from .fence.transaction import Transaction
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -21,6 +24,8 @@ class TransactionOptions(TypedDict, total=False):
 
     timeout: float | None
     evict_stale: bool
+    commit: bool
+    refresh: bool
     unfenced: Collection[object]
 
 
@@ -96,6 +101,7 @@ class Transactional:
 
         Other holders wait for your commit in the database, even if the lock expires before. Your
         database needs a small table for that, which ``fencelock fence postgresql`` prints.
+        Only this transaction is protected, so read and write through the value of the block.
 
         A lock is acquired for the block, and is free when the block returns. A lease stays held,
         and can have several transactions. Both must be exclusive, and may have several names.
@@ -106,18 +112,25 @@ class Transactional:
                 pool of a driver for PostgreSQL, MySQL or SQLite, a pymongo database, or an
                 ``Adapter``. The block gets the session or connection that you must use. With an
                 asynchronous target, write ``async with``.
-            **options: ``timeout`` in seconds limits the whole entry: the lock, the pool and the
-                fence row. None = forever, or 5 s if the holder may be waiting for this caller. The
-                default is the lock's own, and None for a lease.
-                ``evict_stale=True`` ends the database session of an earlier holder that has lost
-                the lock and still blocks the fence row. ``unfenced`` lists the binds of SQLAlchemy
-                that the block may use without a fence. With the target's pool or MongoClient in
-                that list, the block may take more connections or sessions.
+            **options: These are all optional.
 
-        A nested block on the same target joins the transaction. The block also joins a transaction
-        that is open at READ COMMITTED, and raises InvalidArgument at a snapshot level. A driver's
-        connection can only be joined on PostgreSQL. If the driver began that transaction
-        implicitly, the block commits it, or raises InvalidArgument if it has already written.
+                - ``timeout`` in seconds limits the waits for the lock, the pool and the fence row.
+                  A blocking SQLAlchemy pool keeps its own limit. None = forever, or 5 s if the
+                  holder may be waiting for this caller. The default is the lock's own, and None
+                  for a lease.
+                - ``evict_stale=True`` ends the database session of an earlier holder that has lost
+                  the lock and still blocks the fence row.
+                - ``commit=False`` leaves the commit to you, and needs your own session or
+                  connection. After the block, only the fence row keeps other holders out.
+                - ``refresh=False`` keeps the loaded objects of a SQLAlchemy session, whose values
+                  may be older than the lock. By default, the block expires them.
+                - ``unfenced`` lists the engines among a session's further binds that need no fence.
+
+        The block commits, or rolls back if the body raises. That includes earlier work in an open
+        transaction. An open transaction at a snapshot level raises InvalidArgument instead.
+
+        A nested block on the same target never commits, and keeps its lock until the outermost
+        block ends. If a block that doesn't commit fails, it only undoes its own writes.
 
         Entering raises the errors of ``acquire``, and TypeError for an unknown target. It raises
         LockLost if a newer holder has overtaken a lease or a joined transaction. Leaving raises
@@ -125,5 +138,9 @@ class Transactional:
         After the commit, a failed release is only logged. A cancelled block rolls back and
         releases, unless its commit has begun.
         """
-        unfenced = tuple(options.get("unfenced", ()))
-        return Transaction(self, lambda: target_for(target, unfenced), **options)
+        from .fence.detect import target_for
+        from .fence.transaction import Transaction
+
+        rest: dict[str, Any] = dict(options)
+        refresh, unfenced = rest.pop("refresh", True), tuple(rest.pop("unfenced", ()))
+        return Transaction(self, lambda: target_for(target, refresh, unfenced), **rest)

@@ -38,7 +38,8 @@ def test_each_target_commits_under_the_lock(lock: Lock, db: Database, driver: st
             targets = [engine, connection, session, sessions, scoped, old_style]
             for sold, target in enumerate(targets, 1):
                 async with lock.transaction(target) as handle:
-                    await handle.commit()
+                    if isinstance(handle, AsyncSession):
+                        await handle.commit()
                     await handle.execute(SELL)
                 assert (db.stock(), lock.locked()) == (100 - sold, False), target
 
@@ -47,7 +48,7 @@ def test_each_target_commits_under_the_lock(lock: Lock, db: Database, driver: st
 
 @pytest.mark.parametrize(("kind", "driver"), DRIVERS)
 def test_g11_autocommit_and_a_commit_in_sql_are_rejected(
-    lock: Lock, db: Database, driver: str
+    client: Client, lock: Lock, db: Database, driver: str
 ) -> None:
     async def main() -> None:
         with pytest.raises(InvalidArgument, match="Turn autocommit off"):
@@ -56,6 +57,9 @@ def test_g11_autocommit_and_a_commit_in_sql_are_rejected(
         with pytest.raises(Unfenced, match="may be stored"):
             async with lock.transaction(db.async_engine(driver)) as connection:
                 await connection.execute(text("COMMIT"))
+                if driver == "asyncmy":  # its status is unreliable, so only a rival shows the end
+                    db.overtake(client, lock.name)
+                    db.ask("UPDATE product SET stock = stock + 1")
                 await connection.execute(SELL)
 
     asyncio.run(main())
@@ -64,10 +68,12 @@ def test_g11_autocommit_and_a_commit_in_sql_are_rejected(
 
 @pytest.mark.parametrize("commits_first", [True, False])
 def test_g11_objects_are_loaded_again_before_the_body(
-    lock: Lock, db: Database, commits_first: bool
+    lock: Lock, db: Database, kind: str, commits_first: bool
 ) -> None:
+    level = "SERIALIZABLE" if kind == "sqlite" else "READ COMMITTED"
+
     async def main() -> None:
-        async with AsyncSession(db.async_engine()) as session:
+        async with AsyncSession(db.async_engine(isolation_level=level)) as session:
             buyer = await session.get_one(Buyer, 1, options=[selectinload(Buyer.sales)])
             product = await session.get_one(Product, 1)
             if commits_first:
@@ -100,7 +106,7 @@ def test_objects_are_loaded_in_batches_and_may_be_gone(lock: Lock, db: Database)
 
 
 @on_postgresql
-def test_joined_and_nested_blocks_keep_their_leases_until_the_commit(
+def test_nested_blocks_keep_their_leases_through_the_callbacks(
     client: Client, lock: Lock, db: Database
 ) -> None:
     other = client.lock(f"{lock.name}/other")
@@ -111,47 +117,29 @@ def test_joined_and_nested_blocks_keep_their_leases_until_the_commit(
             event.listen(
                 session.sync_session,
                 "after_commit",
-                lambda _: locked.append(lock.locked() or other.locked()),
+                lambda _: locked.append(lock.locked() and other.locked()),
             )
             session.add(Sale())
             async with lock.transaction(session), other.transaction(session):
                 await session.execute(SELL)
-            assert lock.locked() and other.locked()
-            await session.commit()
-            async with lock.transaction(session):
-                pass
-            assert locked == [False, False]
-        with pytest.raises(InvalidArgument, match="closed without a commit"):
-            async with session:
-                session.add(Sale())
-                async with lock.transaction(session):
-                    pass
+            assert (locked, other.locked()) == ([True], False)
 
     asyncio.run(main())
     assert (db.stock(), db.sales()) == (99, 1)
 
 
 @on_postgresql
-def test_g11_a_child_task_may_not_use_its_own_connection(lock: Lock, db: Database) -> None:
+def test_without_refresh_loaded_objects_cost_no_statement(lock: Lock, db: Database) -> None:
     async def main() -> None:
-        sessions = async_sessionmaker(db.async_engine())
-
-        async def read() -> None:
-            async with sessions() as session:
-                await session.execute(READ)
-
-        async with lock.transaction(sessions):
-            with pytest.raises(Unfenced, match="another connection"):
-                await asyncio.create_task(read())
-            later = asyncio.Event()
-
-            async def read_later() -> None:
-                await later.wait()
-                await read()
-
-            task = asyncio.create_task(read_later())
-        later.set()
-        await task
+        engine = db.async_engine()
+        statements = record_statements(engine.sync_engine)
+        async with AsyncSession(engine, expire_on_commit=False) as session:
+            buyer = await session.get_one(Buyer, 1, options=[selectinload(Buyer.sales)])
+            await session.commit()
+            statements.clear()
+            async with lock.transaction(session, refresh=False):
+                assert buyer.sales == []
+        assert len(statements) == 1
 
     asyncio.run(main())
 
@@ -220,6 +208,7 @@ def test_a_fastapi_shop_serves_200_buyers_with_the_default_pool(lock: Lock, db: 
         session: Annotated[AsyncSession, Depends(open_session)],
         buyer: Annotated[Buyer, Depends(log_in)],
     ) -> int:
+        await session.commit()
         async with lock.transaction(session):
             product = await session.get_one(Product, 1)
             if product.stock == 0:
@@ -259,7 +248,9 @@ def test_a_blocking_fastapi_shop_serves_200_buyers_with_the_default_pool(
             yield session
 
     def log_in(session: Annotated[Session, Depends(open_session)]) -> Buyer:
-        return session.get_one(Buyer, 1)
+        buyer = session.get_one(Buyer, 1)
+        session.commit()
+        return buyer
 
     def locked(session: Annotated[Session, Depends(open_session)]) -> Iterator[None]:
         with lock.transaction(session):
@@ -292,7 +283,7 @@ def test_a_blocking_fastapi_shop_serves_200_buyers_with_the_default_pool(
 def test_a_child_task_does_not_wait_forever_for_the_lock_of_its_parent(
     lock: Lock, db: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencelock._entry.SECOND_TARGET_TIMEOUT", 0.05)
+    monkeypatch.setattr("fencelock.fence.block.DEADLOCK_TIMEOUT", 0.05)
     engine = db.async_engine()
 
     @lock.transaction(engine, timeout=None)

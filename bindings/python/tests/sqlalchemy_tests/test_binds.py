@@ -1,19 +1,18 @@
 """Tests of blocks that use several connections or databases."""
 
 import os
-from contextlib import closing
 from typing import Any
 
 import flask
 import pytest
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import Engine, NullPool, Select, create_engine, make_url
-from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from sqlalchemy.orm import Session, sessionmaker
 
-from fencelock import Client, Lock, LockLost, Unfenced
+from fencelock import Client, InvalidArgument, Lock, LockLost, LockTimeout, Unfenced
 from support import wait_until
 
-from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql
+from .shop import SELL, Buyer, Database, Product, Sale, on_postgresql
 
 pytestmark = pytest.mark.slow
 
@@ -85,14 +84,11 @@ def test_g11_flask_sqlalchemy_fences_the_database_of_a_bind_key(
     for path in ("/session", "/extension"):
         assert app.test_client().post(path).text == "sold"
     assert second_db.stock() == 98
-    with app.app_context(), pytest.raises(Unfenced, match="another connection"):
-        lock.transaction(extension.engines["stock"])(sell)()
 
 
 @on_postgresql
-@pytest.mark.parametrize("default", ["primary", "replica"])
 def test_g11_a_replica_is_rejected_unless_it_is_listed(
-    client: Client, lock: Lock, db: Database, engine: Engine, default: str
+    client: Client, lock: Lock, db: Database, engine: Engine
 ) -> None:
     port = make_url(os.environ["FENCELOCK_TEST_POSTGRESQL_REPLICA_URL"]).port
     replica = create_engine(db.url.set(port=port), poolclass=NullPool)
@@ -106,7 +102,7 @@ def test_g11_a_replica_is_rejected_unless_it_is_listed(
 
     class Routing(Session):
         def get_bind(self, mapper: Any = None, *, clause: Any = None, **_: Any) -> Engine:
-            is_read = isinstance(clause, Select) or (mapper is None and default == "replica")
+            is_read = isinstance(clause, Select)
             return replica if is_read else engine
 
     wait_until(has_caught_up)
@@ -127,56 +123,32 @@ def test_g11_a_replica_is_rejected_unless_it_is_listed(
 
 
 def test_g11_two_binds_for_one_database_are_rejected(lock: Lock, db: Database) -> None:
-    sessions = sessionmaker(db.engine(), binds={Product: db.engine()})
-    with (
-        pytest.raises(Unfenced, match="one engine for each"),
-        lock.transaction(sessions) as session,
-    ):
+    block = lock.transaction(sessionmaker(db.engine(), binds={Product: db.engine()}), timeout=0)
+    with pytest.raises((Unfenced, LockTimeout), match="The session used"), block as session:
         session.get(Product, 1)
 
 
 @on_postgresql
-@pytest.mark.parametrize("make", [lambda engine: engine, sessionmaker])
-def test_g11_connections_that_the_block_did_not_give_are_rejected(
-    lock: Lock, db: Database, engine: Engine, make: Any
+@pytest.mark.parametrize("use", ["query", "flush"])
+def test_g11_a_bind_that_began_before_the_block_is_fenced(
+    client: Client, lock: Lock, db: Database, second_db: Database, use: str
 ) -> None:
-    scoped = scoped_session(sessionmaker(engine))
-    with lock.transaction(make(engine)) as handle:
-        for other in (engine.connect(), db.engine().connect(), Session(engine), scoped()):
-            with other, pytest.raises(Unfenced, match="Use the session or connection that the"):
-                other.execute(READ)
-        with pytest.raises(Unfenced, match="a raw connection"):
-            engine.raw_connection()
-        handle.execute(SELL)
-    assert db.stock() == 99
+    with Session(db.engine(), binds={Sale: second_db.engine()}) as session:
+        session.get(Sale, 1)
+        with lock.transaction(session):
+            session.get(Sale, 1) if use == "query" else session.add(Sale())
+            session.flush()
+            second_db.assert_fenced(client, lock.name)
 
 
 @on_postgresql
-def test_listing_the_targets_engine_only_allows_further_connections(
-    client: Client, lock: Lock, db: Database, engine: Engine
-) -> None:
-    for listed in (engine, engine.url.render_as_string(hide_password=False)):
-        with lock.transaction(sessionmaker(engine), unfenced=[listed]):
-            with Session(engine) as audit, audit.begin():
-                audit.add(Sale())
-            db.assert_fenced(client, lock.name)
-    with lock.transaction(engine, unfenced=[engine]), closing(engine.raw_connection()):
-        pass
-    assert db.sales() == 2
-    with pytest.raises(TypeError, match="must list engines"):
-        lock.transaction(engine, unfenced=["replica"]).__enter__()
-
-
-@on_postgresql
-def test_g11_a_change_that_is_left_in_another_session_is_rejected(
-    lock: Lock, db: Database, engine: Engine
-) -> None:
-    with Session(engine) as request:
-        product = request.get_one(Product, 1)
-        with pytest.raises(Unfenced, match="changed Product"), lock.transaction(engine) as own:
-            product.stock -= 1
-            own.execute(SELL)
-    assert db.stock() == 100
+def test_other_connections_are_left_alone(lock: Lock, db: Database, engine: Engine) -> None:
+    with pytest.raises(KeyError), lock.transaction(sessionmaker(engine)) as session:
+        session.execute(SELL)
+        with Session(engine) as audit, audit.begin():
+            audit.add(Sale())
+        raise KeyError
+    assert (db.stock(), db.sales()) == (100, 1)
 
 
 @on_postgresql
@@ -189,13 +161,9 @@ def test_a_session_on_the_blocks_connection_is_fenced_with_it(
     assert db.stock() == 99
 
 
-def test_g11_a_nested_block_on_a_second_connection_is_rejected(
-    client: Client, lock: Lock, engine: Engine
-) -> None:
-    with lock.transaction(sessionmaker(engine)):
-        for inner in (lock, client.lock(f"{lock.name}/other")):
-            with pytest.raises(Unfenced, match="pass the block's own"), inner.transaction(engine):
-                pass
+def test_g11_the_same_name_on_a_second_connection_is_rejected(lock: Lock, engine: Engine) -> None:
+    with lock.transaction(sessionmaker(engine)), pytest.raises((Unfenced, LockTimeout)):
+        lock.transaction(engine, timeout=0).__enter__()
 
 
 def test_nested_blocks_may_fence_two_databases(
@@ -227,8 +195,8 @@ def test_g11_a_block_may_not_write_if_all_its_binds_are_listed(
         if joins:
             session.begin()
         with (
-            pytest.raises(Unfenced, match="nothing is fenced"),
-            lock.transaction(session, unfenced=[db.url]),
+            pytest.raises(InvalidArgument, match="fence nothing"),
+            lock.transaction(session, unfenced=[engine]),
         ):
             session.add(Sale())
         session.commit()

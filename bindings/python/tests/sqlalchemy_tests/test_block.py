@@ -1,7 +1,7 @@
 """Tests of a block that has its transaction to itself, on blocking engines and sessions."""
 
 import contextvars
-import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
@@ -129,11 +129,10 @@ def test_g11_a_session_is_fenced_before_it_hands_out_the_drivers_connection(
         db.assert_fenced(client, lock.name)
 
 
-@pytest.mark.parametrize("make", [lambda engine: engine, sessionmaker])
 def test_g4_a_holder_that_is_overtaken_between_two_commits_writes_nothing(
-    client: Client, lock: Lock, db: Database, engine: Engine, make: Any
+    client: Client, lock: Lock, db: Database, engine: Engine
 ) -> None:
-    with pytest.raises(LockLost), lock.transaction(make(engine)) as handle:
+    with pytest.raises(LockLost), lock.transaction(sessionmaker(engine)) as handle:
         stock = handle.scalar(READ)
         handle.commit()
         db.overtake(client, lock.name)
@@ -146,7 +145,7 @@ def test_g4_a_holder_that_is_overtaken_between_two_commits_writes_nothing(
 @pytest.mark.parametrize(("kind", "driver"), DRIVERS)
 @pytest.mark.parametrize("way", ["statement", "driver", "rollback"])
 def test_g11_work_after_a_commit_below_sqlalchemy_is_not_stored(
-    lock: Lock, db: Database, driver: str, way: str
+    client: Client, lock: Lock, db: Database, driver: str, way: str
 ) -> None:
     sessions = sessionmaker(db.engine(driver))
     with pytest.raises(Unfenced, match="may be stored"), lock.transaction(sessions) as session:
@@ -157,6 +156,9 @@ def test_g11_work_after_a_commit_below_sqlalchemy_is_not_stored(
             session.connection().connection.commit()
         else:
             session.connection().connection.rollback()
+        if driver == "mysqldb":  # it has no status, so only a rival shows a commit
+            db.overtake(client, lock.name)
+            db.ask("UPDATE product SET stock = stock + 1")
         session.execute(SELL)
     with sessions.begin() as session:  # the pooled connection must not bring the write back
         session.execute(READ)
@@ -182,9 +184,12 @@ def test_g11_autocommit_is_rejected(lock: Lock, db: Database, driver: str) -> No
 def test_g11_autocommit_is_rejected_in_a_later_transaction(
     lock: Lock, db: Database, engine: Engine
 ) -> None:
-    with pytest.raises(InvalidArgument, match="autocommit"), lock.transaction(engine) as connection:
-        connection.commit()
-        connection.execution_options(isolation_level="AUTOCOMMIT").execute(SELL)
+    with (
+        pytest.raises(InvalidArgument, match="autocommit"),
+        lock.transaction(sessionmaker(engine)) as session,
+    ):
+        session.commit()
+        session.connection(execution_options={"isolation_level": "AUTOCOMMIT"}).execute(SELL)
     assert db.stock() == 100
 
 
@@ -204,18 +209,18 @@ def test_sqlite_may_send_its_own_begin(client: Client, lock: Lock, db: Database)
 def test_savepoints_work_inside_the_block(
     client: Client, lock: Lock, db: Database, engine: Engine
 ) -> None:
-    with lock.transaction(engine) as connection:
+    with lock.transaction(sessionmaker(engine)) as session:
         for _ in range(2):  # the second transaction begins with a savepoint
-            with suppress(exc.IntegrityError), connection.begin_nested():
-                connection.execute(SELL)
-                connection.execute(text("INSERT INTO product (id, stock) VALUES (1, 1)"))
-            with connection.begin_nested():
-                connection.execute(SELL)
-            connection.commit()
-        with connection.begin_nested() as savepoint:
-            connection.execute(READ)
+            with suppress(exc.IntegrityError), session.begin_nested():
+                session.execute(SELL)
+                session.execute(text("INSERT INTO product (id, stock) VALUES (1, 1)"))
+            with session.begin_nested():
+                session.execute(SELL)
+            session.commit()
+        with session.begin_nested() as savepoint:
+            session.execute(READ)
             savepoint.rollback()
-        connection.execute(READ)
+        session.execute(READ)
         db.assert_fenced(client, lock.name)
     assert db.stock() == 98
 
@@ -223,7 +228,10 @@ def test_savepoints_work_inside_the_block(
 def test_g11_a_caught_failure_of_a_flush_is_no_success(
     lock: Lock, db: Database, engine: Engine
 ) -> None:
-    with pytest.raises(exc.PendingRollbackError), lock.transaction(Session(engine)) as session:
+    with (
+        pytest.raises(Unfenced, match="a statement failed"),
+        lock.transaction(Session(engine)) as session,
+    ):
         session.execute(SELL)
         session.add(Product(id=1, stock=1))
         with pytest.raises(exc.IntegrityError):
@@ -294,19 +302,21 @@ def test_the_body_may_close_after_a_commit_or_roll_back(
 
 
 @on_mysql
-def test_g11_a_hook_that_reads_runs_after_the_fence(
-    client: Client, lock: Lock, db: Database, engine: Engine
+def test_g11_a_hook_that_reads_leaves_no_old_snapshot(
+    lock: Lock, db: Database, engine: Engine
 ) -> None:
     sessions = sessionmaker(engine)
+    with engine.connect() as earlier:
+        with lock.transaction(earlier, commit=False):
+            earlier.execute(SELL)
 
-    @event.listens_for(sessions, "after_begin")
-    def find_tenant(session: Session, transaction: object, connection: Any) -> None:
-        connection.execute(text("SELECT id FROM buyer")).all()
-        db.assert_fenced(client, lock.name)
+        @event.listens_for(sessions, "after_begin")
+        def find_tenant(session: Session, transaction: object, connection: Any) -> None:
+            connection.execute(text("SELECT id FROM buyer")).all()
+            earlier.commit()
 
-    with lock.transaction(sessions) as session:
-        session.execute(SELL)
-    assert db.stock() == 99
+        with lock.transaction(sessions) as session:
+            assert session.scalar(READ) == 99
 
 
 @on_postgresql
@@ -314,12 +324,10 @@ def test_a_hook_may_set_the_isolation_level_of_each_transaction(lock: Lock, engi
     sessions = sessionmaker(engine)
     level = text("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
     event.listen(sessions, "after_begin", lambda *details: details[2].execute(level))
-    with sessions() as session:
-        session.execute(READ)
-        with lock.transaction(session):
-            for _ in range(2):
-                assert session.scalar(text("SHOW transaction_isolation")) == "serializable"
-                session.commit()
+    with sessions() as session, lock.transaction(session):
+        for _ in range(2):
+            assert session.scalar(text("SHOW transaction_isolation")) == "serializable"
+            session.commit()
 
 
 @on_servers
@@ -341,14 +349,14 @@ def test_an_overtaken_entry_begins_again_also_from_a_hook(
     assert len(attempts) == 2
 
 
-def test_the_lock_is_free_in_after_commit_callbacks(
+def test_after_commit_callbacks_run_under_the_lock_and_may_reenter(
     lock: Lock, db: Database, engine: Engine
 ) -> None:
     sessions = sessionmaker(engine)
 
     @event.listens_for(sessions, "after_commit")
     def follow_up(session: Session) -> None:
-        assert not lock.locked()
+        assert lock.locked()
         with lock.transaction(engine) as connection:
             connection.execute(SELL)
 
@@ -368,12 +376,10 @@ def test_nothing_is_raised_after_the_commit(name: str, db: Database, engine: Eng
 
 @on_postgresql
 @pytest.mark.parametrize("make", [lambda engine: engine, sessionmaker])
-def test_the_timeout_covers_the_wait_for_the_pool(lock: Lock, db: Database, make: Any) -> None:
-    engine = db.engine(pool_size=1, max_overflow=0, pool_timeout=HANG_TIMEOUT)
-    started = time.monotonic()
+def test_the_timeout_of_the_pool_is_a_lock_timeout(lock: Lock, db: Database, make: Any) -> None:
+    engine = db.engine(pool_size=1, max_overflow=0, pool_timeout=0.1)
     with engine.connect(), pytest.raises(LockTimeout, match="the pool gave no connection"):
         lock.transaction(make(engine), timeout=0.1).__enter__()
-    assert time.monotonic() - started < HANG_TIMEOUT / 2
 
 
 @on_postgresql
@@ -393,7 +399,7 @@ def test_g11_a_block_may_move_between_threads(
 def test_g11_a_write_on_the_drivers_cursor_after_a_commit_is_no_success(
     lock: Lock, db: Database, engine: Engine
 ) -> None:
-    with pytest.raises(Unfenced, match="a raw cursor"), lock.transaction(engine) as connection:
+    with pytest.raises(Unfenced, match="ended"), lock.transaction(engine) as connection:
         connection.commit()
         connection.connection.cursor().execute(str(SELL))
     assert db.stock() == 100
@@ -414,3 +420,31 @@ def test_a_hook_of_the_blocks_rollback_may_use_another_connection(
         session.execute(SELL)
         raise KeyError
     assert (db.stock(), db.sales()) == (100, 1)
+
+
+@on_servers
+def test_g11_a_commit_that_sqlalchemy_cannot_see_is_found_after_the_lock_has_ended(
+    client: Client, lock: Lock, db: Database, engine: Engine
+) -> None:
+    with pytest.raises(Unfenced), lock.transaction(engine) as connection:
+        lease = fencelock.current_lease()
+        connection.execute(text("COMMIT AND CHAIN"))
+        db.overtake(client, lock.name)
+        assert lease.lost.wait(HANG_TIMEOUT)
+        connection.execute(SELL)
+    assert db.stock() == 99
+
+
+@on_mysql
+def test_g11_a_caught_deadlock_is_no_success(lock: Lock, db: Database, engine: Engine) -> None:
+    visit = text("UPDATE buyer SET visits = visits + 1")
+    with engine.connect() as rival, ThreadPoolExecutor(1) as thread:
+        for _ in range(20):  # InnoDB rolls back the smaller transaction
+            rival.execute(visit)
+        with pytest.raises(Unfenced, match="deadlock"), lock.transaction(engine) as connection:
+            connection.execute(SELL)
+            thread.submit(rival.execute, SELL)
+            with pytest.raises(exc.OperationalError, match="Deadlock"):
+                connection.execute(visit)
+            connection.execute(text("INSERT INTO sale (buyer_id) VALUES (NULL)"))
+    assert (db.stock(), db.sales()) == (100, 0)

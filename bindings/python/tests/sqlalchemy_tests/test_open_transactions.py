@@ -1,19 +1,17 @@
 """Tests of blocks that find an open transaction, or run inside another block."""
 
-import gc
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Any
 
 import pytest
-from psycopg.sql import SQL
-from sqlalchemy import Engine, event, exc, func, select, text, update
+from sqlalchemy import Engine, event, func, select, text, update
 from sqlalchemy.orm import Session, sessionmaker
 
 from fencelock import Client, InvalidArgument, Lock, LockTimeout, Unfenced
-from fencelock.sqlalchemy._history import Kind, kind_of
-from support import Program, wait_until
+from support import wait_until
 
-from .shop import READ, SELL, Buyer, Database, Product, Sale, on_mysql, on_postgresql, on_servers
+from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql, on_servers
 
 VISIT = update(Buyer).values(visits=Buyer.visits + 1)
 VISITS = "SELECT visits FROM buyer"
@@ -23,78 +21,12 @@ WRITES: dict[str, Any] = {
     "update": lambda session: session.execute(VISIT),
     "sql": lambda session: session.connection().exec_driver_sql("UPDATE buyer SET visits = 1"),
 }
-
-
-@pytest.mark.parametrize(
-    ("sql", "kind_of_sql"),
-    [
-        ("SELECT a.id, count(*) FROM a WHERE a.id IN (%(id_1)s) GROUP BY a.id", Kind.READ),
-        ("/* trace */ -- note\n WITH b AS (SELECT 1) SELECT updated_at FROM b;", Kind.READ),
-        ("SELECT take_one_unit(1)", Kind.OTHER),
-        ("SELECT shop.count (1)", Kind.OTHER),
-        ('SELECT "Take"(1)', Kind.OTHER),
-        ("SELECT id FROM a FOR UPDATE", Kind.OTHER),
-        ("SELECT id FROM a LOCK IN SHARE MODE", Kind.OTHER),
-        ("SELECT id INTO b FROM a", Kind.OTHER),
-        ("SELECT @n := 1", Kind.OTHER),
-        ("WITH b AS (DELETE FROM a RETURNING id) SELECT id FROM b", Kind.OTHER),
-        ("SELECT 1; CALL sell", Kind.OTHER),
-        ("/*!50000 CALL sell */ SELECT 1", Kind.OTHER),
-        ("SET @stock = (SELECT stock FROM a)", Kind.OTHER),
-        ("SET STATEMENT max_statement_time = 1 FOR DELETE FROM a", Kind.OTHER),
-        ("SET LOCAL app.tenant = 'a'", Kind.SETTING),
-        ("SELECT set_config('app.tenant', %(tenant)s, true)", Kind.SETTING),
-        ("ROLLBACK TO SAVEPOINT a", Kind.CONTROL),
-        ("commit;", Kind.END),
-        (SQL("SELECT 1"), Kind.OTHER),
-        pytest.param(f"SELECT '{'a' * 1_000_000}'", Kind.READ, id="in linear time"),
-    ],
-)
-def test_only_harmless_queries_count_as_reads(sql: object, kind_of_sql: Kind) -> None:
-    assert kind_of(sql) is kind_of_sql
-
-
-@pytest.mark.parametrize("make", [Session, Engine.connect])
-def test_a_transaction_that_has_only_read_ends_before_the_wait(
-    lock: Lock, db: Database, kind: str, make: Any
-) -> None:
-    level = "SERIALIZABLE" if kind == "sqlite" else "REPEATABLE READ"
-    with make(db.engine(isolation_level=level)) as target:
-        assert target.scalar(select(Product.stock)) == 100
-        db.ask(SELL)
-        with lock, pytest.raises(LockTimeout):
-            lock.transaction(target, timeout=0).__enter__()
-        assert not target.in_transaction()
-        target.execute(READ)
-        with lock.transaction(target):
-            assert target.scalar(READ) == 99
-            target.execute(SELL)
-        assert (db.stock(), lock.locked()) == (98, False)
-
-
-@on_postgresql
-def test_ending_a_read_runs_no_hooks_of_the_session(lock: Lock, engine: Engine) -> None:
-    with Session(engine) as session:
-        calls: list[object] = []
-        for hook in ("before_commit", "after_commit", "after_rollback"):
-            event.listen(session, hook, calls.append)
-        session.execute(READ)
-        with lock.transaction(session):
-            assert not calls
-
-
-@on_mysql
-def test_the_first_block_of_a_program_knows_that_its_session_has_only_read(db: Database) -> None:
-    code = """if True:
-        import sys, fencelock, sqlalchemy.orm
-        client = fencelock.connect("memory:")
-        with sqlalchemy.orm.Session(sqlalchemy.create_engine(sys.argv[1])) as session:
-            session.execute(sqlalchemy.text("SELECT stock FROM product"))
-            with client.lock("first").transaction(session):
-                print("entered")
-    """
-    with Program(code, db.url.render_as_string(hide_password=False)) as program:
-        assert program.line() == "entered"
+BEFORE: dict[str, Any] = {
+    "nothing": lambda session: None,
+    "begin": Session.begin,
+    "read": lambda session: session.scalar(READ),
+    **WRITES,
+}
 
 
 @on_postgresql
@@ -113,37 +45,61 @@ def test_settings_stay_and_the_block_still_commits(
     assert db.stock() == 98
 
 
-@pytest.mark.parametrize("write", WRITES)
-@pytest.mark.parametrize("end", ["commit", "rollback"])
-def test_a_transaction_that_has_written_is_joined(
-    lock: Lock, db: Database, joinable: Engine, write: str, end: str
+@pytest.mark.parametrize("before", BEFORE)
+@pytest.mark.parametrize("commit", [True, False])
+def test_only_the_option_decides_if_the_block_commits(
+    lock: Lock, db: Database, joinable: Engine, before: str, commit: bool
 ) -> None:
     with Session(joinable) as session:
-        locked_in_callbacks = []
-        event.listen(session, "after_commit", lambda _: locked_in_callbacks.append(lock.locked()))
-        WRITES[write](session)
-        for _ in range(2):  # the second block is a re-entry
-            with lock.transaction(session):
-                session.get_one(Product, 1).stock -= 1
-        assert (db.ask(VISITS), db.stock(), lock.locked()) == (0, 100, True)
-        getattr(session, end)()
-        expected = (1, 98, [False]) if end == "commit" else (0, 100, [])
-        assert (db.ask(VISITS), db.stock(), locked_in_callbacks) == expected
-        assert not lock.locked()
-
-
-@pytest.mark.parametrize("kind", ["postgresql", "sqlite"])
-def test_a_write_on_the_drivers_cursor_is_not_committed_early(
-    lock: Lock, db: Database, engine: Engine
-) -> None:
-    with Session(engine) as session:
-        with closing(session.connection().connection.cursor()) as cursor:
-            cursor.execute("UPDATE buyer SET visits = 1")
-        with lock.transaction(session):
-            pass
-        assert db.ask(VISITS) == 0
+        commits: list[Session] = []
+        event.listen(session, "after_commit", commits.append)
+        BEFORE[before](session)
+        with lock.transaction(session, commit=commit):
+            session.add(Sale())
+        assert (db.sales(), len(commits), lock.locked()) == (int(commit), int(commit), False)
         session.commit()
-    assert db.ask(VISITS) == 1
+    assert (db.sales(), db.ask(VISITS)) == (1, int(before in WRITES))
+
+
+@on_postgresql
+def test_a_block_that_closes_its_connection_must_commit(lock: Lock, engine: Engine) -> None:
+    for target in (engine, sessionmaker(engine)):
+        with pytest.raises(TypeError, match="commit=False"):
+            lock.transaction(target, commit=False).__enter__()
+
+
+@pytest.mark.parametrize("make", [Session, Engine.connect])
+def test_a_second_block_does_not_wait_for_a_holder_that_waits_for_it(
+    lock: Lock, db: Database, engine: Engine, make: Any
+) -> None:
+    def buy(target: Any, commit: bool) -> None:
+        with lock.transaction(target, commit=commit) as handle:
+            handle.execute(SELL)
+
+    with ThreadPoolExecutor(1) as thread, make(engine) as target:
+        buy(target, commit=False)
+        rival = thread.submit(buy, engine, commit=True)
+        wait_until(lock.locked)
+        buy(target, commit=True)
+        rival.result()
+        with lock, target.begin(), pytest.raises(LockTimeout):
+            lock.transaction(target, timeout=0).__enter__()
+    assert db.stock() == 97
+
+
+def test_a_failed_nested_block_resets_its_objects(lock: Lock, db: Database, engine: Engine) -> None:
+    with lock.transaction(sessionmaker(engine)) as session:
+        product, retried = session.get_one(Product, 1), Sale()
+        product.stock -= 1
+        with suppress(KeyError), lock.transaction(session):
+            session.add_all([retried, Sale()])
+            session.flush()
+            product.stock -= 1
+            session.add(Sale())
+            session.delete(product)
+            raise KeyError
+        session.add(retried)
+    assert (db.stock(), db.sales()) == (99, 1)
 
 
 def test_g11_a_joined_transaction_stays_fenced_until_its_end(
@@ -152,7 +108,7 @@ def test_g11_a_joined_transaction_stays_fenced_until_its_end(
     with Session(joinable) as session, session.begin():
         product = session.get_one(Product, 1)
         db.ask(SELL)
-        with lock.transaction(session):
+        with lock.transaction(session, commit=False):
             product.stock -= 1
         db.assert_fenced(client, lock.name)
     assert db.stock() == 98
@@ -162,11 +118,11 @@ def test_g11_a_joined_transaction_stays_fenced_until_its_end(
 def test_a_joined_transaction_never_waits_for_its_own_lock(
     client: Client, name: str, db: Database, engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencelock._entry.SECOND_TARGET_TIMEOUT", 0.05)
+    monkeypatch.setattr("fencelock.fence.block.DEADLOCK_TIMEOUT", 0.05)
     lock = client.lock(name)
     with Session(engine) as session, session.begin():
         for target in (session, session.connection()):
-            with lock.transaction(target) as handle:
+            with lock.transaction(target, commit=False) as handle:
                 handle.execute(SELL)
         with pytest.raises(LockTimeout), lock.transaction(engine):
             pass
@@ -207,7 +163,7 @@ def test_a_failed_block_only_undoes_its_own_part_of_a_joined_transaction(
 ) -> None:
     with make(joinable) as target, target.begin():
         target.execute(VISIT)
-        with suppress(KeyError), lock.transaction(target):
+        with suppress(KeyError), lock.transaction(target, commit=False):
             target.execute(SELL)
             raise KeyError
         assert not lock.locked()
@@ -220,7 +176,10 @@ def test_g11_a_caught_failure_in_a_joined_block_is_no_success(
 ) -> None:
     with Session(engine) as session, session.begin():
         session.execute(VISIT)
-        with pytest.raises(Unfenced, match="a statement failed"), lock.transaction(session):
+        with (
+            pytest.raises(Unfenced, match="a statement failed"),
+            lock.transaction(session, commit=False),
+        ):
             session.execute(SELL)
             with suppress(Exception):
                 session.execute(text("SELECT 1 / 0"))
@@ -236,42 +195,13 @@ def test_g11_unfenced_work_does_not_stay_in_a_joined_transaction(
     outer = target if bind in (None, joinable) else bind
     with outer:
         outer.execute(VISIT)
-        with pytest.raises(Unfenced), lock.transaction(target):
+        with pytest.raises(Unfenced), lock.transaction(target, commit=False):
             connection = target if bind is None else target.connection()
             connection.connection.commit()
             with closing(connection.connection.cursor()) as cursor:
                 cursor.execute(SELL.text)
         outer.commit()
     assert db.stock() == 100
-
-
-@pytest.mark.parametrize("make", [Session, Engine.connect])
-def test_g11_closing_a_joined_transaction_without_a_commit_raises(
-    lock: Lock, joinable: Engine, make: Any
-) -> None:
-    with pytest.raises(InvalidArgument, match="closed without a commit"), make(joinable) as target:
-        target.execute(VISIT)
-        with lock.transaction(target):
-            target.execute(SELL)
-    with pytest.raises(KeyError), make(joinable) as target:
-        target.execute(VISIT)
-        with lock.transaction(target):
-            target.execute(SELL)
-        raise KeyError
-
-
-@on_postgresql
-@pytest.mark.filterwarnings("ignore")
-def test_g11_a_forgotten_session_logs_its_missing_commit_and_frees_the_lock(
-    lock: Lock, engine: Engine, caplog: pytest.LogCaptureFixture
-) -> None:
-    session = Session(engine)
-    session.add(Sale())
-    with lock.transaction(session):
-        pass
-    del session
-    wait_until(lambda: gc.collect() >= 0 and not lock.locked())
-    assert "without a commit" in caplog.text
 
 
 @on_postgresql
@@ -354,35 +284,12 @@ def test_g11_a_nested_block_joins_the_transaction(
 def test_the_same_name_in_a_nested_block_is_a_re_entry(
     lock: Lock, db: Database, engine: Engine
 ) -> None:
-    with lock.transaction(engine) as outer:
-        with lock.transaction(engine) as inner:
+    sessions = sessionmaker(engine)
+    with lock.transaction(sessions) as outer:
+        with lock.transaction(sessions) as inner:
             assert inner is outer
             inner.execute(SELL)
             inner.commit()
             inner.execute(SELL)
         assert db.stock() == 99
     assert db.stock() == 98
-
-
-@on_postgresql
-def test_a_transaction_that_holds_row_locks_does_not_wait_forever(
-    lock: Lock, engine: Engine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("fencelock._entry.SECOND_TARGET_TIMEOUT", 0.05)
-    with lock.acquire(), Session(engine) as session:
-        session.execute(VISIT)
-        with pytest.raises(LockTimeout), lock.transaction(session, timeout=None):
-            pass
-
-
-@on_postgresql
-def test_a_failed_commit_is_not_reported_as_a_missing_one(
-    lock: Lock, db: Database, engine: Engine
-) -> None:
-    with Session(engine) as session:
-        session.execute(VISIT)
-        with lock.transaction(session):
-            process = session.scalar(select(func.pg_backend_pid()))
-        db.ask(f"SELECT pg_terminate_backend({process}, 60000)")
-        with pytest.raises(exc.OperationalError):
-            session.commit()

@@ -5,11 +5,9 @@ from typing import Any
 from django.apps import AppConfig
 from django.conf import settings
 from django.db import connections
-from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate
 
 from ._table import create_table
-from ._threads import guard_connection
 
 
 class FencelockConfig(AppConfig):
@@ -18,7 +16,6 @@ class FencelockConfig(AppConfig):
 
     def ready(self) -> None:
         post_migrate.connect(_create_without_migrations, sender=self)
-        connection_created.connect(guard_connection)
 
 
 def _create_without_migrations(using: str, **_: Any) -> None:

@@ -1,22 +1,23 @@
 """The public adapter, which fences the transactions of any library."""
 
 import inspect
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
     AsyncExitStack,
-    asynccontextmanager,
 )
 from typing import Any, Protocol, TypeVar
 
-from ._entry import Entry, Target, open_entries
-from ._fence import Executor, enter, savepoint
+from .block import Block
+from .connection import Connection, Statement
+from .coroutines import enter, maybe_await
+from .target import Target
 
-Connection = TypeVar("Connection")
+Handle = TypeVar("Handle")
 
 
-class Adapter(Protocol[Connection]):
+class Adapter(Protocol[Handle]):
     """A target of ``Lock.transaction`` for a library that fencelock doesn't know.
 
     A nested block joins the transaction if its adapter is equal to the outer block's.
@@ -26,7 +27,7 @@ class Adapter(Protocol[Connection]):
     def dialect(self) -> str:
         """``postgresql``, ``mysql``, ``mariadb`` or ``sqlite``."""
 
-    def transaction(self) -> AbstractContextManager[Connection]:
+    def transaction(self) -> AbstractContextManager[Handle]:
         """Returns a block that begins a transaction, and commits or rolls back at its end.
 
         Your body gets the value of this block. fencelock may call this again before the body runs.
@@ -34,25 +35,38 @@ class Adapter(Protocol[Connection]):
         The ``timeout`` can't interrupt this call, so limit the wait in your pool.
         """
 
-    def execute(self, connection: Connection, sql: str, values: Sequence[str], /) -> Any:
+    def execute(self, connection: Handle, sql: str, values: Sequence[str], /) -> Any:
         """Executes SQL in that transaction. Its placeholder is ``?``.
 
         Returns the first row as a sequence or a mapping, or None if there is no row.
         """
 
 
-class AsyncAdapter(Protocol[Connection]):
+class AsyncAdapter(Protocol[Handle]):
     """``Adapter`` for asyncio. The ``timeout`` also limits the wait for a connection."""
 
     @property
     def dialect(self) -> str:
         """``postgresql``, ``mysql``, ``mariadb`` or ``sqlite``."""
 
-    def transaction(self) -> AbstractAsyncContextManager[Connection]:
+    def transaction(self) -> AbstractAsyncContextManager[Handle]:
         """``Adapter.transaction`` for ``async with``."""
 
-    async def execute(self, connection: Connection, sql: str, values: Sequence[str], /) -> Any:
+    async def execute(self, connection: Handle, sql: str, values: Sequence[str], /) -> Any:
         """``Adapter.execute`` for asyncio."""
+
+
+class AdapterConnection(Connection):
+    """The value of the adapter's ``transaction()``."""
+
+    def __init__(self, adapter: Any, handle: Any) -> None:
+        super().__init__(adapter.dialect, handle)
+        self._adapter = adapter
+
+    async def execute(self, statement: Statement) -> Any:
+        return await maybe_await(
+            self._adapter.execute(self.handle, statement.sql, statement.values)
+        )
 
 
 class AdapterTarget(Target):
@@ -63,26 +77,18 @@ class AdapterTarget(Target):
     def __init__(self, adapter: Any) -> None:
         if adapter.dialect == "mongodb":
             raise TypeError("an adapter only runs SQL; for MongoDB, pass a database of pymongo")
-        self.identity = self._adapter = adapter
+        super().__init__(adapter)
         self.is_async = inspect.iscoroutinefunction(adapter.execute)
+        self._stack = AsyncExitStack()
 
-    @asynccontextmanager
-    async def begin(self, entry: Entry) -> AsyncIterator[Any]:
-        adapter = self._adapter
-        async with AsyncExitStack() as stack:
-            async with entry.waiting_for_pool():
-                value = await stack.enter_async_context(enter(adapter.transaction()))
-            self._executor = Executor(
-                adapter.dialect, lambda step: adapter.execute(value, step.sql, step.values)
-            )
-            fenced = await entry.fence(self._executor, "foreign")
-            yield value
-            await fenced.verify()
+    async def begin(self, block: Block) -> None:
+        self.has_begun = True
+        async with block.waiting_for_pool():
+            self.value = await self._stack.enter_async_context(enter(self.identity.transaction()))
+        await block.add(AdapterConnection(self.identity, self.value), "unverified")
 
-    @asynccontextmanager
-    async def nest(self, entry: Entry) -> AsyncIterator[Any]:
-        async with (
-            savepoint(self._executor, len(open_entries()), self.is_async),
-            entry.join_outer() as value,
-        ):
-            yield value
+    async def commit(self) -> None:
+        await self._stack.aclose()
+
+    async def roll_back(self, block: Block, error: BaseException) -> None:
+        await self._stack.__aexit__(type(error), error, error.__traceback__)

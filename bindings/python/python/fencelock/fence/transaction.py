@@ -1,31 +1,25 @@
-"""The block that ``transaction`` returns.
-
-Each transaction begins by writing its token to the lock's fence, a row in the user's own database.
-The fence rejects a holder that was overtaken. It also makes the next holder wait for the commit,
-even if the lock has expired before.
-"""
+"""The object that ``transaction`` returns: a context manager and a decorator."""
 
 from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Iterable
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
-from . import _native
-from ._aio import running_loop
-from ._block import LOCK_TIMEOUT, UseLockTimeout
-from ._entry import Entry, Target, open_entries
-from ._errors import InvalidArgument
-from ._exit_guard import guarded_exit, pending_exit
-from ._fence import run_blocking
+from .. import _native
+from .._aio import running_loop
+from .._block import LOCK_TIMEOUT, UseLockTimeout
+from .._errors import InvalidArgument
+from .._exit_guard import guarded_exit, pending_exit
+from .block import Block, Options, open_blocks
+from .coroutines import run_blocking
+from .target import Target
 
 if TYPE_CHECKING:
-    from ._lease import Lease
-
-__all__ = ["LOCK_TIMEOUT", "Transaction", "current_lease"]
+    from .._lease import Lease
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -37,15 +31,10 @@ def current_lease() -> Lease:
 
     Raises InvalidArgument outside such a block.
     """
-    entries = open_entries()
-    if not entries:
+    blocks = open_blocks()
+    if not blocks:
         raise InvalidArgument("current_lease() needs a `lock.transaction` block around the call")
-    return entries[-1].lease
-
-
-class _Run(NamedTuple):
-    entry: Entry
-    steps: AbstractAsyncContextManager[Any]
+    return cast("Lease", blocks[-1].lease)
 
 
 class Transaction(Generic[Value_co]):
@@ -62,31 +51,27 @@ class Transaction(Generic[Value_co]):
         *,
         timeout: float | UseLockTimeout | None = LOCK_TIMEOUT,
         evict_stale: bool = False,
-        unfenced: Iterable[object] = (),
+        commit: bool = True,
     ) -> None:
         """@private"""
-        if isinstance(unfenced, str):
-            raise TypeError("unfenced must be a list, not one string")
+        if isinstance(timeout, UseLockTimeout):
+            lock = source._lock_for_fence()
+            timeout = None if lock is None else lock._native.timeout
+        _native.Fence(source._native_for_fence(), timeout, evict_stale)  # checks the arguments
+        if not isinstance(commit, bool):
+            raise TypeError(f"commit must be True or False, not {commit!r}")
         self._source = source
         self._find_target = find_target
-        lock = source._lock_for_fence()
-        default = None if lock is None else lock._native.timeout
-        self._timeout = default if isinstance(timeout, UseLockTimeout) else timeout
-        self._evict_stale = evict_stale
-        self._unfenced = tuple(unfenced)
-        self._runs: list[_Run] = []
-        _native.Fence(
-            source._native_for_fence(), self._timeout, evict_stale
-        )  # checks the arguments
+        self._options = Options(timeout, evict_stale, commit)
+        self._blocks: list[Block] = []
 
     @property
     def lease(self) -> Lease:
         """The lease of the open block. Raises InvalidArgument outside the block."""
-        mine = [run.entry for run in self._runs.copy()]
-        for entry in reversed(open_entries()):
-            if entry in mine:
-                return entry.lease
-        return self._innermost().entry.lease
+        for block in reversed(open_blocks()):
+            if block in self._blocks:
+                return cast("Lease", block.lease)
+        return cast("Lease", self._innermost().lease)
 
     def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
         """Decorates a function, ``def`` or ``async def``. Each call runs in its own block."""
@@ -108,15 +93,15 @@ class Transaction(Generic[Value_co]):
 
     def __enter__(self) -> Value_co:
         statement = pending_exit(self)
-        run = self._new_run(is_async=False)
+        block = self._new_block(is_async=False)
         try:
             if statement is not None:
-                statement.when_dropped = functools.partial(self._interrupt, run)
-            self._runs.append(run)
-            value: Value_co = run_blocking(run.steps.__aenter__())
+                statement.when_dropped = functools.partial(self._interrupt, block)
+            self._blocks.append(block)
+            value: Value_co = run_blocking(block.enter())
             return value
         except BaseException:
-            self._interrupt(run)
+            self._interrupt(block)
             raise
 
     @guarded_exit
@@ -126,19 +111,19 @@ class Transaction(Generic[Value_co]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        run = self._innermost()
+        block = self._innermost()
         try:
-            run_blocking(run.steps.__aexit__(exc_type, exc, traceback))
+            run_blocking(block.exit(exc))
         except BaseException:
-            self._interrupt(run)
+            self._interrupt(block)
             raise
-        self._runs.remove(run)
+        self._blocks.remove(block)
 
     async def __aenter__(self) -> Value_co:
         running_loop()
-        run = self._new_run(is_async=True)
-        value: Value_co = await run.steps.__aenter__()
-        self._runs.append(run)
+        block = self._new_block(is_async=True)
+        value: Value_co = await block.enter()
+        self._blocks.append(block)
         return value
 
     async def __aexit__(
@@ -147,20 +132,19 @@ class Transaction(Generic[Value_co]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        run = self._innermost()
-        self._runs.remove(run)
-        await run.steps.__aexit__(exc_type, exc, traceback)
+        block = self._innermost()
+        self._blocks.remove(block)
+        await block.exit(exc)
 
-    def _new_run(self, is_async: bool) -> _Run:
+    def _new_block(self, is_async: bool) -> Block:
         target = self._find_target()
         target.check_block(self._source.name, is_async)
-        entry = Entry(self._source, target, self._timeout, self._evict_stale, self._unfenced)
-        return _Run(entry, entry.run())
+        return Block(self._source, target, self._options)
 
-    def _innermost(self) -> _Run:
-        runs = self._runs.copy()
+    def _innermost(self) -> Block:
+        blocks = self._blocks.copy()
         # A framework may start a generator in one thread or task and end it in another.
-        mine = [run for run in runs if run.entry.is_mine] or (runs if len(runs) == 1 else [])
+        mine = [block for block in blocks if block.is_mine] or (blocks if len(blocks) == 1 else [])
         if not mine:
             raise InvalidArgument(
                 f'lock "{self._source.name}": this task or thread has not entered the block. Call '
@@ -168,15 +152,12 @@ class Transaction(Generic[Value_co]):
             )
         return mine[-1]
 
-    def _interrupt(self, run: _Run) -> None:
+    def _interrupt(self, block: Block) -> None:
         """Rolls back and releases, if a signal handler kept the block from ending."""
-        if not run.entry.has_finished:
-            with suppress(Exception):
-                run_blocking(run.steps.__aexit__(GeneratorExit, GeneratorExit(), None))
-            run_blocking(run.entry.target.finish())
-            run.entry.abandon()
+        if not block.has_ended:
+            run_blocking(block.end(RuntimeError("the block was interrupted")))
         with suppress(ValueError):
-            self._runs.remove(run)
+            self._blocks.remove(block)
 
     def __repr__(self) -> str:
         return f"<fencelock.Transaction {self._source.name!r}>"

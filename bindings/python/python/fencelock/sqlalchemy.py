@@ -1,12 +1,4 @@
-"""The fence table for SQLAlchemy, and the support for its engines and sessions.
-
-``lock.transaction`` takes an engine, a connection, a session, a sessionmaker or a scoped session,
-blocking or asynchronous. It also takes the ``db`` of Flask-SQLAlchemy. It needs SQLAlchemy 2.
-
-Importing this module adds event listeners to all engines. They record if a transaction has only
-read, so that a block can end it before it waits for the lock. ``fencelock.connect`` imports this
-module if your program has already imported SQLAlchemy.
-"""
+"""The fence table for SQLAlchemy's metadata."""
 
 from typing import Any
 
@@ -20,16 +12,10 @@ from sqlalchemy import (
     String,
     Table,
     Text,
-    __version__,
 )
 from sqlalchemy.schema import conv
 
-from .. import _native
-
-if __version__.startswith("1."):
-    raise ImportError(f"fencelock needs SQLAlchemy 2, but found {__version__}")
-
-from . import _target  # noqa: F401 - adds the listeners
+from . import _native
 
 __all__ = ["fence_table"]
 

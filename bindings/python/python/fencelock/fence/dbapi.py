@@ -1,0 +1,334 @@
+"""Connections and pools of the drivers for PostgreSQL, MySQL and SQLite, blocking or asynchronous.
+
+DB-API doesn't say which database a connection uses, or if a transaction is open. The attributes of
+the connection show both, even through a proxy. An object without them is refused.
+
+A driver doesn't report the body's statements, so the block always verifies before the commit.
+"""
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+from .._errors import InvalidArgument
+from .block import Block
+from .connection import (
+    Connection,
+    Statement,
+    driver_status,
+    is_autocommit,
+    mysql_dialect,
+    run_on_cursor,
+)
+from .coroutines import clean_up, maybe_await
+from .target import Target
+from .uncommitted import reference
+
+
+class DriverConnection(Connection):
+    """A DB-API connection. Subclasses cover the drivers that differ from psycopg2."""
+
+    must_restore_autocommit = False
+
+    def __init__(self, dialect: str, driver: Any) -> None:
+        super().__init__(dialect, driver, driver)
+
+    async def execute(self, statement: Statement) -> Any:
+        return await run_on_cursor(await maybe_await(self.driver.cursor()), statement, "%s")
+
+    async def is_open(self) -> bool:
+        """Returns False if no transaction is open."""
+        return self.status() != "idle"
+
+    async def is_idle(self) -> bool:
+        return not await self.is_open() and not await self.is_autocommit()
+
+    async def must_join(self, block: Block) -> bool:
+        """Returns True if a transaction is open, and raises if the block can't join it."""
+        if is_open := await self.is_open():
+            await block.check_join(self)
+        return is_open
+
+    async def is_autocommit(self) -> bool:
+        return bool(await maybe_await(is_autocommit(self.driver)))
+
+    async def is_explicit(self) -> bool:
+        """Returns True if only the code that began the open transaction can safely end it."""
+        return await self.is_autocommit()
+
+    async def _set_autocommit(self, is_on: bool) -> None:
+        if hasattr(self.driver, "set_autocommit"):
+            await maybe_await(self.driver.set_autocommit(is_on))
+        else:
+            self.driver.autocommit = is_on
+
+    async def begin(self) -> None:
+        """Turns autocommit off.
+
+        After a plain BEGIN and a commit or deadlock, each later statement would commit at once.
+        """
+        if await self.is_autocommit():
+            self.must_restore_autocommit = True
+            await self._set_autocommit(False)
+
+    async def commit(self) -> None:
+        await maybe_await(self.driver.commit())
+
+    async def roll_back(self) -> None:
+        await maybe_await(self.driver.rollback())
+
+    async def restore_autocommit(self) -> None:
+        await self._set_autocommit(True)
+        self.must_restore_autocommit = False
+
+
+class PsycopgConnection(DriverConnection):
+    """A connection of psycopg 3."""
+
+    async def execute(self, statement: Statement) -> Any:
+        # The user's row and cursor factories may expect other columns and placeholders.
+        cursor = self.driver.cursor(row_factory=lambda _: tuple)
+        is_raw = any("RawCursor" in base.__name__ for base in cursor.__class__.__mro__)
+        return await run_on_cursor(cursor, statement, "${}" if is_raw else "%s")
+
+    async def must_join(self, block: Block) -> bool:
+        if self.driver.pgconn.pipeline_status:
+            raise InvalidArgument(
+                f'lock "{block.name}": a pipeline is open on the connection, and would report too '
+                "late that another holder was faster. Open it inside the block"
+            )
+        return await super().must_join(block)
+
+    async def is_explicit(self) -> bool:
+        # psycopg forbids a commit inside `transaction()`, but only this error reveals that block.
+        try:
+            await self._set_autocommit(self.driver.autocommit)
+        except Exception as error:
+            if "transaction()" in str(error):
+                return True
+        return await super().is_explicit()
+
+
+class Pg8000Connection(DriverConnection):
+    """A connection of pg8000, which has no public status."""
+
+    async def is_open(self) -> bool:
+        sql = "SELECT transaction_timestamp() <> statement_timestamp()"
+        previous = self.driver.autocommit
+        try:
+            self.driver.autocommit = True  # or the driver would begin a transaction
+            return bool((await self.execute(Statement(sql)))[0])
+        except Exception:
+            return True  # the next statement reports the failed transaction
+        finally:
+            self.driver.autocommit = previous
+
+
+class AsyncpgConnection(DriverConnection):
+    """A connection of asyncpg, which is always in autocommit."""
+
+    async def execute(self, statement: Statement) -> Any:
+        return await self.driver.fetchrow(statement.format("${}"), *statement.values)
+
+    async def is_autocommit(self) -> bool:
+        return True
+
+    async def begin(self) -> None:
+        self._transaction = self.driver.transaction()
+        await self._transaction.start()
+
+    async def commit(self) -> None:
+        await self._transaction.commit()
+
+    async def roll_back(self) -> None:
+        try:
+            await self._transaction.rollback()
+        except Exception:  # asyncpg refuses that after a cancelled BEGIN, which may have run
+            await self.driver.execute("ROLLBACK")
+
+
+class MysqlConnection(DriverConnection):
+    """A connection of PyMySQL, mysqlclient, mysql-connector, aiomysql or asyncmy."""
+
+    async def is_open(self) -> bool:
+        return True  # the drivers' status misses a transaction that has only read
+
+    async def must_join(self, block: Block) -> bool:
+        await block.check_join(self)
+        return self.last_error is not None  # the core's probe fails inside a transaction
+
+    def track_transaction(self) -> Callable[[], bool | None]:
+        driver = reference(self.driver)
+        return lambda: False if driver_status(driver()) == "idle" else None
+
+    async def _set_autocommit(self, is_on: bool) -> None:
+        await self.execute(Statement(f"SET autocommit = {int(is_on)}"))
+
+
+class SqliteConnection(DriverConnection):
+    """A connection of sqlite3 or aiosqlite, in any of its modes."""
+
+    async def execute(self, statement: Statement) -> Any:
+        cursor = await maybe_await(self.driver.cursor())
+        cursor.row_factory = None
+        return await run_on_cursor(cursor, statement, "?")
+
+    async def is_autocommit(self) -> bool:
+        mode = getattr(self.driver, "autocommit", None)  # since Python 3.12
+        return mode if isinstance(mode, bool) else self.driver.isolation_level is None
+
+    async def begin(self) -> None:
+        await self.execute(Statement("BEGIN"))
+
+    async def commit(self) -> None:
+        await self._end("COMMIT")
+
+    async def roll_back(self) -> None:
+        await self._end("ROLLBACK")
+
+    async def _end(self, sql: str) -> None:
+        """Sends SQL, because ``commit()`` and ``rollback()`` ignore ``autocommit=True``."""
+        if self.driver.in_transaction:
+            await self.execute(Statement(sql))
+        if getattr(self.driver, "autocommit", None) is False:
+            await self.begin()  # this mode is always in a transaction
+
+
+def driver_connection(driver: Any) -> DriverConnection | None:
+    """Wraps a driver's connection. Returns None if the driver is unknown."""
+    if _has(driver, "is_in_transaction", "fetchrow"):
+        return AsyncpgConnection("postgresql", driver)
+    if not _has(driver, "cursor", "commit", "rollback"):
+        return None
+    if hasattr(driver, "total_changes"):
+        return SqliteConnection("sqlite", driver)
+    if hasattr(driver, "get_server_info"):
+        return MysqlConnection(mysql_dialect(driver), driver)
+    if hasattr(driver, "pgconn"):
+        return PsycopgConnection("postgresql", driver)
+    if hasattr(driver, "parameter_statuses"):
+        return Pg8000Connection("postgresql", driver)
+    if hasattr(getattr(driver, "info", None), "transaction_status"):
+        return DriverConnection("postgresql", driver)
+    return None
+
+
+class DriverTarget(Target):
+    """A connection that the caller owns."""
+
+    _connection: DriverConnection | None = None
+
+    def __init__(self, given: Any, is_async: bool) -> None:
+        super().__init__(given)
+        self.is_async = is_async
+
+    async def reopen(self, handle: Any) -> Connection | None:
+        connection = driver_connection(handle)
+        return connection if connection is not None and await connection.is_open() else None
+
+    async def _must_join(self, block: Block, connection: DriverConnection) -> bool:
+        return await connection.must_join(block)
+
+    async def begin(self, block: Block) -> None:
+        connection = self._connection = driver_connection(self.value)
+        if connection is None:
+            raise TypeError(f"the pool returned an unknown {type(self.value)}; write an Adapter")
+        if await self._must_join(block, connection):
+            if block.options.commit and await connection.is_explicit():
+                raise InvalidArgument(
+                    f'lock "{block.name}": a transaction is open that only your code can commit. '
+                    "Pass commit=False, or take the lock before the transaction begins"
+                )
+            await block.add(connection, "joined")
+            return
+        if not block.options.commit and await connection.is_autocommit():
+            raise block.error("autocommit")
+        self.has_begun = True
+        await connection.begin()
+        await block.add(connection, "own")
+        if connection.must_restore_autocommit and not await connection.is_open():
+            raise block.error("autocommit")  # a proxy hasn't passed on `autocommit = False`
+
+    async def commit(self) -> None:
+        assert self._connection is not None
+        await self._connection.commit()
+
+    async def roll_back(self, block: Block, error: BaseException) -> None:
+        assert self._connection is not None
+        await self._reset(self._connection.roll_back)
+
+    async def close(self) -> None:
+        if self._connection is not None and self._connection.must_restore_autocommit:
+            await self._reset(self._connection.restore_autocommit)
+
+    async def _reset(self, step: Callable[[], Any]) -> None:
+        """Closes the connection if the step fails, so that a later commit stores nothing."""
+
+        async def run() -> None:
+            try:
+                await step()
+            except Exception:
+                await maybe_await(self.value.close())
+
+        await clean_up(run, self.is_async)
+
+
+class PoolTarget(DriverTarget):
+    """A pool of connections. Waiters for the lock don't occupy connections."""
+
+    is_pool = True
+    _borrowed: Any = None
+
+    def __init__(
+        self,
+        pool: Any,
+        borrow: Callable[[float | None], Any],
+        give_back: Callable[[Any], Any],
+        is_async: bool,
+    ) -> None:
+        super().__init__(pool, is_async)
+        self._borrow = borrow
+        self._give_back = give_back
+
+    async def connect(self, block: Block) -> None:
+        async with block.waiting_for_pool() as limit:
+            self.value = self._borrowed = await maybe_await(self._borrow(limit))
+
+    async def _must_join(self, block: Block, connection: DriverConnection) -> bool:
+        if await connection.is_open():
+            await connection.roll_back()  # an earlier user may have left a snapshot
+        return False
+
+    async def close(self) -> None:
+        try:
+            await super().close()
+        finally:
+            borrowed, self._borrowed, self._connection = self._borrowed, None, None
+            if borrowed is not None:
+                await clean_up(lambda: self._give_back(borrowed), self.is_async)
+
+
+def driver_target(given: Any) -> Target | None:
+    """Returns the target for a connection or pool, or None if its driver is unknown."""
+    is_async = inspect.iscoroutinefunction
+    if driver_connection(given) is not None:
+        return DriverTarget(given, not hasattr(given, "commit") or is_async(given.commit))
+    if _has(given, "getconn", "putconn", "timeout"):  # psycopg_pool
+
+        def borrow(limit: float | None) -> Any:
+            return given.getconn(None if limit is None else min(limit, given.timeout))
+
+        return PoolTarget(given, borrow, given.putconn, is_async(given.getconn))
+    if _has(given, "acquire", "release", "terminate"):  # asyncpg, aiomysql, asyncmy
+        return PoolTarget(given, lambda _: given.acquire(), given.release, True)
+    # The next two never wait: they raise their own error when they are exhausted.
+    if _has(given, "getconn", "putconn"):  # psycopg2
+        return PoolTarget(given, lambda _: given.getconn(), given.putconn, False)
+    if _has(given, "get_connection", "pool_size"):  # mysql-connector
+        get = given.get_connection
+        return PoolTarget(given, lambda _: get(), lambda each: each.close(), is_async(get))
+    return None
+
+
+def _has(value: object, *names: str) -> bool:
+    return all(hasattr(value, name) for name in names)
