@@ -2,11 +2,12 @@
 # Central have, within the versions that fencelock supports. VERSIONS=redis-7.4.7 selects others.
 
 VERSIONS := redis-6.2.5 redis-8.8.0 valkey-9.0.3 valkey-9.1.0 mongodb-5.0.3 mongodb-8.3.7 \
-	zookeeper-3.6.0 zookeeper-3.9.6 python-3.10.0 python-3.15.1 node-20.9.0 node-26.10.0 java-8 java-25
+	zookeeper-3.6.0 zookeeper-3.9.6 python-3.10.0 python-3.15.1 node-20.9.0 node-26.10.0 java-8 java-25 \
+	sqlalchemy-1.4 sqlalchemy-2.0.23 sqlalchemy-2.1 django-4.2 django-6
 VERSION_STEPS = $(VERSIONS:%=version-%)
 VERSION_FOLDER = $(CURDIR)/target/tools/$@
 
-test-versions: tools-redis tools-postgresql tools-zookeeper $(call needs,rust-tests dev-python dev-node dev-java) ## the oldest and newest servers and runtimes
+test-versions: tools-redis tools-postgresql tools-mariadb tools-zookeeper $(call needs,rust-tests dev-python dev-node dev-java) ## the oldest and newest servers and runtimes
 	@mkdir -p $(LOGS) && rm -rf $(LOGS)/version-*
 	@$(MAKE) -j2 $(VERSION_STEPS:%=logged-%)
 	@tests/scripts/summary.py $(LOGS) $(VERSION_STEPS)
@@ -52,6 +53,22 @@ version-python-%:
 		target/wheels/dev/fencelock-*.whl 'pytest<9' pytest-timeout redis pymongo anyio trio asyncpg 'sqlalchemy[asyncio]' aiosqlite 'psycopg[binary,pool]'
 	cd bindings/python && $(SERVERS) redis,postgresql $(VERSION_FOLDER)/bin/python -m pytest --junitxml=$(REPORTS)/pytest.xml \
 		$(patsubst %,tests/test_%.py,asyncio block conformance decorator lock transaction)
+
+# Tests an ORM on Python 3.12, which all its versions support: $(call try-orm,PACKAGES,TESTS)
+define try-orm
+	tests/scripts/tools.sh conda $(VERSION_FOLDER) python=3.12
+	$(VENV)/uv pip install --quiet --system-certs --python $(VERSION_FOLDER)/bin/python --reinstall-package fencelock \
+		target/wheels/dev/fencelock-*.whl pytest pytest-timeout 'psycopg[binary,pool]' $(1)
+	cd bindings/python && FENCELOCK_TEST_TIER=all $(SERVERS) postgresql,mariadb $(VERSION_FOLDER)/bin/python -m pytest \
+		--junitxml=$(REPORTS)/pytest.xml $(2)
+endef
+
+version-sqlalchemy-%:
+	$(call try-orm,'sqlalchemy[asyncio]==$*.*' psycopg2-binary asyncpg aiomysql aiosqlite,tests/test_sqlalchemy_versions.py)
+
+# Django's driver for MySQL needs a compiler, and Django 4.2 has no pool.
+version-django-%:
+	$(call try-orm,'django==$*.*' sqlalchemy,tests/test_django.py -k 'not mysql $(if $(filter 4.2,$*),and not pool)')
 
 version-node-%:
 	$(call fetch-version,nodejs)
