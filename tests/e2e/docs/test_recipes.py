@@ -21,7 +21,8 @@ from fastapi.testclient import TestClient
 offer_one_unit(PRODUCT)
 with TestClient(app) as browser:
     path = f"/products/{PRODUCT}/orders"
-    assert [browser.post(path).status_code for _ in range(2)] == [200, 409]
+    assert [browser.post(path).status_code for _ in range(2)] == [201, 409]
+    assert stored_orders() == 1
     with client.lock(f"product/{PRODUCT}"):
         assert browser.post(path).status_code == 503
 """

@@ -16,6 +16,7 @@ class Base(DeclarativeBase):
 
 class User(Base):
     __tablename__ = "users"
+    visits: Mapped[int] = mapped_column(default=0)
 
 
 class Product(Base):
@@ -34,7 +35,14 @@ async def get_session() -> AsyncIterator[AsyncSession]:
 
 
 async def current_user(session: Annotated[AsyncSession, Depends(get_session)]) -> User:
-    return await session.get_one(User, 1)
+    user = await session.get_one(User, 1)
+    user.visits += 1
+    return user
+
+
+def stored_orders() -> int:
+    with Session(create_engine("sqlite:///service.db")) as session:
+        return session.query(Order).count()
 
 
 def offer_one_unit(product_id: int) -> None:
