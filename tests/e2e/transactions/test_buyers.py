@@ -125,9 +125,7 @@ def test_redisson_competes_with_its_watchdog_on() -> None:
 
 
 @LANGUAGES
-@pytest.mark.parametrize("shop", ["postgresql"], indirect=True)
 def test_without_its_constraint_the_fence_lets_everybody_in(shop: Engine, language: str) -> None:
-    """On MariaDB, the verification reads the row again, and would still reject the buyer."""
     drop = "ALTER TABLE fencelock_fence DROP CONSTRAINT fencelock_lock_lost"
     with shop.begin() as connection:
         connection.execute(text(drop))
