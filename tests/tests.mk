@@ -40,7 +40,7 @@ test-all: ## all tests, also failovers, bounds on real time, sanitizers and pack
 	@$(MAKE) steps TIER=all
 
 SETUP := rust-tests downloads
-BUILDS := $(filter-out $(WITHOUT:%=dev-%),dev-java dev-python dev-node $(call tier,,dev-c dev-cli dev-uniffi))
+BUILDS := $(filter-out $(WITHOUT:%=dev-%),dev-java dev-python dev-node dev-c $(call tier,,dev-cli dev-uniffi))
 TESTS := $(filter-out $(WITHOUT:%=test-%) $(if $(NO_JAVA),test-spring),$(addprefix test-,core java spring python c node cli sales docs \
 	$(call tier,,deployments languages examples uniffi packages)))
 
@@ -172,10 +172,10 @@ test-sales: $(call needs,dev-python dev-node dev-java interop) ## buyers of each
 	$(WITH_SERVERS) $(PYTEST) tests/e2e/transactions \
 		$(call tier,-k '(fenced_sale or is_lost_oversells) and postgresql $(AVAILABLE)')
 
-test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java $(call tier,,dev-node dev-c dev-cli interop)) ## the code blocks and links of the pages
+test-docs: $(call tier,,tools-docs) $(call needs,dev-python dev-java dev-node dev-c $(call tier,,dev-cli interop)) ## the code blocks and links of the pages
 	$(WITH_POSTGRESQL)$(call tier,,$(comma)mariadb$(comma)mysql) $(PYTEST) tests/e2e/docs \
 		$(call tier,-k 'not (test_runs or test_fencing or test_operating or test_pruning or test_recipes) \
-			or test_runs[README.md $(AVAILABLE)')
+			or test_runs[README.md $(foreach language,$(WITHOUT:node=js),and not md-$(language)])')
 
 test-languages: $(call needs,dev-python dev-node dev-java dev-c dev-cli interop) ## all languages, and other libraries, contend for one lock
 	cargo build $(CRATES) --bin peer

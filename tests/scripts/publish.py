@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *(ROOT / "core" / "docs").rglob("*.md")]
+PAGES = list((ROOT / "core" / "docs").rglob("*.md"))
 
 
 def main(section: str) -> None:

@@ -32,13 +32,13 @@ class Claim:
 
 
 CLAIMS = [
+    Claim("core/docs/databases.md", ["sql"], "tests/e2e/docs/test_pruning.py", "PAGE", "Pruning *"),
     Claim(
-        "core/docs/fencing.md",
+        "core/docs/databases.md",
         ["python", "sql", "lua"],
         "tests/e2e/docs/test_fencing.py",
-        "fencing.md",
+        "databases.md",
     ),
-    Claim("core/docs/databases.md", ["sql"], "tests/e2e/docs/test_pruning.py", "databases.md"),
     Claim("core/docs/recipes/fastapi.md", ["python"], "tests/e2e/docs/test_recipes.py", "fastapi"),
     Claim(
         "core/docs/recipes/django-celery.md",

@@ -1,4 +1,4 @@
-"""The code of fencing.md rejects late writers, and lets one lease write twice."""
+"""The recipes for fencing by hand reject late writers, and let one lease write twice."""
 
 import sqlite3
 import uuid
@@ -14,7 +14,7 @@ from moto.server import ThreadedMotoServer
 from pymongo import MongoClient
 from redis import Redis
 
-PAGE = "core/docs/fencing.md"
+PAGE = "core/docs/databases.md"
 
 
 def rejects_late_writers(write: Callable[[int], bool]) -> None:

@@ -15,3 +15,5 @@ static inline void take_one_unit(uint64_t token) {
 static inline void update(uint64_t token) {
     take_one_unit(token);
 }
+
+static inline void update_product(void) {}

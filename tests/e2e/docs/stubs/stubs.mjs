@@ -17,3 +17,5 @@ globalThis.takeOneUnit = async ({ token, signal }) => {
   signal?.throwIfAborted()
   if (token <= 0n) throw new Error('no token')
 }
+
+globalThis.updateProduct = async () => {}

@@ -18,6 +18,9 @@ def sell_one_unit() -> None: ...
 def update_product() -> None: ...
 
 
+async def update_product_async() -> None: ...
+
+
 def update(fence: int) -> None:
     assert fence > 0
 
@@ -35,4 +38,5 @@ __all__ = [
     "update",
     "update_async",
     "update_product",
+    "update_product_async",
 ]
