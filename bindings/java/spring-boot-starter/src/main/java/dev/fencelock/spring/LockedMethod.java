@@ -23,14 +23,11 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.expression.BeanFactoryResolver;
 import org.springframework.core.DefaultParameterNameDiscoverer;
-import org.springframework.core.MethodParameter;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.spel.support.StandardEvaluationContext;
 import org.springframework.expression.spel.support.StandardTypeLocator;
 import org.springframework.scheduling.annotation.Async;
-import org.springframework.scheduling.annotation.AsyncAnnotationBeanPostProcessor;
-import org.springframework.scheduling.config.TaskManagementConfigUtils;
 
 /** The parsed and checked {@link Locked} of one method. It can only be used if it has no mistakes. */
 final class LockedMethod {
@@ -66,7 +63,7 @@ final class LockedMethod {
         List<Method> declarations = LockedPointcut.methodsOf(type).get(method);
         Locked locked = findAnnotation(declarations);
         findVariables(declarations);
-        parseNames(locked.value(), type);
+        parseNames(locked.value());
         settings = parseSettings(locked);
         checkResult(type);
     }
@@ -108,27 +105,19 @@ final class LockedMethod {
         }
     }
 
-    private void parseNames(String[] sources, Class<?> type) {
+    private void parseNames(String[] sources) {
         if (sources.length == 0) {
             mistakes.add("the annotation has no name. Write one like product/#{#id}");
         }
-        Map<String, ResolvableType> types = new LinkedHashMap<>();
-        variables.forEach(
-                (name, index) ->
-                        types.put(name, ResolvableType.forMethodParameter(parameter(index, type))));
         for (String source : sources) {
             collect(
                     mistakes,
                     () -> {
                         NameTemplate name = new NameTemplate(resolvePlaceholders(source));
-                        mistakes.addAll(name.findMistakes(types, beans));
+                        mistakes.addAll(name.findMistakes(variables.keySet()));
                         names.add(name);
                     });
         }
-    }
-
-    private MethodParameter parameter(int index, Class<?> type) {
-        return new MethodParameter(method, index).withContainingClass(type);
     }
 
     /** Only sees the annotation's own text, so an argument is never taken for a placeholder. */
@@ -194,17 +183,8 @@ final class LockedMethod {
         if (settings.skipsIfLocked && declared.isPrimitive() && declared != void.class) {
             mistakes.add("a skipped call has no " + declared + " to return. Return void or an Optional");
         }
-        if (isAsync && beans.containsBean(TaskManagementConfigUtils.ASYNC_EXECUTION_ASPECT_BEAN_NAME)) {
-            mistakes.add(
-                    "in AspectJ mode, @Async starts its thread inside the lock. Move @Locked to a method of"
-                            + " another bean, and call that method");
-        }
-        ResolvableType result = ResolvableType.forMethodParameter(parameter(-1, type));
+        ResolvableType result = ResolvableType.forMethodReturnType(method, type);
         if (isAsync && Future.class.isAssignableFrom(declared)) {
-            if (beans.getBeanNamesForType(AsyncAnnotationBeanPostProcessor.class, true, false).length == 0) {
-                mistakes.add(
-                        "the method returns a future, and its @Async has no effect without @EnableAsync");
-            }
             result = result.as(Future.class).getGeneric();
         }
         Class<?> deferred = DeferredWork.findInType(result);

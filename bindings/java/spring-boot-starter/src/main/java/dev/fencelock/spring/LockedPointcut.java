@@ -68,7 +68,7 @@ final class LockedPointcut extends StaticMethodMatcherPointcut {
         try {
             return Arrays.stream(type.getDeclaredMethods()).filter(method -> !method.isBridge());
         } catch (LinkageError missingLibrary) {
-            // This is the type of a lazy bean, which Spring couldn't create either.
+            // A method names an optional library. Spring can't read such a class's annotations either.
             return Stream.empty();
         }
     }

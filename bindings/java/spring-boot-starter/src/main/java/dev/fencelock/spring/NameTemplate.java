@@ -5,12 +5,10 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
-import java.util.Map;
+import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
-import org.springframework.beans.factory.BeanFactory;
-import org.springframework.core.ResolvableType;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.EvaluationException;
 import org.springframework.expression.Expression;
@@ -21,14 +19,8 @@ import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.spel.SpelCompilerMode;
 import org.springframework.expression.spel.SpelNode;
 import org.springframework.expression.spel.SpelParserConfiguration;
-import org.springframework.expression.spel.ast.BeanReference;
 import org.springframework.expression.spel.ast.CompoundExpression;
-import org.springframework.expression.spel.ast.FunctionReference;
-import org.springframework.expression.spel.ast.Indexer;
-import org.springframework.expression.spel.ast.InlineMap;
-import org.springframework.expression.spel.ast.Projection;
 import org.springframework.expression.spel.ast.PropertyOrFieldReference;
-import org.springframework.expression.spel.ast.Selection;
 import org.springframework.expression.spel.ast.VariableReference;
 import org.springframework.expression.spel.standard.SpelExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
@@ -83,7 +75,8 @@ final class NameTemplate {
                 }
                 names = append(names, NameValues.texts(value));
             } catch (EvaluationException | InvalidArgumentException error) {
-                throw new InvalidArgumentException(describe(part, error));
+                throw new InvalidArgumentException(
+                        quote("in #{" + part.getExpressionString() + "}, " + error.getMessage()));
             }
         }
         return names;
@@ -102,42 +95,25 @@ final class NameTemplate {
         }
     }
 
-    /**
-     * Returns the mistakes that show without a call.
-     *
-     * @param variables the types of the parameters, under each of their names
-     */
-    List<String> findMistakes(Map<String, ResolvableType> variables, BeanFactory beans) {
+    /** Returns the mistakes that could give a wrong name without an error, for a method with these variables. */
+    List<String> findMistakes(Set<String> variables) {
         List<String> mistakes = new ArrayList<>();
-        boolean hasCollection = false;
         for (Expression part : parts) {
-            if (!(part instanceof SpelExpression)) {
+            if (part instanceof SpelExpression) {
+                SpelNode root = ((SpelExpression) part).getAST();
+                checkStart(root, mistakes);
+                checkVariables(root, variables, mistakes);
+            } else {
                 checkText(part.getExpressionString(), variables, mistakes);
-                continue;
-            }
-            SpelNode root = ((SpelExpression) part).getAST();
-            checkReferences(root, true, variables, beans, mistakes);
-            ResolvableType type =
-                    root instanceof VariableReference ? variables.get(nameOf(root)) : null;
-            try {
-                if (type != null && NameValues.isMultiple(type.toClass())) {
-                    rejectSecondCollection(hasCollection);
-                    hasCollection = true;
-                }
-                if (type != null) {
-                    NameValues.checkType(type);
-                }
-            } catch (InvalidArgumentException error) {
-                mistakes.add(describe(part, error));
             }
         }
         return mistakes;
     }
 
-    private void checkText(String text, Map<String, ?> variables, List<String> mistakes) {
+    private void checkText(String text, Set<String> variables, List<String> mistakes) {
         boolean isExpression = BARE_EXPRESSION.matcher(text).find();
         for (Matcher gap = PATH_VARIABLE.matcher(text); gap.find(); ) {
-            isExpression |= variables.containsKey(gap.group(1));
+            isExpression |= variables.contains(gap.group(1));
         }
         if (isExpression) {
             mistakes.add(
@@ -146,60 +122,39 @@ final class NameTemplate {
         }
     }
 
-    /** Checks the variables, beans and properties that an expression refers to. */
-    private void checkReferences(
-            SpelNode node,
-            boolean appliesToRoot,
-            Map<String, ?> variables,
-            BeanFactory beans,
-            List<String> mistakes) {
-        if (node instanceof VariableReference || node instanceof FunctionReference) {
-            String name = nameOf(node);
-            if (!variables.containsKey(name) && !name.equals("root") && !name.equals("this")) {
-                mistakes.add(quote("#" + name + " is unknown. " + describeVariables(variables)));
-            }
-        } else if (node instanceof BeanReference && !beans.containsBean(nameOf(node))) {
-            mistakes.add(quote("there is no bean " + nameOf(node)));
-        } else if (node instanceof PropertyOrFieldReference && appliesToRoot) {
-            String name = ((PropertyOrFieldReference) node).getName();
-            mistakes.add(
-                    quote(name + " is unknown. Write #" + name + " for a parameter, or @" + name
-                            + " for a bean"));
-        }
-        boolean hasOwnScope =
-                node instanceof Projection
-                        || node instanceof Selection
-                        || node instanceof Indexer
-                        || node instanceof InlineMap;
-        for (int i = 0; i < node.getChildCount(); i++) {
-            SpelNode child = node.getChild(i);
-            boolean isMember =
-                    node instanceof CompoundExpression && i > 0 && child instanceof PropertyOrFieldReference;
-            checkReferences(
-                    child, appliesToRoot && !hasOwnScope && !isMember, variables, beans, mistakes);
+    /** Finds a parameter as MyBatis takes it, which SpEL would look up in the bean. */
+    private void checkStart(SpelNode root, List<String> mistakes) {
+        SpelNode first = root instanceof CompoundExpression ? root.getChild(0) : root;
+        if (first instanceof PropertyOrFieldReference) {
+            String name = first.toStringAST();
+            mistakes.add(quote(name + " is unknown. Write #" + name + " for a parameter, or @" + name + " for a bean"));
         }
     }
 
-    private static String describeVariables(Map<String, ?> variables) {
+    /** Finds unknown variables, which SpEL would take for null. */
+    private void checkVariables(SpelNode node, Set<String> variables, List<String> mistakes) {
+        if (node instanceof VariableReference) {
+            String name = node.toStringAST().substring(1);
+            if (!variables.contains(name) && !name.equals("root") && !name.equals("this")) {
+                mistakes.add(quote("#" + name + " is unknown. " + describeVariables(variables)));
+            }
+        }
+        for (int i = 0; i < node.getChildCount(); i++) {
+            checkVariables(node.getChild(i), variables, mistakes);
+        }
+    }
+
+    private static String describeVariables(Set<String> variables) {
         if (variables.isEmpty()) {
             return "The method has no parameters";
         }
         String named =
-                variables.keySet().stream()
+                variables.stream()
                         .filter(name -> !name.matches("[ap]\\d+"))
                         .collect(Collectors.joining(", #"));
         return named.isEmpty()
                 ? "Compile with -parameters, or write #p0 for the first parameter"
                 : "The method has #" + named;
-    }
-
-    /** Returns the name of a variable or a bean, without its sign and quotes. */
-    private static String nameOf(SpelNode reference) {
-        return reference.toStringAST().replaceAll("^[#@&]+|'", "");
-    }
-
-    private String describe(Expression part, RuntimeException error) {
-        return quote("in #{" + part.getExpressionString() + "}, " + error.getMessage());
     }
 
     private String quote(String mistake) {

@@ -14,11 +14,9 @@ import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
 import java.util.UUID;
-import org.springframework.core.ResolvableType;
 import org.springframework.core.convert.TypeDescriptor;
 import org.springframework.expression.TypeConverter;
 import org.springframework.expression.spel.support.StandardTypeConverter;
-import org.springframework.util.ClassUtils;
 import org.springframework.util.ObjectUtils;
 
 /**
@@ -92,24 +90,6 @@ final class NameValues implements TypeConverter {
     private static boolean isStable(Class<?> type) {
         return STABLE_TYPES.stream().anyMatch(stable -> stable.isAssignableFrom(type))
                 || type.getName().equals("org.bson.types.ObjectId");
-    }
-
-    /** Fails if no value of a parameter's type can be part of a name. */
-    static void checkType(ResolvableType declared) {
-        Class<?> type = ClassUtils.resolvePrimitiveIfNecessary(declared.toClass());
-        if (isMultiple(type)) {
-            checkType(
-                    type.isArray() ? declared.getComponentType() : declared.asCollection().getGeneric());
-            return;
-        }
-        // An enum can implement an interface of the application.
-        boolean dependsOnValue =
-                type.isInterface() && !type.getName().startsWith("java.")
-                        || type == Iterable.class
-                        || STABLE_TYPES.stream().anyMatch(type::isAssignableFrom);
-        if (!dependsOnValue && !isStable(type)) {
-            throw new InvalidArgumentException(describeUnstable(type));
-        }
     }
 
     private static String describeUnstable(Class<?> type) {

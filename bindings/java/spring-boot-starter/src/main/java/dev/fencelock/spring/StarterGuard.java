@@ -1,15 +1,11 @@
 package dev.fencelock.spring;
 
 import java.lang.reflect.Method;
-import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.SpringBootVersion;
-import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationContextInitializer;
-import org.springframework.context.ApplicationListener;
 import org.springframework.context.ConfigurableApplicationContext;
-import org.springframework.context.event.ContextRefreshedEvent;
 import org.springframework.util.ClassUtils;
 
 /**
@@ -26,7 +22,6 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
                             + ". Upgrade Spring Boot, or use the library dev.fencelock:fencelock without the starter");
         }
         context.addBeanFactoryPostProcessor(StarterGuard::checkNewBeans);
-        context.addApplicationListener(new ChildCheck(context));
     }
 
     /** Looks for what Spring Boot 2.6.0 and 2.6.4 brought, because a repackaged jar may not know its version. */
@@ -37,7 +32,7 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
 
     /** Checks the beans as Spring creates them, which leaves out the mocks of a test. */
     private static void checkNewBeans(ConfigurableListableBeanFactory beans) {
-        if (isConfigured(beans)) {
+        if (beans.getBeanNamesForType(FencelockAutoConfiguration.class, false, false).length > 0) {
             return;
         }
         beans.addBeanPostProcessor(
@@ -48,29 +43,6 @@ final class StarterGuard implements ApplicationContextInitializer<ConfigurableAp
                         return bean;
                     }
                 });
-    }
-
-    /** Checks the child contexts that no {@code SpringApplication} has started, such as a servlet's. */
-    private static final class ChildCheck implements ApplicationListener<ContextRefreshedEvent> {
-        private final ApplicationContext parent;
-
-        ChildCheck(ApplicationContext parent) {
-            this.parent = parent;
-        }
-
-        @Override
-        public void onApplicationEvent(ContextRefreshedEvent event) {
-            ApplicationContext child = event.getApplicationContext();
-            if (child != parent && !isConfigured(child)) {
-                for (String name : child.getBeanDefinitionNames()) {
-                    rejectIfLocked(name, child.getType(name, false));
-                }
-            }
-        }
-    }
-
-    private static boolean isConfigured(ListableBeanFactory beans) {
-        return beans.getBeanNamesForType(FencelockAutoConfiguration.class, false, false).length > 0;
     }
 
     private static void rejectIfLocked(String name, Class<?> type) {

@@ -129,20 +129,6 @@ class FenceTableTest {
 
     @Test
     @Tag("slow")
-    void aReplicaIsSkipped() {
-        try (Database primary = withoutTable("postgresql")) {
-            DataSource replica = new DriverManagerDataSource(Database.url("postgresql_replica", primary.name));
-            JdbcTemplate jdbc = new JdbcTemplate(replica);
-            String count = "SELECT count(*) FROM product WHERE to_regclass('fencelock_fence') IS NULL";
-            Race.await(
-                    "the replica",
-                    () -> Race.errorOf(() -> assertEquals(2, jdbc.queryForObject(count, Integer.class))) == null);
-            withSource(new App().set(ALWAYS), "replica", replica).start().close();
-        }
-    }
-
-    @Test
-    @Tag("slow")
     void aDatabaseThatIsDownOnlyStopsTheStartWithAlways() {
         DataSource down = new DriverManagerDataSource("jdbc:postgresql://127.0.0.1:1/shop");
         withSource(new App(), "down", down).start().close();

@@ -1,6 +1,6 @@
 package dev.fencelock.spring;
 
-import static java.util.Collections.singletonMap;
+import static java.util.Collections.singleton;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
@@ -10,7 +10,6 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.reflect.Method;
 import java.util.Arrays;
-import java.util.Date;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -22,15 +21,15 @@ import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.InitializingBean;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Lazy;
 import org.springframework.core.NestedExceptionUtils;
-import org.springframework.core.ResolvableType;
 import org.springframework.data.domain.Page;
 import org.springframework.data.util.Streamable;
 import org.springframework.http.ResponseEntity;
@@ -87,10 +86,6 @@ class LockedMistakesTest {
         @Reports("#offset is unknown. The method has #ids")
         public void unknownVariable(List<Long> ids) {}
 
-        @Locked("#{@unknown.id()}")
-        @Reports("there is no bean unknown")
-        public void unknownBean() {}
-
         @Locked("${shop.missing}/import")
         @Reports("placeholder can't be resolved")
         public void placeholder() {}
@@ -102,18 +97,6 @@ class LockedMistakesTest {
         @Locked("product/#{#id")
         @Reports("No ending suffix")
         public void malformed(long id) {}
-
-        @Locked("product/#{#product}")
-        @Reports("Product has no text")
-        public void entity(Product product) {}
-
-        @Locked({"a/#{#days}", "b/#{#counts}"})
-        @Reports({"Date has no text", "Map has no text"})
-        public void elements(List<Date> days, Map<Long, Long> counts) {}
-
-        @Locked("#{#shops}/#{#ids}")
-        @Reports("only one collection")
-        public void twoCollections(List<Long> shops, long[] ids) {}
 
         @Locked({"", "~fl/#{#id}"})
         @Reports({"is empty", "begins with `~fl`"})
@@ -200,7 +183,7 @@ class LockedMistakesTest {
         void validInPackage() {}
     }
 
-    /** The bean is lazy, so these methods need no bodies. */
+    /** The bean is a proxy, so these methods need no bodies. */
     interface Results {
         @Locked("a")
         @Reports(DEFERRED)
@@ -248,7 +231,7 @@ class LockedMistakesTest {
 
         @Locked("a")
         @Async
-        @Reports({"without @EnableAsync", DEFERRED})
+        @Reports(DEFERRED)
         CompletableFuture<Stream<String>> async();
 
         @Locked("a")
@@ -273,18 +256,17 @@ class LockedMistakesTest {
         return cause.getMessage();
     }
 
-    static class LazyResults {
+    static class ResultsBean {
         @Bean
-        @Lazy
         Results results() {
-            throw new AssertionError("the check has created a lazy bean");
+            return ProxyFactory.getProxy(Results.class, (MethodInterceptor) call -> null);
         }
     }
 
     @BeforeAll
     static void start() {
         App app = new App().beans(Names.class, Options.class, Modifiers.class);
-        report = failureOf(app.beans(OnClass.class, LazyResults.class));
+        report = failureOf(app.beans(OnClass.class, ResultsBean.class));
     }
 
     static Stream<Method> methods() {
@@ -316,13 +298,12 @@ class LockedMistakesTest {
 
     @Test
     void noMessageSuggestsAsync() {
-        assertThat(report.replace("its @Async has no effect", "")).doesNotContain("@Async");
+        assertThat(report).doesNotContain("@Async");
     }
 
     @Test
     void missingParameterNamesNameTheCompilerFlag() {
-        Map<String, ResolvableType> positions = singletonMap("p0", ResolvableType.forClass(long.class));
-        assertThat(new NameTemplate("product/#{#id}").findMistakes(positions, null))
+        assertThat(new NameTemplate("product/#{#id}").findMistakes(singleton("p0")))
                 .singleElement()
                 .asString()
                 .contains("Compile with -parameters");

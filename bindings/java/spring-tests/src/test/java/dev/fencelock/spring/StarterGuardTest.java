@@ -73,9 +73,8 @@ class StarterGuardTest {
     }
 
     @Test
-    void aChildContextNeedsTheAutoConfigurationToo() {
+    void aChildContextLocksWithItsOwnAutoConfiguration() {
         try (App parent = new App().start()) {
-            assertRejected(() -> child(parent, Service.class));
             try (ConfigurableApplicationContext child = child(parent, Service.class, Cure.class)) {
                 assertLocks(child);
             }

@@ -30,9 +30,6 @@ import org.springframework.util.ClassUtils;
 final class FenceTableInitializer implements SmartInitializingSingleton {
     private static final Log LOG = LogFactory.getLog(FenceTableInitializer.class);
 
-    /** The SQLSTATE of a write to a PostgreSQL replica. */
-    private static final String READ_ONLY = "25006";
-
     private final ObjectProvider<DataSource> sources;
     private final InitializeSchema mode;
 
@@ -91,13 +88,13 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
             boolean autoCommit = connection.getAutoCommit();
             connection.setAutoCommit(true);
             try {
-                if (!exists(statement) && !connection.isReadOnly() && !isMySqlReplica(kind, statement)) {
+                if (!exists(statement)) {
                     statement.execute(Fence.createTable(kind));
                     LOG.info("fencelock created the table fencelock_fence");
                 }
             } catch (SQLException error) {
                 // Another instance may have started at the same moment.
-                if (!READ_ONLY.equals(error.getSQLState()) && !exists(statement)) {
+                if (!exists(statement)) {
                     throw error;
                 }
             } finally {
@@ -112,16 +109,6 @@ final class FenceTableInitializer implements SmartInitializingSingleton {
             return true;
         } catch (SQLException missing) {
             return false;
-        }
-    }
-
-    /** An administrator can write to a replica of MySQL, and a table created there would stop the replication. */
-    private static boolean isMySqlReplica(String kind, Statement statement) throws SQLException {
-        if (!kind.equals("mysql") && !kind.equals("mariadb")) {
-            return false;
-        }
-        try (ResultSet row = statement.executeQuery("SELECT @@read_only")) {
-            return row.next() && !Arrays.asList("0", "OFF").contains(row.getString(1));
         }
     }
 }
