@@ -16,11 +16,14 @@ import java.lang.annotation.Target;
  * public Order buy(long id) { … }
  * }</pre>
  *
- * <p>If the method joins an open transaction, the lock ends with that transaction. Without a
- * transaction, it ends with the method. The thread that holds a name can lock it again. You can also
+ * <p>A call keeps its lock until it returns, so the callbacks of its commit run under the lock. If the
+ * method joins an open transaction, the lock lasts until that transaction's callbacks have run. After
+ * the commit, a lost lock or a failed release is only logged.
+ *
+ * <p>The thread that holds a name can lock it again, also in such a callback. You can also
  * annotate the method in an interface or a superclass, or compose an annotation of your own.
  *
- * <p>Without a {@link #fence}, a lock that is known to be lost rolls that transaction back, with a
+ * <p>Without a {@link #fence}, a lock that is known to be lost rolls the transaction back, with a
  * {@link dev.fencelock.LockLostException}. An interrupt ends the wait for the lock with a {@link
  * dev.fencelock.CancelledException}.
  *
@@ -30,7 +33,7 @@ import java.lang.annotation.Target;
  * call then fails with {@link dev.fencelock.UnfencedException}, because other threads have no fence.
  *
  * <p><b>Mistakes stop the start</b> with an {@link dev.fencelock.InvalidArgumentException} that lists
- * them. This includes methods that Spring can't proxy.
+ * them. This includes methods that Spring can't proxy. A lazy bean fails when Spring creates it.
  *
  * <p>Like {@code @Transactional}, the annotation has no effect on calls from inside the same object.
  * Use {@link Locks} there.

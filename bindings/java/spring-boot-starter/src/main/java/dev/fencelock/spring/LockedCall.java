@@ -20,11 +20,8 @@ import org.apache.commons.logging.LogFactory;
  * One call under a lock. {@link #run} acquires the lock outside the method's transaction, and {@link
  * #runBody} ties it to that transaction from the inside.
  *
- * <ul>
- *   <li>If the call begins the transaction, the lock ends right after the commit, before other
- *       callbacks run. After a rollback, it lasts until the call returns, which may try again.
- *   <li>If the call joins an open transaction, the lock ends with that transaction.
- * </ul>
+ * <p>A call keeps its lock until it returns. A call that joins a transaction keeps its lock until
+ * that transaction's callbacks have run, because they may evict a cache that the next holder reads.
  */
 final class LockedCall {
     @FunctionalInterface
@@ -58,8 +55,7 @@ final class LockedCall {
 
     private boolean isReentry = true;
     private boolean endsWithOuter;
-    private boolean isKeptAfterCommit;
-    private boolean isReleased;
+    private boolean hasCommitted;
 
     LockedCall(Locks locks, List<String> names, LockSettings settings, Warnings warnings) {
         this.locks = locks;
@@ -122,7 +118,9 @@ final class LockedCall {
         RustLock held = lock.acquire(timeout);
         Cleanup release =
                 () -> {
-                    if (!endsWithOuter) {
+                    if (hasCommitted) {
+                        releaseAndLogErrors(held);
+                    } else if (!endsWithOuter) {
                         held.close();
                     }
                 };
@@ -166,8 +164,8 @@ final class LockedCall {
         if (transaction == null && settings.isFenced) {
             throw TransactionFence.noTransaction(names.get(0));
         }
-        if (isReleased || !settings.isFenced) {
-            // Advice inside the lock may have taken long, or may repeat the method after its commit.
+        if (!settings.isFenced) {
+            // Advice inside the lock may have taken long.
             checkHolds();
         }
         if (transaction == null) {
@@ -179,14 +177,7 @@ final class LockedCall {
     private <T, E extends Throwable> T runInOwn(SpringTransaction transaction, Work<T, E> body) throws E {
         Map<Object, Object> resources = SpringTransaction.resources();
         resources.values().removeAll(outerResources.values());
-        // A chain of managers runs the callbacks after the first of its commits.
-        isKeptAfterCommit |= resources.values().stream().filter(each -> !OrmSessions.isJpa(each)).count() > 1;
-        transaction.afterEnd(
-                hasCommitted -> {
-                    if (hasCommitted && !isKeptAfterCommit) {
-                        release();
-                    }
-                });
+        transaction.beforeCallbacks(isCommit -> hasCommitted |= isCommit);
         Runnable check = settings.isFenced ? writeFence(transaction, resources)::verify : this::checkHolds;
         try {
             return body.run();
@@ -206,29 +197,14 @@ final class LockedCall {
             // A reader has no write to protect, and its caller may need the exclusive lock next.
             return body.run();
         }
-        if (!settings.isFenced) {
-            endWithOuter(this::checkHolds);
-            try (Cleanup check = this::checkHolds) {
-                return body.run();
-            }
-        }
-        // The fence is verified at the end of the body, because the caller may roll back to a savepoint.
-        TransactionFence fence = writeFence(outer, outerResources);
-        endWithOuter(fence::verify);
-        try (Cleanup check = fence::verify) {
-            try {
-                return body.run();
-            } catch (RuntimeException | Error failure) {
-                fence.abandon();
-                throw failure;
-            }
-        }
-    }
-
-    private void endWithOuter(Runnable check) {
+        Runnable check = settings.isFenced ? writeFence(outer, outerResources)::verify : this::checkHolds;
         endsWithOuter = true;
         outer.checkBeforeCommit(check);
-        outer.afterEnd(hasCommitted -> release());
+        outer.afterCallbacks(this::release);
+        // The fence can't wait for the commit to be verified, because the caller may roll back to a savepoint.
+        try (Cleanup last = check::run) {
+            return body.run();
+        }
     }
 
     private TransactionFence writeFence(SpringTransaction transaction, Map<Object, Object> resources) {
@@ -240,7 +216,7 @@ final class LockedCall {
         }
         TransactionFence fence =
                 new TransactionFence(fences, resources, locks.properties.getJdbc().isAllowLazyRouting());
-        transaction.afterEnd(hasCommitted -> fence.end());
+        transaction.beforeCallbacks(isCommit -> fence.end());
         if (transaction == outer) {
             fence.join();
             OrmSessions.clearMyBatisCaches();
@@ -255,21 +231,17 @@ final class LockedCall {
         holds.forEach(RustLock::check);
     }
 
-    /** Keeps the lock until the call returns, because its work continues after the commit. */
-    void keepAfterCommit() {
-        isKeptAfterCommit = true;
+    private void release() {
+        holds.forEach(LockedCall::releaseAndLogErrors);
+        fences.forEach(Fence::close);
     }
 
-    private void release() {
-        isReleased = true;
-        for (RustLock held : holds) {
-            try {
-                held.close();
-            } catch (FencelockException error) {
-                // The transaction has ended. An error here could make the caller repeat it.
-                LOG.warn(error.getMessage());
-            }
+    /** Releases after the transaction has ended, when an error could make the caller repeat the work. */
+    private static void releaseAndLogErrors(RustLock held) {
+        try {
+            held.close();
+        } catch (FencelockException error) {
+            LOG.warn(error.getMessage());
         }
-        fences.forEach(Fence::close);
     }
 }

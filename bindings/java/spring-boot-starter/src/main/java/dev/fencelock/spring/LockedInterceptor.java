@@ -15,10 +15,7 @@ import java.util.concurrent.Future;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
-import org.springframework.aop.Advisor;
 import org.springframework.aop.ProxyMethodInvocation;
-import org.springframework.aop.framework.Advised;
-import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.MethodClassKey;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -43,16 +40,6 @@ final class LockedInterceptor implements MethodInterceptor {
                 return invocation.proceed();
             };
 
-    /** Runs after all other advice, which may have moved the call to another thread. */
-    private static final Advisor LAST =
-            new DefaultPointcutAdvisor(
-                    new LockedPointcut(),
-                    (MethodInterceptor)
-                            invocation -> {
-                                checkThread(invocation);
-                                return invocation.proceed();
-                            });
-
     private final ConfigurableListableBeanFactory beans;
     private final Supplier<Locks> locks;
     private final Map<MethodClassKey, LockedMethod> methods = new ConcurrentHashMap<>();
@@ -60,23 +47,6 @@ final class LockedInterceptor implements MethodInterceptor {
     LockedInterceptor(ConfigurableListableBeanFactory beans) {
         this.beans = beans;
         this.locks = SingletonSupplier.of(() -> beans.getBean(Locks.class));
-    }
-
-    /** Appends {@link #LAST} to a proxy, because no order comes after that of an aspect without one. */
-    static void addLastAdvice(Advised proxy) {
-        if (!proxy.isFrozen() && proxy.indexOf(LAST) < 0) {
-            proxy.addAdvisor(LAST);
-        }
-    }
-
-    private static void checkThread(MethodInvocation invocation) {
-        Object call = ((ProxyMethodInvocation) invocation).getUserAttribute(CALL);
-        if (!(call instanceof MethodCall) || ((MethodCall) call).thread != Thread.currentThread()) {
-            throw new UnsupportedException(
-                    "@Locked on " + LockedMethod.describe(invocation.getMethod()) + ": an aspect has moved"
-                            + " the call away from the thread that holds the lock, so the method didn't run."
-                            + " Give that aspect an @Order below fencelock.order");
-        }
     }
 
     @Override
@@ -142,7 +112,11 @@ final class LockedInterceptor implements MethodInterceptor {
         }
 
         Object runBody(MethodInvocation rest) throws Throwable {
-            checkThread(rest);
+            if (thread != Thread.currentThread()) {
+                throw new UnsupportedException(
+                        "lock \"" + name + "\": an aspect has moved the call away from the thread that holds the"
+                                + " lock, so the method didn't run. Give that aspect an @Order below fencelock.order");
+            }
             return call.runBody(() -> checkResult(rest.proceed()));
         }
 
@@ -154,7 +128,6 @@ final class LockedInterceptor implements MethodInterceptor {
             }
             if (locked.isAsync && canWait && deferred instanceof Future) {
                 unfinished.add((Future<?>) deferred);
-                call.keepAfterCommit();
                 if (!locked.settings.isFenced) {
                     return result;
                 }

@@ -34,8 +34,8 @@ public final class Locks {
     }
 
     /**
-     * Acquires a lock, runs a transaction and releases the lock after the commit. The body runs
-     * once at most. If a transaction is open, the body joins it, and the lock ends with it.
+     * Acquires a lock, runs a transaction and releases the lock after the commit's callbacks. The body
+     * runs once at most. If a transaction is open, the body joins it, and the lock ends after its callbacks.
      * {@link Locked#fence} describes the fence and its errors.
      *
      * @param <T> the type of the result

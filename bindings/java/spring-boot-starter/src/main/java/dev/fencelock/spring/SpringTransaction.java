@@ -15,6 +15,8 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 final class SpringTransaction implements TransactionSynchronization {
     private final List<Runnable> checks = new ArrayList<>();
     private final Deque<Consumer<Boolean>> cleanups = new ArrayDeque<>();
+    private final Deque<Runnable> releases = new ArrayDeque<>();
+    private LastCallback last;
     private boolean hasEnded;
 
     private SpringTransaction() {
@@ -56,9 +58,41 @@ final class SpringTransaction implements TransactionSynchronization {
         checks.add(check);
     }
 
-    /** Adds a step that runs before the application's callbacks. It gets true after a commit. */
-    void afterEnd(Consumer<Boolean> cleanup) {
+    /** Adds a step that runs at the end, before the application's callbacks. It gets true after a commit. */
+    void beforeCallbacks(Consumer<Boolean> cleanup) {
         cleanups.push(cleanup);
+    }
+
+    /** Adds a step that runs after the application's callbacks for the commit or rollback. */
+    void afterCallbacks(Runnable release) {
+        releases.push(release);
+        if (last == null) {
+            last = new LastCallback();
+        }
+    }
+
+    /** Registers a successor in each phase, because Spring runs unordered callbacks as they were registered. */
+    private final class LastCallback implements TransactionSynchronization {
+        LastCallback() {
+            TransactionSynchronizationManager.registerSynchronization(this);
+        }
+
+        @Override
+        public void beforeCompletion() {
+            last = new LastCallback();
+        }
+
+        @Override
+        public void afterCommit() {
+            last = new LastCallback();
+        }
+
+        @Override
+        public void afterCompletion(int status) {
+            if (this == last) {
+                releases.forEach(Runnable::run);
+            }
+        }
     }
 
     @Override

@@ -143,7 +143,7 @@ class AdviceOrderTest {
             assertThat(app.bean(Service.class).place()).containsExactly("inside");
 
             Shop shop = app.bean(Shop.class);
-            assertThat(statesAroundTheCommit(app)).containsExactly(LockInfo.State.HELD, LockInfo.State.FREE);
+            assertThat(statesAroundTheCommit(app)).containsExactly(LockInfo.State.HELD, LockInfo.State.HELD);
             Race race = Race.run(app, own, () -> shop.locked(1, shop::sell), () -> shop.locked(1, shop::sell));
             assertThat(race.b).isNull();
             assertThat(own.sold()).as("%s", race).isEqualTo(1);
@@ -155,7 +155,9 @@ class AdviceOrderTest {
     }
 
     /** Runs each method on another thread, as a circuit breaker with a thread pool does. */
-    abstract static class Moves {
+    @Aspect
+    @Order(0)
+    static class OtherThread {
         @Around("execution(* dev.fencelock.spring.Shop.lockedWithoutTransaction(..))")
         public Object move(ProceedingJoinPoint call) throws Throwable {
             Throwable error = Race.spawn(call::proceed).join();
@@ -166,24 +168,17 @@ class AdviceOrderTest {
         }
     }
 
-    @Aspect
-    static class OtherThread extends Moves {}
-
-    @Aspect
-    @Order(0)
-    static class OtherThreadFirst extends Moves {}
-
     @Test
     void g11_anAspectThatLeavesTheLocksThreadIsRejected() throws Exception {
         database.reset(1);
-        try (App app = new App(database).beans(Shop.class, OtherThread.class).start()) {
+        try (App app = new App(database).beans(Shop.class, OtherThread.class).set("fencelock.order=-1").start()) {
             Shop shop = app.bean(Shop.class);
             assertThatThrownBy(() -> shop.lockedWithoutTransaction(1, shop::sell))
                     .isInstanceOf(UnsupportedException.class)
                     .hasMessageContaining("Give that aspect an @Order");
             assertThat(database.sold()).isZero();
         }
-        try (App app = new App(database).beans(Shop.class, OtherThreadFirst.class).start()) {
+        try (App app = new App(database).beans(Shop.class, OtherThread.class).start()) {
             Shop shop = app.bean(Shop.class);
             shop.lockedWithoutTransaction(1, shop::sell);
             assertThat(database.sold()).isEqualTo(1);

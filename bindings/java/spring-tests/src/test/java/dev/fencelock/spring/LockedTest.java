@@ -45,6 +45,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.DefaultTransactionStatus;
@@ -123,7 +124,7 @@ class LockedTest {
 
     @ParameterizedTest
     @MethodSource("dev.fencelock.spring.Database#kinds")
-    void theLockEndsBetweenTheCommitAndItsCallbacks(String kind) throws Exception {
+    void theLockLastsThroughTheCommitAndItsCallbacks(String kind) throws Exception {
         use(kind, prepare(kind).beans(ObservedManager.class).start());
         List<String> events = new ArrayList<>();
         app.bean(ObservedManager.class).afterCommit = () -> events.add("commit, free: " + isFree());
@@ -135,7 +136,8 @@ class LockedTest {
                             return shop.sell();
                         });
         assertEquals(100, stock);
-        assertEquals(Arrays.asList("commit, free: false", "callback, free: true"), events);
+        assertEquals(Arrays.asList("commit, free: false", "callback, free: false"), events);
+        assertTrue(isFree());
     }
 
     private static void afterCommit(Runnable callback) {
@@ -261,7 +263,8 @@ class LockedTest {
                 };
         assertThrows(UnfencedException.class, () -> shop.locked(1, ended));
         assertThrows(
-                UnfencedException.class, () -> shop.transactional(() -> Race.errorOf(() -> shop.locked(1, ended))));
+                UnexpectedRollbackException.class,
+                () -> shop.transactional(() -> Race.errorOf(() -> shop.locked(1, ended))));
         assertEquals(99, shop.stock());
     }
 

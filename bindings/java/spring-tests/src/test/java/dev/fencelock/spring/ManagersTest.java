@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.fencelock.FencelockException;
 import dev.fencelock.LockInfo;
+import dev.fencelock.UnfencedException;
 import dev.fencelock.UnsupportedException;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.transaction.Status;
@@ -187,6 +188,23 @@ class ManagersTest {
                     };
             Runnable body = () -> TransactionSynchronizationManager.registerSynchronization(afterFirstCommit);
             shop.plain(1, Executors.callable(body));
+        }
+    }
+
+    @Test
+    void g11_theManagerForJpaDoesNotCommitAfterAJoinedCallHasLostItsFence() {
+        try (App app = new App(database).with(App.JPA).beans(Shop.class).start()) {
+            database.reset(1);
+            Shop shop = app.bean(Shop.class);
+            Callable<Object> ended =
+                    () -> {
+                        app.bean(JdbcTemplate.class).execute("ROLLBACK");
+                        shop.sell();
+                        throw new IllegalStateException("no paper for the invoice");
+                    };
+            Callable<Object> caller = () -> Race.errorOf(() -> shop.fencedWithoutTransaction(1, ended));
+            Checks.fails(UnfencedException.class, () -> shop.transactional(caller));
+            assertEquals(0, database.sold());
         }
     }
 

@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executors;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
@@ -30,10 +31,13 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.dao.DataAccessException;
 import org.springframework.http.HttpStatus;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
@@ -59,6 +63,12 @@ class OpenTransactionsTest {
         @Locked(value = Race.NAME, fence = true)
         @Transactional(propagation = Propagation.NESTED)
         public <T> T afterSavepoint(Callable<T> body) throws Exception {
+            return body.call();
+        }
+
+        @Locked(value = Race.NAME, fence = true)
+        @Transactional(isolation = Isolation.REPEATABLE_READ)
+        public <T> T withSnapshot(Callable<T> body) throws Exception {
             return body.call();
         }
 
@@ -308,6 +318,58 @@ class OpenTransactionsTest {
         assertEquals(0, database.sold());
     }
 
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aSecondNameCannotJoinTheSnapshotOfTheFirst(String kind) {
+        start(kind);
+        Executable nested = () -> steps.withSnapshot(() -> shop.stock() + shop.locked(2, shop::sell));
+        Checks.fails(InvalidArgumentException.class, nested, "put all names on the method");
+        assertEquals(0, database.sold());
+    }
+
+    @ParameterizedTest
+    @Tag("slow")
+    @ValueSource(strings = {"mariadb", "mysql"})
+    void g11_onMySqlACallJoinsATransactionThatHasRunNoStatement(String kind) {
+        start(kind);
+        Checks.sellsOnce(app, database, () -> shop.transactional(() -> shop.locked(1, shop::sell)));
+    }
+
+    /** The ROLLBACK stands for a deadlock on MySQL that the body has caught. */
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void g11_aCallerThatCatchesAnExceptionCanOnlyCommitWithAnIntactFence(String kind) throws Exception {
+        start(kind);
+        Callable<Object> failing =
+                () -> {
+                    shop.sell();
+                    throw new IllegalStateException("no paper for the invoice");
+                };
+        Callable<Object> ended =
+                () -> {
+                    app.bean(JdbcTemplate.class).execute("ROLLBACK");
+                    return failing.call();
+                };
+        Callable<Object> caller = () -> Race.errorOf(() -> shop.fencedWithoutTransaction(1, ended));
+        assertThrows(UnexpectedRollbackException.class, () -> shop.transactional(caller));
+        assertEquals(0, database.sold());
+        shop.transactional(() -> Race.errorOf(() -> shop.fencedWithoutTransaction(1, failing)));
+        assertEquals(1, database.sold());
+    }
+
+    @ParameterizedTest
+    @MethodSource(DATABASES)
+    void aSavepointContainsAFailedStatementOfAJoinedCall(String kind) {
+        start(kind);
+        Callable<Integer> work =
+                () -> {
+                    assertThrows(DataAccessException.class, () -> steps.afterSavepoint(Executors.callable(shop::fail)));
+                    return shop.locked(1, shop::sell);
+                };
+        inOpenTransaction(Connection.TRANSACTION_READ_COMMITTED, work);
+        assertEquals(1, database.sold());
+    }
+
     @Test
     void g11_aReadOnlyTransactionThatHasReadCannotBeJoined() {
         start("postgresql");
@@ -372,10 +434,12 @@ class OpenTransactionsTest {
     }
 
     @Test
-    void aListenerCanWriteAfterASharedLock() throws Exception {
+    void aReadersListenerIsRejectedInsteadOfWaitingForItself() throws Exception {
         start("postgresql");
-        shop.shared(1, () -> publish(new Paid(shop::sell)));
-        assertEquals(1, database.sold());
+        List<Throwable> errors = new ArrayList<>();
+        Runnable event = () -> errors.add(Race.errorOf(() -> shop.plain(1, shop::sell)));
+        shop.shared(1, () -> publish(event));
+        assertTrue(errors.get(0) instanceof InvalidArgumentException, errors.toString());
     }
 
     private Object publish(Object event) {

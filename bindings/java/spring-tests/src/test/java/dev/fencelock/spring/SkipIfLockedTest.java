@@ -113,7 +113,7 @@ class SkipIfLockedTest {
     }
 
     @Test
-    void theLockIsFreeBeforeTheCallbacksAfterTheCommit() throws Exception {
+    void theLockLastsThroughTheCallbacksAfterTheCommit() throws Exception {
         List<LockInfo.State> states = new ArrayList<>();
         TransactionSynchronization callback =
                 new TransactionSynchronization() {
@@ -132,7 +132,8 @@ class SkipIfLockedTest {
                     TransactionSynchronizationManager.registerSynchronization(callback);
                     return null;
                 });
-        assertThat(states).containsExactly(LockInfo.State.HELD, LockInfo.State.FREE);
+        assertThat(states).containsExactly(LockInfo.State.HELD, LockInfo.State.HELD);
+        assertThat(app.other().inspect(Race.NAME).state()).isEqualTo(LockInfo.State.FREE);
     }
 
     @Test

@@ -18,15 +18,10 @@ public final class OrmSessions {
 
     private OrmSessions() {}
 
-    /** Returns true for the holder of an {@code EntityManager}, whose connection has a holder of its own. */
-    public static boolean isJpa(Object holder) {
-        return HAS_JPA && holder instanceof EntityManagerHolder;
-    }
-
     /** Returns true if an {@code EntityManager} from before the call is still in use, and may have entities. */
     public static boolean hasEntities(Collection<Object> olderHolders) {
         return TransactionSynchronizationManager.getResourceMap().values().stream()
-                .filter(holder -> isJpa(holder) && olderHolders.contains(holder))
+                .filter(holder -> HAS_JPA && holder instanceof EntityManagerHolder && olderHolders.contains(holder))
                 .anyMatch(OrmSessions::mayHaveEntities);
     }
 

@@ -151,8 +151,21 @@ public final class TransactionFence {
         }
     }
 
-    /** Fails if the fenced transaction has failed or ended. Later calls give the same result without I/O. */
+    /**
+     * Fails if the fenced transaction has failed or ended, and marks it as rollback-only. Later calls give
+     * the same result without I/O, until Spring removes that mark with a rollback to a savepoint.
+     */
     public void verify() {
+        if (failure == null) {
+            verifyPendingWrites();
+        }
+        // The manager for JPA ignores the mark.
+        if (failure != null && writes.values().stream().anyMatch(write -> write.bound.holder.isRollbackOnly())) {
+            throw failure;
+        }
+    }
+
+    private void verifyPendingWrites() {
         List<Write> newestFirst = new ArrayList<>(writes.values());
         Collections.reverse(newestFirst);
         try {
@@ -169,12 +182,12 @@ public final class TransactionFence {
         }
         abandon();
         if (failure != null) {
-            throw failure;
+            writes.values().forEach(write -> write.bound.holder.setRollbackOnly());
         }
     }
 
-    /** Leaves the writes unverified, for a call that has failed anyway. */
-    public void abandon() {
+    /** Stops the writes from covering later calls. */
+    private void abandon() {
         writes.values().forEach(write -> write.isPending = false);
     }
 
