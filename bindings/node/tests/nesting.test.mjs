@@ -201,3 +201,22 @@ slow("a second adapter for the same database doesn't wait forever", async (t) =>
   const body = (_, lease) => lease.transaction(adapter(), notEntered)
   await assert.rejects(found.lock.transaction(adapter(), body), /with the same target/)
 })
+
+test("g11: a hook's call with the same name doesn't free the lock before the commit", async (t) => {
+  const found = await shop(t, 'postgresql')
+  const { pool, lock, sold } = found
+  const adapter = plainAdapter(found)
+  let ofHook
+  const begin = (work) =>
+    adapter.begin(async (connection) => {
+      const lease = await work(connection)
+      ofHook = lock.transaction(pool, async (next, own) => {
+        await buy(next)
+        return own === lease && own.held
+      })
+      await connection.query(READ)
+      assert.ok(lease.held)
+    })
+  await lock.transaction({ ...adapter, begin }, (next, lease) => buy(next).then(() => lease))
+  assert.deepEqual([await ofHook, await sold(), await isFree(lock)], [true, 1, true])
+})

@@ -5,7 +5,7 @@
 const { asTask } = require('../caller.js')
 const { InvalidArgumentError } = require('../errors.js')
 const { Block, runInScope } = require('./block.js')
-const { Retry, coreError, reportFailure } = require('./statements.js')
+const { Retry, coreError, newFence, reportFailure } = require('./statements.js')
 const { newTransaction } = require('./transaction.js')
 const { Wait } = require('./wait.js')
 
@@ -17,17 +17,15 @@ function runInNewTransaction(call) {
 async function runAttempts(call) {
   const { source, fence, signal } = call
   let held
-  let released
-  const release = () => {
-    if (held !== undefined) released = source.release(held)
+  const release = async () => {
+    if (held !== undefined) await source.release(held)
     held = undefined
-    return released
   }
   try {
     for (;;) {
       held ??= await source.acquire(fence.timeLeft(), signal)
       try {
-        return await new Attempt(call, held, release).run()
+        return await new Attempt(call, held).run()
       } catch (error) {
         if (!(error instanceof Retry)) throw error
         if (error.release) await release()
@@ -43,7 +41,6 @@ async function runAttempts(call) {
 class Attempt {
   #call
   #held
-  #release
   #wait
   /** The latest transaction. Some libraries run `work` again after a transient error. */
   #transaction
@@ -51,11 +48,12 @@ class Attempt {
   #outcome
   /** True once the caller no longer waits for `begin`. */
   #isOver = false
+  /** The calls of hooks that use this attempt's leases. */
+  #hookCalls = []
 
-  constructor(call, held, release) {
+  constructor(call, held) {
     this.#call = call
     this.#held = held
-    this.#release = release
     this.#wait = new Wait(call.signal)
   }
 
@@ -65,7 +63,7 @@ class Attempt {
     signal?.throwIfAborted()
     const poolTimeout = fence.poolTimeout() ?? defaultPoolTimeout
     this.#wait.limit(poolTimeout, () => coreError(fence, 'poolTimeout'))
-    const scope = { enclosing, beforeCall: (source) => this.#releaseForHook(source) }
+    const scope = { enclosing, runInHook: (call, run) => this.#runInHook(call, run) }
     const begun = runInScope(scope, () => adapter.begin((tx) => this.#work(tx)))
     try {
       const [end] = await this.#wait.until(Promise.allSettled([begun]))
@@ -75,6 +73,7 @@ class Attempt {
       throw error
     } finally {
       this.#isOver = true
+      await Promise.allSettled(this.#hookCalls)
       await this.#transaction?.releaseNested()
     }
   }
@@ -135,13 +134,23 @@ class Attempt {
     }
   }
 
-  /** Frees the locks for an after-commit hook that needs one, because `begin` awaits the hook. */
-  #releaseForHook(source) {
-    const transaction = this.#transaction
-    if (this.#isOver || !transaction?.isFinishing) return
-    if (source.lease !== undefined || transaction.holding(source).length === 0) return
-    this.#release()
-    transaction.releaseNested()
+  /** Runs a commit hook's call under the lease that has its names, because `begin` awaits hooks. */
+  #runInHook(call, run) {
+    const { source, fence, evictStale } = call
+    if (this.#isOver || !this.#transaction?.isFinishing) return run(call)
+    const held = this.#transaction.holding(source).find(({ lease }) => lease.held)
+    if (held?.client !== source.client) return run(call)
+    if (!source.names.every((name) => held.names.includes(name))) {
+      const what = "the hook's transaction holds some of these names. Lock all in the outer call"
+      throw new InvalidArgumentError(`${source.label}: ${what}`)
+    }
+    const result = run({
+      ...call,
+      source: held,
+      fence: newFence(held, fence.timeLeft(), evictStale),
+    })
+    this.#hookCalls.push(result)
+    return result
   }
 }
 

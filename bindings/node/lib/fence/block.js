@@ -52,11 +52,11 @@ class Block {
  * Returns the scope of the caller:
  *
  * - `enclosing` lists the running blocks around the caller, from the innermost one.
- * - `beforeCall` is set if the caller is a hook that an adapter's `begin` runs.
+ * - `runInHook` is set if the caller is a hook that an adapter's `begin` runs.
  */
 function currentScope() {
-  const { enclosing = [], beforeCall } = scope.get() ?? {}
-  return { enclosing: enclosing.filter((block) => !block.hasEnded), beforeCall }
+  const { enclosing = [], runInHook } = scope.get() ?? {}
+  return { enclosing: enclosing.filter((block) => !block.hasEnded), runInHook }
 }
 
 function runInScope(store, work) {

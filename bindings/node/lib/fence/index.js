@@ -32,10 +32,10 @@ async function transaction(source, target, body, options) {
   const fence = newFence(source, timeout, evictStale)
   signal?.throwIfAborted()
 
-  const { enclosing, beforeCall } = currentScope()
-  beforeCall?.(source)
+  const { enclosing, runInHook } = currentScope()
   const call = { source, adapter, body, signal, evictStale, fence, enclosing }
-  return enclosing.length === 0 ? runInNewTransaction(call) : runNested(call)
+  const run = enclosing.length === 0 ? runInNewTransaction : runNested
+  return runInHook ? runInHook(call, run) : run(call)
 }
 
 module.exports = { transaction }
