@@ -384,7 +384,7 @@ def test_a_test_case_may_be_around(lock: Lock, kind: str) -> None:
                     buy(lock)
                     buy(lock, Voucher)
             assert (stock(), stock(Voucher), lock.locked()) == (98, 99, False)
-            assert kind == "mysql" or not callbacks  # MySQL can't report the commit itself
+            assert len(callbacks) == (0 if kind == "sqlite" else 3)  # one for each joined block
 
     result = unittest.TestResult()
     unittest.TestSuite([Case("test")]).run(result)
@@ -412,14 +412,15 @@ def test_an_async_view_calls_a_block_with_sync_to_async(lock: Lock) -> None:
 
 
 @only_on("postgresql")
-def test_the_timeout_covers_the_wait_for_the_pool(lock: Lock, locks: Client) -> None:
-    configure(OPTIONS={"pool": {"min_size": 1, "max_size": 1, "timeout": 3600}})
+def test_a_waiter_takes_no_connection_and_the_pool_keeps_its_timeout(lock: Lock) -> None:
+    configure(OPTIONS={"pool": {"min_size": 1, "max_size": 1}})
     try:
         assert stock() == 100  # this thread now has the only connection
-        with pytest.raises(LockTimeout, match="pool"):
-            elsewhere(lambda: buy(locks.lock(lock.name, timeout=0)))
-        connection.close()
-        buy(locks.lock(lock.name, timeout=60))
+        connection.pool.timeout = 0.05  # type: ignore[attr-defined]
+        with lock, pytest.raises(LockTimeout):
+            elsewhere(atomic(lock, timeout=0)(sell))
+        with pytest.raises(DatabaseError, match="couldn't get a connection"):
+            elsewhere(lambda: buy(lock))
     finally:
         connection.close()
         connection.close_pool()  # type: ignore[attr-defined]

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -69,11 +68,8 @@ def test_each_target_commits_rolls_back_and_nests(client: Client, engine: Any) -
             with pytest.raises(KeyError), block as handle:
                 handle.execute(SELL)
                 raise KeyError
-            with block as handle:
+            with block as handle, block:
                 handle.execute(SELL)
-                with suppress(KeyError), block:
-                    handle.execute(SELL)
-                    raise KeyError
             assert stock(engine) == 100 - sold, target
 
 

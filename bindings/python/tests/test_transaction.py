@@ -275,16 +275,17 @@ def test_a_nested_block_joins_and_keeps_its_lock_until_the_commit(
     assert (store.run(STOCK), inner.locked()) == (98, False)
 
 
-def test_a_nested_block_that_raises_only_undoes_its_own_writes(
+def test_a_nested_block_that_raises_prevents_the_commit(
     client: Client, name: str, store: Store, db: Any
 ) -> None:
-    with client.lock(name).transaction(db):
-        db.execute(SELL)
-        for inner in (name, f"{name}/inner"):
+    for inner in (name, f"{name}/inner"):
+        with pytest.raises(Unfenced, match="nested block"), client.lock(name).transaction(db):
+            db.execute(SELL)
             with pytest.raises(KeyError), client.lock(inner).transaction(db):
                 db.execute(SELL)
                 raise KeyError
-    assert store.run(STOCK) == 99
+        db.commit()
+        assert (store.run(STOCK), client.lock(inner).locked()) == (100, False)
 
 
 def test_the_same_name_is_a_reentry(client: Client, name: str) -> None:

@@ -136,7 +136,6 @@ def test_only_the_option_decides_if_an_open_transaction_is_committed(
             run(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
         run(connection, "INSERT INTO sale VALUES ('before')")
         with suppress(KeyError), client.lock(name).transaction(connection, commit=False):
-            run(connection, SELL)
             raise KeyError
         with client.lock(name).transaction(connection, commit=commit):
             run(connection, SELL)
@@ -184,19 +183,27 @@ def test_an_explicit_transaction_keeps_the_fence_until_its_own_end(
 
     with psycopg.connect(dsn) as connection, ThreadPoolExecutor(1) as thread:
         with connection.transaction():
-            with pytest.raises(InvalidArgument, match="commit=False"):
-                lock.transaction(connection).__enter__()
             with lock.transaction(connection, commit=False):
                 connection.execute(SELL)
             next_holder = thread.submit(read)
             wait_until(lock.locked)
-            # The next holder waits for this transaction, so a wait for the lock would never end.
-            with lock.transaction(connection, commit=False):
-                connection.execute(SELL)
             assert store.run(STOCK) == 1
-        assert next_holder.result() == (-1,)
+        assert next_holder.result() == (0,)
         with lock, connection.transaction(), pytest.raises(LockTimeout):
             lock.transaction(connection, timeout=0, commit=False).__enter__()
+
+
+def test_a_block_cannot_commit_inside_psycopgs_transaction(
+    client: Client, name: str, store: Store, dsn: str
+) -> None:
+    with (
+        pytest.raises(psycopg.ProgrammingError, match="commit=False"),
+        psycopg.connect(dsn) as connection,
+        connection.transaction(),
+        client.lock(name).transaction(connection),
+    ):
+        connection.execute(SELL)
+    assert store.run(STOCK) == 1
 
 
 def test_a_connection_of_asyncpgs_pool_can_be_in_a_transaction(
@@ -373,10 +380,10 @@ def test_equal_adapters_share_a_transaction(client: Client, name: str, store: St
     inner = drivers.PeeweeAdapter(outer.database, "sqlite")
     with closing(outer.database), lock.transaction(outer):
         outer.database.execute_sql(SELL)
-        with suppress(KeyError), lock.transaction(inner):
+        with lock.transaction(inner):
             outer.database.execute_sql(SELL)
-            raise KeyError
-    assert store.run(STOCK) == 0
+        assert store.run(STOCK) == 1
+    assert store.run(STOCK) == -1
 
 
 def test_an_async_adapter_must_begin_a_transaction(
@@ -428,12 +435,12 @@ def test_pymongo(client: Client, name: str, store: MongoStore) -> None:
         lock.transaction(store.client).__enter__()
 
 
-@pytest.mark.parametrize("kind", ["mariadb"])
-def test_a_second_block_on_mysql_does_not_wait_forever(
-    client: Client, name: str, store: Store, monkeypatch: pytest.MonkeyPatch
+@each_driver
+def test_a_second_block_does_not_wait_forever(
+    client: Client, name: str, store: Store, shop: type[Shop], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencelock.fence.block.DEADLOCK_TIMEOUT", 0.05)
-    with connect(drivers.Pymysql, store) as connection:
+    monkeypatch.setattr("fencelock.fence.block.OPEN_TRANSACTION_TIMEOUT", 0.05)
+    with connect(shop, store) as connection:
         block = client.lock(name).transaction(connection, commit=False)
         with block:
             run(connection, SELL)

@@ -115,13 +115,14 @@ class Transactional:
             **options: These are all optional.
 
                 - ``timeout`` in seconds limits the waits for the lock, the pool and the fence row.
-                  A blocking SQLAlchemy pool keeps its own limit. None = forever, or 5 s if the
-                  holder may be waiting for this caller. The default is the lock's own, and None
-                  for a lease.
+                  A blocking SQLAlchemy pool keeps its own limit. None = forever, but 5 to 30 s if
+                  the holder may be waiting for this caller. The default is the lock's own, and
+                  None for a lease.
                 - ``evict_stale=True`` ends the database session of an earlier holder that has lost
                   the lock and still blocks the fence row.
                 - ``commit=False`` leaves the commit to you, and needs your own session or
-                  connection. After the block, only the fence row keeps other holders out.
+                  connection. After the block, only the fence row keeps other holders out. If the
+                  body raises in a transaction that was already open, you must roll back.
                 - ``refresh=False`` keeps the loaded objects of a SQLAlchemy session, whose values
                   may be older than the lock. By default, the block expires them.
                 - ``unfenced`` lists the engines among a session's further binds that need no fence.
@@ -130,7 +131,7 @@ class Transactional:
         transaction. An open transaction at a snapshot level raises InvalidArgument instead.
 
         A nested block on the same target never commits, and keeps its lock until the outermost
-        block ends. If a block that doesn't commit fails, it only undoes its own writes.
+        block ends. If it fails and you catch its error, the outermost block raises Unfenced.
 
         Entering raises the errors of ``acquire``, and TypeError for an unknown target. It raises
         LockLost if a newer holder has overtaken a lease or a joined transaction. Leaving raises

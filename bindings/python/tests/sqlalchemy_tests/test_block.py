@@ -55,6 +55,16 @@ def test_a_body_that_raises_writes_nothing(
     assert db.stock() == 100
 
 
+@on_postgresql
+@pytest.mark.parametrize("make", [lambda engine: engine, sessionmaker])
+def test_g1_threads_that_share_a_pool_do_not_share_a_lease(
+    lock: Lock, engine: Engine, make: Any
+) -> None:
+    block = lock.transaction(make(engine), timeout=0)
+    with block, pytest.raises(LockTimeout, match="held by"):
+        elsewhere(block.__enter__)
+
+
 def test_other_objects_of_sqlalchemy_are_rejected(lock: Lock) -> None:
     with pytest.raises(TypeError, match="pass an engine"), lock.transaction(READ):
         pass
@@ -299,24 +309,6 @@ def test_the_body_may_close_after_a_commit_or_roll_back(
         session.refresh(sale)
         session.close()
     assert db.sales() == 1
-
-
-@on_mysql
-def test_g11_a_hook_that_reads_leaves_no_old_snapshot(
-    lock: Lock, db: Database, engine: Engine
-) -> None:
-    sessions = sessionmaker(engine)
-    with engine.connect() as earlier:
-        with lock.transaction(earlier, commit=False):
-            earlier.execute(SELL)
-
-        @event.listens_for(sessions, "after_begin")
-        def find_tenant(session: Session, transaction: object, connection: Any) -> None:
-            connection.execute(text("SELECT id FROM buyer")).all()
-            earlier.commit()
-
-        with lock.transaction(sessions) as session:
-            assert session.scalar(READ) == 99
 
 
 @on_postgresql

@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy import Engine, event, func, select, text, update
 from sqlalchemy.orm import Session, sessionmaker
 
-from fencelock import Client, InvalidArgument, Lock, LockTimeout, Unfenced
+from fencelock import Client, InvalidArgument, Lock, LockTimeout, Unfenced, current_lease
 from support import wait_until
 
 from .shop import READ, SELL, Buyer, Database, Product, Sale, on_postgresql, on_servers
@@ -87,19 +87,33 @@ def test_a_second_block_does_not_wait_for_a_holder_that_waits_for_it(
     assert db.stock() == 97
 
 
-def test_a_failed_nested_block_resets_its_objects(lock: Lock, db: Database, engine: Engine) -> None:
-    with lock.transaction(sessionmaker(engine)) as session:
-        product, retried = session.get_one(Product, 1), Sale()
-        product.stock -= 1
-        with suppress(KeyError), lock.transaction(session):
-            session.add_all([retried, Sale()])
-            session.flush()
-            product.stock -= 1
-            session.add(Sale())
-            session.delete(product)
+@on_postgresql
+def test_a_second_block_waits_for_the_lock_if_a_savepoint_has_freed_the_row(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with ThreadPoolExecutor(1) as thread, Session(engine) as session, session.begin():
+        with suppress(KeyError), session.begin_nested(), lock.transaction(session, commit=False):
             raise KeyError
-        session.add(retried)
-    assert (db.stock(), db.sales()) == (99, 1)
+        rival = lock.acquire()
+        with rival.transaction(engine) as connection:
+            connection.execute(SELL)
+        event.listen(engine, "handle_error", lambda _: thread.submit(rival.release).result())
+        with lock.transaction(session, commit=False):
+            assert current_lease().token > rival.token
+            session.execute(SELL)
+    assert db.stock() == 98
+
+
+def test_a_failed_nested_block_prevents_each_commit(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    with pytest.raises(Unfenced), lock.transaction(sessionmaker(engine)) as session:
+        with suppress(KeyError), lock.transaction(session):
+            session.execute(SELL)
+            raise KeyError
+        with pytest.raises(Unfenced, match="nested block failed"):
+            session.commit()
+    assert db.stock() == 100
 
 
 def test_g11_a_joined_transaction_stays_fenced_until_its_end(
@@ -158,12 +172,12 @@ def test_g11_the_snapshot_of_a_connection_is_rejected_once_it_has_read(
 
 
 @pytest.mark.parametrize("make", [Session, Engine.connect])
-def test_a_failed_block_only_undoes_its_own_part_of_a_joined_transaction(
+def test_a_failed_block_leaves_a_joined_transaction_to_the_caller(
     lock: Lock, db: Database, joinable: Engine, make: Any
 ) -> None:
     with make(joinable) as target, target.begin():
         target.execute(VISIT)
-        with suppress(KeyError), lock.transaction(target, commit=False):
+        with suppress(KeyError), target.begin_nested(), lock.transaction(target, commit=False):
             target.execute(SELL)
             raise KeyError
         assert not lock.locked()
@@ -183,12 +197,12 @@ def test_g11_a_caught_failure_in_a_joined_block_is_no_success(
             session.execute(SELL)
             with suppress(Exception):
                 session.execute(text("SELECT 1 / 0"))
-    assert (db.ask(VISITS), db.stock()) == (1, 100)
+    assert (db.ask(VISITS), db.stock()) == (0, 100)
 
 
 @pytest.mark.parametrize("make", [Session, Engine.connect, lambda e: Session(e.connect())])
 def test_g11_unfenced_work_does_not_stay_in_a_joined_transaction(
-    lock: Lock, db: Database, joinable: Engine, make: Any
+    client: Client, lock: Lock, db: Database, joinable: Engine, make: Any
 ) -> None:
     target = make(joinable)
     bind = getattr(target, "bind", None)
@@ -198,6 +212,9 @@ def test_g11_unfenced_work_does_not_stay_in_a_joined_transaction(
         with pytest.raises(Unfenced), lock.transaction(target, commit=False):
             connection = target if bind is None else target.connection()
             connection.connection.commit()
+            if joinable.name == "mysql":  # its row still protects the work, unless a rival came
+                db.overtake(client, lock.name)
+                db.ask("UPDATE product SET stock = stock + 1")
             with closing(connection.connection.cursor()) as cursor:
                 cursor.execute(SELL.text)
         outer.commit()
@@ -233,9 +250,10 @@ def test_a_rollback_fixture_works(
                 session.execute(SELL)
         with lock.transaction(sessions) as session:
             session.execute(SELL)
-        with suppress(KeyError), sessions() as session, lock.transaction(session):
-            session.execute(SELL)
-            raise KeyError
+        if mode == "create_savepoint":  # otherwise, each rollback of a session ends the fixture
+            with suppress(KeyError), sessions() as session, lock.transaction(session):
+                session.execute(SELL)
+                raise KeyError
         assert connection.scalar(READ) == 97
         fixture.rollback()
     assert (db.stock(), db.sales()) == (100, 0)
@@ -253,7 +271,7 @@ def test_a_rollback_fixture_works_at_the_default_level_if_the_block_comes_first(
     assert db.stock() == 100
 
 
-@pytest.mark.parametrize("inner", ["same target", "its value", "its connection", "a session on it"])
+@pytest.mark.parametrize("inner", ["same target", "its value"])
 def test_g11_a_nested_block_joins_the_transaction(
     client: Client, lock: Lock, db: Database, joinable: Engine, inner: str
 ) -> None:
@@ -263,22 +281,25 @@ def test_g11_a_nested_block_joins_the_transaction(
         product = session.get_one(Product, 1)
         connection = session.connection()
         connection.execute(SELL)  # the loaded product doesn't know of it
-        targets: dict[str, Any] = {
-            "same target": sessions,
-            "its value": session,
-            "its connection": connection,
-            "a session on it": Session(connection),
-        }
-        target = targets[inner]
+        target: Any = sessions if inner == "same target" else session
         with other.transaction(target) as handle:
             assert handle.scalar(select(Product.stock)) == 99
             handle.execute(SELL)
-        with suppress(KeyError), other.transaction(target) as handle:
-            handle.execute(SELL)
-            raise KeyError
         db.assert_fenced(client, other.name)
         product.stock -= 1
     assert db.stock() == 97
+
+
+@pytest.mark.parametrize("make", [Session, lambda connection: connection])
+def test_a_nested_block_on_another_object_of_the_transaction_is_rejected(
+    lock: Lock, db: Database, engine: Engine, make: Any
+) -> None:
+    with lock.transaction(sessionmaker(engine)) as session:
+        session.execute(SELL)
+        with pytest.raises(InvalidArgument, match="Pass the same session or connection"):
+            lock.transaction(make(session.connection())).__enter__()
+        assert db.stock() == 100
+    assert db.stock() == 99
 
 
 def test_the_same_name_in_a_nested_block_is_a_re_entry(

@@ -50,7 +50,7 @@ def atomic(
         lock: A lock, a reentrant lock, the result of ``lock_all``, or a lease that you hold.
         using: The alias of the database, by default ``"default"``.
         timeout: The limit in seconds for entering the block, by default that of the lock. None
-            waits forever.
+            works as in ``Lock.transaction``. Django's pool keeps its own limit.
         evict_stale: Ends the database session of an earlier holder that has lost the lock.
 
     Raises the errors of ``Lock.transaction``. Raises Unfenced if the body has caught a database

@@ -9,23 +9,30 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from .. import _native, _python310
 from .._block import current_owner, running_callbacks
-from .._errors import Closed, FencelockError, Forked, InvalidArgument, LockTimeout, Unfenced
+from .._errors import (
+    Closed,
+    FencelockError,
+    Forked,
+    InvalidArgument,
+    LockLost,
+    LockTimeout,
+    Unfenced,
+)
 from . import uncommitted
-from .connection import Connection, Retry, describe, report_failure
-from .coroutines import clean_up, maybe_await
+from .connection import Connection, Retry, report_failure
+from .coroutines import maybe_await
 from .target import Target
 
 Start = Literal["own", "unverified", "joined"]
 
 DEADLOCK_TIMEOUT = 5.0
 """The timeout in seconds for a block that has none, if the holder may be waiting for its caller."""
-
-_IN_FAILED_TRANSACTION = "25P02"
+OPEN_TRANSACTION_TIMEOUT = 30.0
+"""The same timeout, if the only reason for that suspicion is an open transaction."""
 
 _log = logging.getLogger("fencelock")
 _open: ContextVar[tuple[Block, ...]] = ContextVar("fencelock_blocks", default=())
@@ -35,7 +42,7 @@ _in_use: dict[int, Block] = {}
 
 def open_blocks() -> tuple[Block, ...]:
     """Returns the open blocks of this context, outermost first, also those of a parent task."""
-    return tuple(block for block in _open.get() if block in block.scope.blocks)
+    return tuple(block for block in _open.get() if block in block.shared.blocks)
 
 
 class Options(NamedTuple):
@@ -46,19 +53,17 @@ class Options(NamedTuple):
     commit: bool
 
 
-@dataclass
-class Scope:
+class Shared:
     """The state that a block shares with the blocks that are nested in its transaction."""
 
-    blocks: list[Block] = field(default_factory=list)
-    """The open blocks, outermost first."""
-    connections: list[Connection] = field(default_factory=list)
-    by_name: dict[str, Block] = field(default_factory=dict)
-    """The first block that took each name."""
-    acquired: list[Any] = field(default_factory=list)
-    """The leases of nested blocks that have ended. The outermost block releases them."""
-    failure: BaseException | None = None
-    is_committing: bool = False
+    def __init__(self) -> None:
+        self.blocks: list[Block] = []
+        """The open blocks, outermost first."""
+        self.holders: dict[str, Block] = {}
+        """The block that took each name. Its lease stays held until the outermost block ends."""
+        self.connections: list[Connection] = []
+        self.failure: BaseException | None = None
+        self.is_committing = False
 
     def fail(self, error: BaseException) -> BaseException:
         """Records an error that forbids the commit, even if the body catches it."""
@@ -70,25 +75,12 @@ class Scope:
         if self.failure is not None:
             raise self.failure
 
-    async def verify(self) -> None:
-        """Raises unless each fenced transaction can commit."""
-        self.check()
-        try:
-            for connection in self.connections:
-                await connection.verify(self.blocks[0].lease.held)
-        except Exception as error:
-            self.fail(error)
-            raise
-
 
 class Block:
     """One entry into a ``Transaction``. ``source`` is a lock, a reentrant lock or a lease."""
 
     lease: Any = None
-    outer: Block | None = None
-    """The enclosing block whose transaction this block joins."""
-    savepoint: str | None = None
-    """The name of the savepoint around the body, once it is set."""
+    is_nested = False
     is_reentry = False
     """True if enclosing blocks have written all names in this transaction."""
     in_body = False
@@ -98,15 +90,15 @@ class Block:
         self.name: str = source.name
         self.target = target
         self.options = options
-        self.scope = Scope()
+        self.shared = Shared()
         self._source = source
         self._lock = source._lock_for_fence()
         self._client = self._lock and self._lock._client
         self._names = set(source.tokens if self._lock is None else self._lock._native.names)
         self._owner = (os.getpid(), current_owner())
-        self._acquired: Any = None
-        self._earlier: list[uncommitted.UncommittedFence] = []
-        self._must_undo = self._has_written = False
+        self._acquired: list[Any] = []
+        self._earlier_lease: Any = None
+        self._is_settled = False
 
     @property
     def is_mine(self) -> bool:
@@ -130,11 +122,21 @@ class Block:
     async def enter(self) -> Any:
         """Runs all steps before the body, and returns the value for the body."""
         try:
-            await self._prepare()
+            enclosing = [block for block in open_blocks() if block.is_mine]
+            self._find_transaction(enclosing)
+            self.shared.blocks.append(self)
+            self.lease = self._find_lease(enclosing)
+            for lease in uncommitted.leases(self.target.key, self._names):
+                if self._names <= lease.tokens.keys():
+                    self._earlier_lease = lease
+            if self.options.timeout is None:
+                self.options = self.options._replace(timeout=self._deadlock_timeout())
+            self._fence = self._new_fence(self.lease or self._source)
             while not await self._attempt():
                 pass
+            await self.target.call(lambda: self.target.before_body(self))
             for name in self.lease.tokens:
-                self.scope.by_name.setdefault(name, self)
+                self.shared.holders.setdefault(name, self)
             self.in_body = True
             _open.set((*open_blocks(), self))
             return self.target.value
@@ -142,54 +144,39 @@ class Block:
             await self.end(error)
             raise
 
-    async def _prepare(self) -> None:
-        """Finds the transactions and leases that the caller has already, and starts the timeout."""
-        enclosing = [block for block in open_blocks() if block.is_mine]
-        joinable = (block for block in reversed(enclosing) if not block.scope.is_committing)
-        self.outer = next(filter(self.target.joins, joinable), None)
-        if self.outer is None:
-            self._claim_target()
-        else:
-            self.scope = self.outer.scope
-            self.is_reentry = self._names <= {n for b in self.scope.blocks for n in b.lease.tokens}
-            self.target.join(self.outer.target)
-        self.scope.blocks.append(self)
-
-        if self._lock is None:
-            self._source.check()
-            self.lease = self._source
-        else:
-            self.lease = self._find_lease(enclosing)
-        for block in open_blocks():
-            if block.scope is not self.scope and self._names & block.scope.by_name.keys():
-                self._limit_timeout()  # both targets may lead to the same database
-        for record in uncommitted.find(self._names):
-            await self._check_uncommitted(record)
-        self._fence = self._new_fence(self.lease or self._source)
-
-    def _claim_target(self) -> None:
-        if self.target.is_pool:
-            if not self.options.commit:
-                raise TypeError(
-                    f'lock "{self.name}": with commit=False, pass a session or connection that '
-                    "you can commit after the block"
+    def _find_transaction(self, enclosing: list[Block]) -> None:
+        """Joins an enclosing block on the same target, or else reserves the target."""
+        for outer in reversed(enclosing):
+            if not outer.shared.is_committing and self.target.joins(outer.target):
+                self.is_nested = True
+                self.shared, self.target.value = outer.shared, outer.target.value
+                written = {name for block in self.shared.blocks for name in block.lease.tokens}
+                self.is_reentry = self._names <= written
+                return
+        if not self.target.is_pool:
+            user = _in_use.setdefault(id(self.target.identity), self)
+            if user is not self and not (user.is_mine and user.shared.is_committing):
+                raise InvalidArgument(
+                    f'lock "{self.name}": another task or thread has a transaction block on this '
+                    "session or connection. Give each task or thread its own, or pass a pool"
                 )
-            return
-        user = _in_use.setdefault(id(self.target.identity), self)
-        if user is not self and not (user.is_mine and user.scope.is_committing):
-            raise InvalidArgument(
-                f'lock "{self.name}": another task or thread has a transaction block on this '
-                "session or connection. Give each task or thread its own, or pass a pool"
+        elif not self.options.commit:
+            raise TypeError(
+                f'lock "{self.name}": with commit=False, pass a session or connection that you '
+                "can commit after the block"
             )
 
     def _find_lease(self, enclosing: list[Block]) -> Any:
-        """Returns the lease under which an enclosing transaction has these names, or None."""
-        scopes = [self.scope, *(block.scope for block in enclosing)]
-        holders = (scope.by_name.get(name) for scope in scopes for name in self._names)
+        """Returns the lease under which the caller has these names already, or None."""
+        if self._lock is None:
+            self._source.check()
+            return self._source
+        blocks = (self, *enclosing)
+        holders = (block.shared.holders.get(name) for block in blocks for name in self._names)
         leases = [
             block.lease
             for block in filter(None, holders)
-            if block.scope is self.scope
+            if block.shared is self.shared
             or (block.lease.held and block._client in (None, self._client))
         ]
         for lease in leases:
@@ -202,30 +189,17 @@ class Block:
             )
         return None
 
-    async def _check_uncommitted(self, record: uncommitted.UncommittedFence) -> None:
-        """Finds out if the caller's open transaction still holds the row of an earlier block."""
-        handle, is_open = record.handle(), record.is_open()
-        if not any(self.target.identity is each for each in (record.target(), handle)):
-            if is_open and record.owner == hash(self._owner):
-                self._limit_timeout()
-            return
-        connection = await self.target.reopen(handle)
-        if connection is None:
-            return
-        if connection.dialect == "postgresql":  # only this server can tell
-            fence = record.fence
-            try:
-                await self.target.call(lambda: connection.run_procedure(fence, fence.verify(False)))
-            except Unfenced:
-                return
-            is_open = True
-        self._limit_timeout()
-        if is_open and self._names <= record.lease.tokens.keys():
-            self._earlier.append(record)
+    def _deadlock_timeout(self) -> float | None:
+        """Returns a timeout if a transaction of the caller may hold one of the rows."""
+        for block in open_blocks():
+            if block.shared is not self.shared and self._names & block.shared.holders.keys():
+                return DEADLOCK_TIMEOUT
+        if any(uncommitted.leases(key, self._names) for key in self._keys()):
+            return DEADLOCK_TIMEOUT
+        return OPEN_TRANSACTION_TIMEOUT if self.target.may_hold_rows else None
 
-    def _limit_timeout(self) -> None:
-        if self.options.timeout is None:
-            self.options = self.options._replace(timeout=DEADLOCK_TIMEOUT)
+    def _keys(self) -> tuple[object, int]:
+        return self.target.key, hash(self._owner)
 
     def _new_fence(self, source: Any) -> _native.Fence:
         timeout, evict_stale, _ = self.options
@@ -234,78 +208,66 @@ class Block:
     async def _attempt(self) -> bool:
         """Acquires, begins and writes the fence. Returns False if that must be repeated."""
         if self.lease is None:
-            await self._acquire()
+            self.lease = await self._acquire()
         try:
-            await self._begin()
+            await (self.target.call(self._join_outer) if self.is_nested else self._begin())
+            return True
+        except LockLost:
+            if self.lease is not self._earlier_lease or self._lock is None or self.is_nested:
+                raise
+            # A rollback to a savepoint has freed the row, so the holder doesn't wait for it.
+            self.lease = self._earlier_lease = None
+            self._fence = self._new_fence(self._source)
+            await self.target.close()
         except Retry as retry:
-            await self._undo(retry)
+            await self._roll_back(retry)
             await self.target.close()
             self.target.has_begun = False
-            self.scope.connections.clear()
-            if retry.release and self._acquired is not None:
-                await self._release([self._acquired])
-                self.lease = self._acquired = None
+            if retry.release and self._acquired:
+                await self._release()
+                self.lease = None
             sleep = asyncio.sleep if self.target.is_async else time.sleep
             await maybe_await(sleep(retry.delay))
-            return False
-        await self.target.call(lambda: self.target.before_body(self))
-        if self._needs_savepoint():
-            await self.target.call(self._set_savepoints)
-        return True
+        self.shared.connections.clear()
+        return False
 
-    async def _acquire(self) -> None:
-        timeout = 0 if self._earlier else self._fence.time_left()
+    async def _acquire(self) -> Any:
+        """Returns a new lease, or the earlier one if the holder must wait for this transaction."""
+        timeout = 0 if self._earlier_lease else self._fence.time_left()
         try:
             if self.target.is_async:
-                self._acquired = await self._source.acquire_async(timeout=timeout)
+                self._acquired = [await self._source.acquire_async(timeout=timeout)]
             else:
-                self._acquired = self._source.acquire(timeout=timeout)
+                self._acquired = [self._source.acquire(timeout=timeout)]
         except LockTimeout:
-            if not self._earlier:
+            if self._earlier_lease is None:
                 raise
-        self.lease = self._acquired or self._earlier[0].lease
+            return self._earlier_lease
+        return self._acquired[0]
 
     async def _begin(self) -> None:
-        self._must_undo = True
-        if self.outer is not None:
-            await self.target.call(self._join_outer)
-            return
         try:
-            await self.target.connect(self)
-            await self.target.call(lambda: self.target.begin(self))
+            await self.target.begin(self)
         except Exception as error:
-            if not self.scope.connections and not isinstance(error, FencelockError):
+            if not self.shared.connections and not isinstance(error, FencelockError):
                 report_failure(self._fence, error)  # SQLite's BEGIN may find the database busy
             raise
 
     async def _join_outer(self) -> None:
-        self.scope.check()
-        for connection in () if self.is_reentry else self.scope.connections:
+        self.shared.check()
+        for connection in () if self.is_reentry else self.shared.connections:
             try:
                 await self.check_join(connection)
+                await self._write(connection, "joined")
             except InvalidArgument as error:
                 raise InvalidArgument(
-                    f'lock "{self.name}": the transaction of lock "{self.scope.blocks[0].name}" is '
-                    "open, and its snapshot may be older than this lock. Take both names at once, "
-                    "with lock_all"
+                    f'lock "{self.name}": the transaction of lock "{self.shared.blocks[0].name}" '
+                    "is open, and its snapshot may be older than this lock. Take both names at "
+                    "once, with lock_all"
                 ) from error
-            try:
-                await self._write(connection, "joined")
             except BaseException as error:
-                self.scope.fail(error)  # a deadlock may have undone the outer block's writes
+                self.shared.fail(error)  # a deadlock may have undone the outer block's writes
                 raise
-
-    def _needs_savepoint(self) -> bool:
-        """Returns True if the transaction both began before the block and continues after it."""
-        if self.outer is not None or self.target.has_outer_transaction:
-            return True
-        return not self.options.commit and not self.target.has_begun
-
-    async def _set_savepoints(self) -> None:
-        self.savepoint = f"fencelock_block_{len(self.scope.blocks)}"
-        for connection in self.scope.connections:
-            connection.check(self)
-            await self.target.set_savepoint(self, connection)
 
     # The steps that targets call.
 
@@ -328,27 +290,45 @@ class Block:
 
     async def check_join(self, connection: Connection) -> None:
         """Raises InvalidArgument if the open transaction may read from an older snapshot."""
-        holds_rows = self._names <= connection.written.keys() or any(
-            record.handle() is connection.handle for record in self._earlier
-        )
-        if not holds_rows and connection.may_have_old_snapshot():
-            fence = self._new_fence(self.lease)
+        if not connection.may_have_old_snapshot():
+            return
+        fence = self._new_fence(self.lease)
+        try:
             await connection.run_procedure(fence, fence.check_join(connection.dialect))
+        except InvalidArgument:
+            earlier = self._earlier_lease
+            if earlier not in uncommitted.leases(id(connection.handle), self._names):
+                raise
+            # The row only accepts the earlier token if no other holder has come since.
+            await connection.write(self._new_fence(earlier), earlier, "joined")
 
     async def add(self, connection: Connection, start: Start) -> None:
         """Writes the fences of all open blocks in the transaction of a connection."""
-        self.scope.connections.append(connection)
-        for block in self.scope.blocks:
+        self.shared.connections.append(connection)
+        for block in self.shared.blocks:
             if not block.is_reentry:
                 await block._write(connection, start)
-            if block.savepoint is not None:
-                await block.target.set_savepoint(block, connection)
 
     async def _write(self, connection: Connection, start: Start) -> None:
         # A fence counts the retries of the entry, but can only describe one successful write.
-        fence = self._new_fence(self.lease) if self._has_written else self._fence
+        is_first = not self.in_body and connection is self.shared.connections[0]
+        fence = self._fence if is_first else self._new_fence(self.lease)
         await connection.write(fence, self.lease, start)
-        self._has_written = True
+        connection.unverified[self] = fence
+        # A holder that finds SQLite busy gives its lock back.
+        if connection.dialect != "sqlite" and (record := connection.record(self.lease)):
+            uncommitted.remember(record, id(connection.handle), *self._keys())
+
+    async def verify(self) -> None:
+        """Raises unless each transaction still has this block's fence, and can commit."""
+        self.shared.check()
+        try:
+            for connection in self.shared.connections:
+                if (fence := connection.unverified.pop(self, None)) is not None:
+                    await connection.verify(fence, self.lease)
+        except Exception as error:
+            self.shared.fail(error)
+            raise
 
     # Leaving.
 
@@ -363,105 +343,76 @@ class Block:
         await self.end(error)
 
     async def _complete(self) -> None:
-        scope = self.scope
-        scope.check()
+        shared = self.shared
+        shared.check()
         await self.target.after_body(self)
-        if self.savepoint is None:
-            await scope.verify()
-        else:
-            await self._release_savepoints()
-        if self.outer is None and self.options.commit:
-            scope.is_committing = True
-            with running_callbacks((each._client, each.lease) for each in scope.by_name.values()):
+        await self.verify()
+        if self.options.commit and not self.is_nested:
+            shared.is_committing = True
+            with running_callbacks((each._client, each.lease) for each in shared.holders.values()):
                 await self.target.commit()
-        self._must_undo = False
-
-    async def _release_savepoints(self) -> None:
-        """This also proves that the fence is in place, because the savepoint is younger."""
-        try:
-            for connection in self.scope.connections:
-                await self.target.release_savepoint(self, connection)
-        except Exception as error:
-            if describe(error)[0] == _IN_FAILED_TRANSACTION:
-                raise self.failed_statement_error() from error
-            raise self.scope.fail(self.error("ended")) from error
+        self._is_settled = True
 
     async def end(self, error: BaseException | None) -> None:
-        """Undoes the work after an error, and releases. Call it again if it was interrupted."""
+        """Rolls back after an error, and releases. Call it again if it was interrupted."""
         if isinstance(error, GeneratorExit) and self.target.is_async and not self.is_mine:
             self._leave()  # the task is being collected, so it can't wait
             return
         try:
             if error is not None:
-                await self._undo(error)
+                await self._roll_back(error)
         except BaseException as interruption:
             if not self.target.is_async:  # a cancellation doesn't stop the rollback
-                await self._undo(interruption)
+                await self._roll_back(interruption)
             raise
         finally:
-            leases = self._leave()
+            self._is_settled = True
+            self._leave()
             await self.target.close()
-        await self._release(leases)
+        await self._release()
         self.has_ended = True
 
-    async def _undo(self, error: BaseException) -> None:
-        async def roll_back_to_savepoint() -> None:
-            await self.target.roll_back_to_savepoint(self)
-            self._must_undo = False
+    async def _roll_back(self, error: BaseException) -> None:
+        """Rolls back a transaction that the block began or would commit, or whose fence failed."""
+        if self._is_settled:
+            return
+        must_end = self.options.commit or error is self.shared.failure
+        if self.is_nested and self.in_body and not self.target.has_savepoints:
+            failure = Unfenced(
+                f'lock "{self.name}": its nested block failed, so the transaction can\'t commit. '
+                "Catch the error inside that block, or outside the outermost block"
+            )
+            failure.__cause__ = error
+            self.shared.fail(failure)
+        elif self.target.has_begun or (self.in_body and must_end):
+            with suppress(Exception):  # the caller must see the first error
+                await self.target.roll_back(self, error)
 
-        if self._must_undo and self.in_body and self.savepoint is not None:
-            await clean_up(lambda: self.target.call(roll_back_to_savepoint), self.target.is_async)
-        if self._must_undo and (self.in_body or self.target.has_begun):
-            if self.outer is None:
-                with suppress(Exception):  # the caller must see the first error
-                    await self.target.roll_back(self, error)
-                self.scope.connections.clear()
-            else:
-                text = "its nested block failed, and the database can't undo only that part"
-                cure = "Catch the error outside the outermost block"
-                self.scope.fail(Unfenced(f'lock "{self.name}": {text}. {cure}')).__cause__ = error
-        self._must_undo = False
-
-    def _leave(self) -> list[Any]:
-        """Unregisters the block. Starts to release its leases, and returns them."""
-        scope = self.scope
-        if self in scope.blocks:
-            scope.blocks.remove(self)
+    def _leave(self) -> None:
+        """Unregisters the block. Starts to release its leases, or passes them on."""
+        blocks = self.shared.blocks
+        if self in blocks:
+            blocks.remove(self)
         _open.set(open_blocks())
         if _in_use.get(id(self.target.identity)) is self:
             del _in_use[id(self.target.identity)]
-        leases = [] if self._acquired is None else [self._acquired]
-        if self.outer is None:
-            leases += scope.acquired
-            scope.by_name.clear()
-            if self.target.has_outer_transaction or not scope.is_committing:
-                for connection in scope.connections:
-                    self.remember_fences(connection)
-        elif self.in_body and scope.blocks:
-            scope.acquired += leases
-            return []
-        for lease in leases:
+        if not self.is_nested:
+            self.shared.holders.clear()
+            self.shared.connections.clear()
+        elif self.in_body and blocks:
+            blocks[0]._acquired += self._acquired
+            self._acquired = []
+        for lease in self._acquired:
             with suppress(FencelockError):
                 lease._abandon()
-        return leases
 
-    def remember_fences(self, connection: Connection) -> None:
-        """Records the fences in a transaction that stays open after the block."""
-        if connection.dialect == "sqlite" or not connection.written:
-            return  # a holder that finds SQLite busy gives its lock back
-        target, handle = map(uncommitted.reference, (self.target.identity, connection.handle))
-        owner, is_open = hash(self._owner), connection.track_transaction()
-        for fence, lease in set(connection.written.values()):
-            uncommitted.remember(
-                uncommitted.UncommittedFence(lease, fence, owner, target, handle, is_open)
-            )
-
-    async def _release(self, leases: list[Any]) -> None:
+    async def _release(self) -> None:
         """Only logs errors, because an error would make the caller repeat a valid commit."""
-        for lease in leases:
+        for lease in self._acquired:
             try:
                 await lease.release_async() if self.target.is_async else lease.release()
             except (Closed, Forked):
                 pass
             except FencelockError as error:
                 _log.warning("the release after a transaction failed: %s", error)
+        self._acquired = []

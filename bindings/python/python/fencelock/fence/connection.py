@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from .. import _native
 from .coroutines import maybe_await
+from .uncommitted import Record
 
 if TYPE_CHECKING:
     from .block import Block
@@ -52,20 +53,12 @@ class Connection:
     ``handle`` is the library's object, and ``driver`` is the driver's connection below it.
     """
 
-    is_running_own = False
-    """True during a statement of fencelock."""
-    has_doubt = False
-    """True if the fence may be gone, although the driver shows an open transaction."""
-    last_error: Exception | None = None
-    """The driver's last error in the latest procedure."""
-
     def __init__(self, dialect: str, handle: Any, driver: Any = None) -> None:
         self.dialect = dialect
         self.handle = handle
         self.driver = driver
-        self.written: dict[str, tuple[_native.Fence, Any]] = {}
-        """The fence and the lease that have written each name."""
-        self._unverified: _native.Fence | None = None
+        self.unverified: dict[Block, _native.Fence] = {}
+        """The fence that each block has written in this transaction."""
 
     async def execute(self, statement: Statement) -> Any:
         """Executes a statement, and returns its first row or None."""
@@ -78,12 +71,9 @@ class Connection:
         """Returns True if nothing has run since the last commit or rollback."""
         return False
 
-    def check(self, block: Block) -> None:
-        """Raises if the transaction is known to have ended."""
-
-    def track_transaction(self) -> Callable[[], bool | None]:
-        """Returns a function for ``UncommittedFence.is_open``, which keeps no connection alive."""
-        return lambda: None
+    def record(self, lease: Any) -> Record | None:
+        """Returns a record that ends with the transaction, if that may outlast the block."""
+        return None
 
     def may_have_old_snapshot(self) -> bool:
         if self.dialect == "sqlite":
@@ -93,38 +83,24 @@ class Connection:
     async def write(self, fence: _native.Fence, lease: Any, start: str) -> None:
         """Writes the tokens of a lease. Raises Retry if the transaction must begin again."""
         await self.run_procedure(fence, fence.write(lease._native, self.dialect, start))
-        if not self.written:
-            self._unverified = fence
-            self.has_doubt |= start == "joined"  # the body may roll back to an older savepoint
-        self.written.update(dict.fromkeys(lease.tokens, (fence, lease)))
 
-    async def verify(self, is_held: bool) -> None:
+    async def verify(self, fence: _native.Fence, lease: Any) -> None:
         """Raises unless this is still the fenced transaction, and it can commit."""
-        fence, self._unverified = self._unverified, None
-        if fence is not None:
-            await self.run_procedure(fence, fence.verify(await self.is_idle()))
-
-    async def run(self, statement: Statement) -> Any:
-        """Executes a statement of fencelock."""
-        try:
-            self.is_running_own = True
-            return await self.execute(statement)
-        finally:
-            self.is_running_own = False
+        await self.run_procedure(fence, fence.verify(await self.is_idle()))
 
     async def run_procedure(self, fence: _native.Fence, action: Any) -> None:
         """Executes statements until the procedure is done. Raises Retry or its error."""
-        self.last_error = None
+        last_error = None
         while action is not None:
             statement = Statement(action[0], tuple(action[1]), action[2])
             try:
-                row = await self.run(statement)
+                row = await self.execute(statement)
             except Exception as error:
-                self.last_error = error
+                last_error = error
                 action = report_failure(fence, error)
             else:
                 executed = partial(fence.executed, _first_value(row, statement))
-                action = _next_action(executed, self.last_error)
+                action = _next_action(executed, last_error)
 
 
 class WatchedConnection(Connection):
@@ -132,48 +108,57 @@ class WatchedConnection(Connection):
 
     is_statement_unfinished = False
     """True during a statement of the body, and after its failure."""
+    has_doubt = False
+    """True if the fence may be gone, although the driver shows an open transaction."""
     _has_ended = False
-
-    def library_has_ended(self) -> bool:
-        """Returns True if the library knows that the fenced transaction has ended."""
-        raise NotImplementedError
+    _is_running_own = False
 
     def has_ended(self) -> bool:
-        self._has_ended = self._has_ended or self.library_has_ended() or self.status() == "idle"
+        """Returns True if the fenced transaction is known to have ended."""
+        self._has_ended = self._has_ended or self.status() == "idle"
         return self._has_ended
 
     async def is_idle(self) -> bool:
         return self.has_ended() and self.status() != "open"
 
-    def check(self, block: Block) -> None:
-        block.scope.check()
-        if self.has_ended():
-            raise block.scope.fail(block.error("ended"))
-
     def before_statement(self, block: Block) -> None:
-        if not self.is_running_own:
-            self.check(block)
+        """Raises if a statement of the body would run without the fence."""
+        if not self._is_running_own:
+            block.shared.check()
+            if self.has_ended():
+                raise block.shared.fail(block.error("ended"))
             self.has_doubt |= self.is_statement_unfinished  # MySQL rolls back after a deadlock
             self.is_statement_unfinished = True
 
     def after_statement(self) -> None:
-        if not self.is_running_own:
+        if not self._is_running_own:
             self.is_statement_unfinished = False
             self.has_ended()  # remembers a COMMIT in SQL
 
-    async def verify(self, is_held: bool) -> None:
+    async def run_procedure(self, fence: _native.Fence, action: Any) -> None:
+        try:
+            self._is_running_own = True
+            await super().run_procedure(fence, action)
+        finally:
+            self._is_running_own = False
+
+    async def write(self, fence: _native.Fence, lease: Any, start: str) -> None:
+        self.has_doubt |= start == "joined"  # the body may roll back to an older savepoint
+        await super().write(fence, lease, start)
+
+    async def verify(self, fence: _native.Fence, lease: Any) -> None:
         # The library misses work on the driver's own cursor. That matters once the lease is lost.
-        has_doubt = self.has_doubt or self.is_statement_unfinished or not is_held
-        fence, has_ended, is_open = self._unverified, self.has_ended(), self.status() == "open"
+        has_doubt = self.has_doubt or self.is_statement_unfinished or not lease.held
+        has_ended, is_open = self.has_ended(), self.status() == "open"
         if has_doubt or has_ended or not is_open:
-            await super().verify(is_held)
-        if fence is not None and has_ended and is_open:
+            await super().verify(fence, lease)
+        if has_ended and is_open:
             raise fence.error("ended")  # MySQL's row doesn't show that a new transaction has begun
 
 
 def driver_status(driver: Any) -> Status | None:
     """Returns the status from the server's last reply, or None if it is unknown or an error."""
-    with suppress(AttributeError):  # not every driver has a status
+    with suppress(Exception):  # the driver has no status, or its connection is closed
         if hasattr(driver, "is_in_transaction"):  # asyncpg
             return "open" if driver.is_in_transaction() else "idle"
         # asyncmy has the same attribute, but keeps the old value after a COMMIT in SQL.

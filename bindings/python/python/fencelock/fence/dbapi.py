@@ -11,10 +11,12 @@ from collections.abc import Callable
 from typing import Any
 
 from .._errors import InvalidArgument
+from .._python310 import add_note
 from .block import Block
 from .connection import (
     Connection,
     Statement,
+    describe,
     driver_status,
     is_autocommit,
     mysql_dialect,
@@ -22,7 +24,13 @@ from .connection import (
 )
 from .coroutines import clean_up, maybe_await
 from .target import Target
-from .uncommitted import reference
+
+_MYSQL_TRANSACTION_IN_PROGRESS = 1568
+_MYSQL_KEEP_ACCESS_MODE = (
+    "SET /*M! @@tx_read_only = @@tx_read_only */ "
+    "/*!80000 @@transaction_read_only = @@transaction_read_only */"
+)
+"""Changes nothing, but fails inside a transaction. MySQL has no variable that shows one."""
 
 
 class DriverConnection(Connection):
@@ -44,17 +52,11 @@ class DriverConnection(Connection):
         return not await self.is_open() and not await self.is_autocommit()
 
     async def must_join(self, block: Block) -> bool:
-        """Returns True if a transaction is open, and raises if the block can't join it."""
-        if is_open := await self.is_open():
-            await block.check_join(self)
-        return is_open
+        """Returns True if the caller has a transaction open."""
+        return await self.is_open()
 
     async def is_autocommit(self) -> bool:
         return bool(await maybe_await(is_autocommit(self.driver)))
-
-    async def is_explicit(self) -> bool:
-        """Returns True if only the code that began the open transaction can safely end it."""
-        return await self.is_autocommit()
 
     async def _set_autocommit(self, is_on: bool) -> None:
         if hasattr(self.driver, "set_autocommit"):
@@ -92,21 +94,19 @@ class PsycopgConnection(DriverConnection):
         return await run_on_cursor(cursor, statement, "${}" if is_raw else "%s")
 
     async def must_join(self, block: Block) -> bool:
-        if self.driver.pgconn.pipeline_status:
+        if self.driver.info.pipeline_status:
             raise InvalidArgument(
                 f'lock "{block.name}": a pipeline is open on the connection, and would report too '
                 "late that another holder was faster. Open it inside the block"
             )
         return await super().must_join(block)
 
-    async def is_explicit(self) -> bool:
-        # psycopg forbids a commit inside `transaction()`, but only this error reveals that block.
+    async def commit(self) -> None:
         try:
-            await self._set_autocommit(self.driver.autocommit)
-        except Exception as error:
-            if "transaction()" in str(error):
-                return True
-        return await super().is_explicit()
+            await super().commit()
+        except self.driver.ProgrammingError as error:
+            add_note(error, "Inside psycopg's `transaction()`, pass commit=False to fencelock.")
+            raise
 
 
 class Pg8000Connection(DriverConnection):
@@ -154,12 +154,13 @@ class MysqlConnection(DriverConnection):
         return True  # the drivers' status misses a transaction that has only read
 
     async def must_join(self, block: Block) -> bool:
-        await block.check_join(self)
-        return self.last_error is not None  # the core's probe fails inside a transaction
-
-    def track_transaction(self) -> Callable[[], bool | None]:
-        driver = reference(self.driver)
-        return lambda: False if driver_status(driver()) == "idle" else None
+        try:
+            await self.execute(Statement(_MYSQL_KEEP_ACCESS_MODE))
+        except Exception as error:
+            if describe(error)[1] == _MYSQL_TRANSACTION_IN_PROGRESS:
+                return True
+            raise
+        return False
 
     async def _set_autocommit(self, is_on: bool) -> None:
         await self.execute(Statement(f"SET autocommit = {int(is_on)}"))
@@ -221,10 +222,7 @@ class DriverTarget(Target):
     def __init__(self, given: Any, is_async: bool) -> None:
         super().__init__(given)
         self.is_async = is_async
-
-    async def reopen(self, handle: Any) -> Connection | None:
-        connection = driver_connection(handle)
-        return connection if connection is not None and await connection.is_open() else None
+        self.may_hold_rows = not self.is_pool and driver_status(given) != "idle"
 
     async def _must_join(self, block: Block, connection: DriverConnection) -> bool:
         return await connection.must_join(block)
@@ -234,7 +232,8 @@ class DriverTarget(Target):
         if connection is None:
             raise TypeError(f"the pool returned an unknown {type(self.value)}; write an Adapter")
         if await self._must_join(block, connection):
-            if block.options.commit and await connection.is_explicit():
+            await block.check_join(connection)
+            if block.options.commit and await connection.is_autocommit():
                 raise InvalidArgument(
                     f'lock "{block.name}": a transaction is open that only your code can commit. '
                     "Pass commit=False, or take the lock before the transaction begins"
@@ -290,9 +289,10 @@ class PoolTarget(DriverTarget):
         self._borrow = borrow
         self._give_back = give_back
 
-    async def connect(self, block: Block) -> None:
+    async def begin(self, block: Block) -> None:
         async with block.waiting_for_pool() as limit:
             self.value = self._borrowed = await maybe_await(self._borrow(limit))
+        await super().begin(block)
 
     async def _must_join(self, block: Block, connection: DriverConnection) -> bool:
         if await connection.is_open():

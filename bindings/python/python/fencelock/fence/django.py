@@ -1,67 +1,59 @@
 """Django's ``atomic`` on one alias. An execute wrapper watches that alias during the block."""
 
 import importlib
-import weakref
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
 from django.apps import apps
-from django.db import DatabaseError, connections, transaction
+from django.db import Error, connections, transaction
 from django.utils.asyncio import async_unsafe
 
 from .._errors import InvalidArgument, Unfenced, Unsupported
 from .._python310 import add_note
 from .block import Block
-from .connection import Connection, Statement, WatchedConnection, mysql_dialect, run_on_cursor
+from .connection import Statement, WatchedConnection, mysql_dialect, run_on_cursor
 from .target import Target
+from .uncommitted import Record
 
 
 class DjangoConnection(WatchedConnection):
     """The connection of an alias. It uses Django's cursors, so query logs show the fence."""
 
-    def __init__(self, database: Any) -> None:
-        driver = database.connection
-        dialect = mysql_dialect(driver) if database.vendor == "mysql" else database.vendor
-        super().__init__(dialect, database, driver)
+    def __init__(self, database: Any, is_joined: bool) -> None:
+        with database.cursor() as cursor:
+            driver = getattr(cursor, "connection", None)  # optional in DB-API
+        is_mysql = database.vendor == "mysql" and driver is not None
+        super().__init__(mysql_dialect(driver) if is_mysql else database.vendor, database, driver)
+        self._is_joined = is_joined
 
     async def execute(self, statement: Statement) -> Any:
         return await run_on_cursor(self.handle.cursor(), statement, "%s")
 
-    def library_has_ended(self) -> bool:
-        return bool(self.handle.closed_in_transaction or self.handle.connection is not self.driver)
+    def has_ended(self) -> bool:
+        return not _in_atomic(self.handle.alias) or super().has_ended()
 
-    async def verify(self, is_held: bool) -> None:
-        if not self.handle.get_rollback():
-            await super().verify(is_held)
-
-    def track_transaction(self) -> Callable[[], bool | None]:
-        if self.dialect == "postgresql" or not self.handle.in_atomic_block:
-            return super().track_transaction()
-        database = weakref.ref(self.handle)
-        outermost = [weakref.ref(self.handle.atomic_blocks[0])]
-
-        def on_commit() -> None:
-            outermost.clear()
-
-        def is_open() -> bool | None:
-            found = database()
-            if found is None or not any(each() in found.atomic_blocks for each in outermost):
-                return False
-            # A rollback to a savepoint also drops the callback, but MySQL keeps the row locked.
-            return any(on_commit in entry for entry in found.run_on_commit) or None
-
-        self.handle.on_commit(on_commit)
-        return is_open
+    def record(self, lease: Any) -> Record | None:
+        if not self._is_joined:
+            return None
+        using = self.handle.alias
+        records = [Record(lease, lambda: _in_atomic(using))]
+        transaction.on_commit(records.clear, using)  # a rollback drops the callback and its list
+        return records[0]
 
 
 class DjangoTarget(Target):
     """An alias of ``DATABASES``. The body gets the lease."""
 
+    has_savepoints = True
+
     def __init__(self, using: str) -> None:
+        self._using = using
         self._database: Any = connections[using]
         super().__init__(self._database)
-        self._atomic = transaction.atomic(using)
+        # A rollback to a savepoint drops the record, but MySQL keeps the row locked.
+        self.may_hold_rows = self._database.vendor == "mysql" and _in_atomic(using)
+        self._atomic: transaction.Atomic | None = None
         self._hooks = ExitStack()
 
     def check_block(self, name: str, is_async: bool) -> None:
@@ -76,42 +68,27 @@ class DjangoTarget(Target):
             raise Unsupported(
                 f'lock "{name}": the fence needs PostgreSQL, MySQL, MariaDB or SQLite'
             )
-        self._database.validate_no_broken_transaction()
-
-    async def reopen(self, handle: Any) -> Connection | None:
-        return DjangoConnection(handle) if handle.in_atomic_block else None
-
-    async def connect(self, block: Block) -> None:
-        """Waits until the pool has a connection, because Django only applies the pool's timeout."""
-        pool = getattr(self._database, "pool", None)
-        if pool and self._database.connection is None and block.options.timeout is not None:
-            pool.open()
-            async with block.waiting_for_pool() as limit:
-                with self._database.wrap_database_errors:
-                    pool.putconn(pool.getconn(limit))
 
     async def begin(self, block: Block) -> None:
-        database = self._database
-        if database.in_atomic_block:
+        if _in_atomic(self._using):
             await self._join(block)
-        elif database.get_autocommit():
+        elif transaction.get_autocommit(self._using):
             self.has_begun = True
-            self._atomic.__enter__()
-            await block.add(DjangoConnection(database), "own")
+            self._enter_atomic()
+            await block.add(DjangoConnection(self._database, is_joined=False), "own")
         else:
             raise InvalidArgument(
-                f'lock "{block.name}": autocommit is off for "{database.alias}", so the block '
+                f'lock "{block.name}": autocommit is off for "{self._using}", so the block '
                 "wouldn't commit. Turn autocommit on, and use `atomic`"
             )
 
     async def _join(self, block: Block) -> None:
-        self.has_outer_transaction = True
-        connection = DjangoConnection(self._database)
+        connection = DjangoConnection(self._database, is_joined=True)
         try:
             await block.check_join(connection)
             await block.add(connection, "joined")
-        except (DatabaseError, Unfenced):
-            self._database.set_rollback(True)  # a deadlock may have undone the earlier writes
+        except (Error, Unfenced):
+            transaction.set_rollback(True, self._using)  # a deadlock undoes the earlier writes
             raise
         except (InvalidArgument, TimeoutError) as error:
             add_note(
@@ -123,7 +100,9 @@ class DjangoTarget(Target):
 
     async def before_body(self, block: Block) -> None:
         self.value = block.lease
-        if block.outer is not None:
+        if not self.has_begun:
+            self._enter_atomic()
+        if block.is_nested:
             return
         connection = _connection_of(block)
 
@@ -140,20 +119,33 @@ class DjangoTarget(Target):
     async def after_body(self, block: Block) -> None:
         self._hooks.close()
         connection = _connection_of(block)
-        if connection.library_has_ended():
+        if not _in_atomic(self._using):
             raise block.error("ended")
-        # Django would roll back in silence. That is only right after `set_rollback(True)`.
-        if self._database.get_rollback() and connection.is_statement_unfinished:
-            raise block.failed_statement_error()
+        rolls_back = transaction.get_rollback(self._using)
+        if self.has_begun and not rolls_back:
+            return
+        # A rollback needs no fence, and the release of a younger savepoint proves the fence.
+        connection.unverified.pop(block, None)
+        has_failed = connection.is_statement_unfinished
+        if rolls_back and has_failed:
+            raise block.failed_statement_error()  # Django would roll back in silence
+        try:
+            if rolls_back:
+                self._check_not_closed()
+            self._leave_atomic(None)
+        except Error as error:
+            failure = block.failed_statement_error() if has_failed else block.error("ended")
+            raise failure from error
 
-    async def set_savepoint(self, block: Block, connection: Connection) -> None:
-        self._atomic.__enter__()
-
-    async def release_savepoint(self, block: Block, connection: Connection) -> None:
-        self._leave_atomic(None)
-
-    async def roll_back_to_savepoint(self, block: Block) -> None:
-        self._leave_atomic(RuntimeError("the block failed"))
+    def _check_not_closed(self) -> None:
+        """Tells ``set_rollback(True)`` from a closed connection, which sets the same flag."""
+        try:
+            transaction.set_rollback(False, self._using)
+            with self._database.cursor() as cursor:
+                cursor.execute("SELECT 1")
+                cursor.fetchall()
+        finally:
+            transaction.set_rollback(True, self._using)
 
     async def commit(self) -> None:
         self._leave_atomic(None)
@@ -164,13 +156,28 @@ class DjangoTarget(Target):
     async def close(self) -> None:
         self._leave_atomic(RuntimeError("the block was interrupted"))
 
+    def _enter_atomic(self) -> None:
+        atomic = transaction.atomic(self._using)
+        atomic.__enter__()
+        self._atomic = atomic
+
     def _leave_atomic(self, error: BaseException | None) -> None:
         self._hooks.close()
-        if self._atomic in self._database.atomic_blocks:
-            self._atomic.__exit__(None if error is None else type(error), error, None)
+        atomic, self._atomic = self._atomic, None
+        if atomic is not None:
+            atomic.__exit__(None if error is None else type(error), error, None)
+
+
+def _in_atomic(using: str) -> bool:
+    """Returns True inside ``atomic``. Unlike ``get_autocommit``, this takes no connection."""
+    try:
+        transaction.get_rollback(using)
+    except transaction.TransactionManagementError:
+        return False
+    return True
 
 
 def _connection_of(block: Block) -> DjangoConnection:
-    (connection,) = block.scope.connections
+    (connection,) = block.shared.connections
     assert isinstance(connection, DjangoConnection)
     return connection

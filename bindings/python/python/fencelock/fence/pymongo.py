@@ -8,6 +8,7 @@ from typing import Any
 from pymongo import ReadPreference
 from pymongo.errors import PyMongoError
 
+from .. import _native
 from .block import Block
 from .connection import Connection, Statement
 from .coroutines import clean_up, enter, maybe_await
@@ -26,11 +27,10 @@ class MongoConnection(Connection):
         document = (await maybe_await(command)).get("value")
         return document and [document.get("fencelock")]
 
-    async def verify(self, is_held: bool) -> None:
-        await super().verify(is_held)
+    async def verify(self, fence: _native.Fence, lease: Any) -> None:
+        await super().verify(fence, lease)
         # pymongo doesn't show if the body began another transaction, and the core checks one name.
-        if len(self.written) > 1:
-            fence, lease = next(iter(self.written.values()))
+        if len(lease.tokens) > 1:
             await self.write(fence, lease, "joined")
 
 
@@ -63,21 +63,14 @@ class MongoTarget(Target):
         await maybe_await(self.value.start_transaction(read_preference=ReadPreference.PRIMARY))
 
     async def after_body(self, block: Block) -> None:
-        if block.outer is None and not self.value.in_transaction:
+        if not self.value.in_transaction:
+            if block.is_nested:
+                raise block.error("ended")
             try:
                 await self.commit()  # only succeeds after a commit
             except PyMongoError as error:
                 raise block.error("ended") from error
             await self._start_transaction()
-
-    async def set_savepoint(self, block: Block, connection: Connection) -> None:
-        pass
-
-    async def release_savepoint(self, block: Block, connection: Connection) -> None:
-        pass
-
-    async def roll_back_to_savepoint(self, block: Block) -> None:
-        raise NotImplementedError("MongoDB has no savepoints")
 
     async def commit(self) -> None:
         await maybe_await(self.value.commit_transaction())

@@ -11,20 +11,23 @@ from functools import lru_cache
 from typing import Any
 
 from sqlalchemy import engine, event, exc, inspect, select, text
-from sqlalchemy.orm import Session, make_transient
+from sqlalchemy.orm import Session
 
 from .._errors import InvalidArgument, Unsupported
 from .._python310 import add_note
-from .block import Block, Start
-from .connection import Connection, Statement, WatchedConnection, is_autocommit
+from .block import Block, Start, open_blocks
+from .connection import Statement, WatchedConnection, is_autocommit
 from .coroutines import clean_up, maybe_await, run_blocking
 from .target import Target
+from .uncommitted import Record
 
 OLDEST_MYSQL = (8, 0, 16)
 BATCH = 500
 """The number of objects that one query refreshes."""
 
 _text = lru_cache(maxsize=256)(text)
+_records: weakref.WeakKeyDictionary[object, list[Record]] = weakref.WeakKeyDictionary()
+"""Keeps the records of each transaction alive."""
 
 
 def sqlalchemy_target(given: Any, refresh: bool, unfenced: Collection[object]) -> Target:
@@ -38,9 +41,9 @@ def sqlalchemy_target(given: Any, refresh: bool, unfenced: Collection[object]) -
     if isinstance(_blocking(given), Session):
         return SessionTarget(given, None, refresh, unfenced)
     if isinstance(_blocking(given), engine.Engine):
-        return SqlalchemyTarget(given, given, refresh)
+        return SqlalchemyTarget(given, given)
     if isinstance(_blocking(given), engine.Connection):
-        return SqlalchemyTarget(given, None, refresh)
+        return SqlalchemyTarget(given, None)
     raise TypeError(
         f"no fenced transaction can begin on {type(given).__name__}; pass an engine, a session, a "
         "sessionmaker or an open connection of SQLAlchemy"
@@ -68,12 +71,19 @@ class SqlalchemyConnection(WatchedConnection):
         result = self.handle.execute(_text(statement.format(":p{}")), values)
         return result.first() if result.returns_rows else None
 
-    def library_has_ended(self) -> bool:
-        return not self._transaction.is_active
+    def has_ended(self) -> bool:
+        return not self._transaction.is_active or super().has_ended()
 
-    def track_transaction(self) -> Callable[[], bool | None]:
+    def record(self, lease: Any) -> Record | None:
         transaction = weakref.ref(self._transaction)
-        return lambda: getattr(transaction(), "is_active", False)
+        record = Record(lease, lambda: getattr(transaction(), "is_active", False))
+        _records.setdefault(self._transaction, []).append(record)
+        return record
+
+    def start(self) -> Start:
+        """Returns ``own`` if autocommit can be ruled out without statements."""
+        is_known = self.status() is not None or is_autocommit(self.driver) is False
+        return "own" if is_known and self.dialect != "sqlite" else "unverified"
 
     def check_support(self, name: str) -> None:
         if isinstance(self._transaction, engine.TwoPhaseTransaction):
@@ -85,14 +95,13 @@ class SqlalchemyConnection(WatchedConnection):
 class SqlalchemyTarget(Target):
     """A connection, or an engine as its ``factory``. The body must not continue after a commit."""
 
-    def __init__(self, value: Any, factory: Any, refresh: bool) -> None:
+    def __init__(self, value: Any, factory: Any) -> None:
+        self.is_pool = factory is not None
         super().__init__(_blocking(factory or value))
         self.value = value
         self.is_async = _blocking(value) is not value
-        self.is_pool = factory is not None
         self._factory = factory
-        self._refreshes = refresh
-        self._must_close = self._has_written = False
+        self._must_close = False
         self._listeners = ExitStack()
         self._statement_listeners = ExitStack()
 
@@ -100,19 +109,12 @@ class SqlalchemyTarget(Target):
     def _handle(self) -> Any:
         return _blocking(self.value)
 
-    def joins(self, outer: Block) -> bool:
-        target = outer.target
-        if not isinstance(target, SqlalchemyTarget):
+    def joins(self, outer: Target) -> bool:
+        if not isinstance(outer, SqlalchemyTarget):
             return False
-        if self.is_pool and not getattr(target._handle, "is_active", True):
+        if self.is_pool and not getattr(outer._handle, "is_active", True):
             return False  # this is a callback of a commit inside the outer block
-        connections = (connection.handle for connection in outer.scope.connections)
-        return self.identity in (target.identity, target._handle, *connections)
-
-    def join(self, outer: Target) -> None:
-        assert isinstance(outer, SqlalchemyTarget)
-        if self.is_pool or (self._factory is not None and self._factory is outer._factory):
-            self.value = outer.value
+        return self.identity in (outer.identity, outer._handle)
 
     async def call(self, steps: Callable[[], Coroutine[Any, Any, None]]) -> None:
         if self.is_async:
@@ -120,22 +122,20 @@ class SqlalchemyTarget(Target):
         else:
             await steps()
 
-    async def reopen(self, handle: Any) -> Connection | None:
-        return SqlalchemyConnection(handle)
-
-    async def connect(self, block: Block) -> None:
+    async def begin(self, block: Block) -> None:
         try:
             async with block.waiting_for_pool():
                 await self._connect(block)
         except exc.TimeoutError as error:
             raise block.error("pool_timeout") from error
+        await self.call(lambda: self._fence(block))
 
     async def _connect(self, block: Block) -> None:
         if self._factory is not None:
             self.value = await maybe_await(self._factory.connect())
             self._must_close = True
 
-    async def begin(self, block: Block) -> None:
+    async def _fence(self, block: Block) -> None:
         if not self._handle.in_transaction():
             self.has_begun = True
             self._handle.begin()
@@ -147,29 +147,18 @@ class SqlalchemyTarget(Target):
             await block.check_join(connection)
             await block.add(connection, "joined")
             return
-        await block.add(connection, self._start(connection))
+        await block.add(connection, connection.start())
         if connection.status() == "idle":
             raise block.error("autocommit")
 
-    def _start(self, connection: SqlalchemyConnection) -> Start:
-        """Returns ``own`` if autocommit and an old snapshot can be ruled out without statements."""
-        if connection.dialect == "sqlite":
-            return "unverified"
-        if connection.status() is None and is_autocommit(connection.driver) is not False:
-            return "unverified"
-        if connection.dialect == "postgresql":
-            return "own"  # the write fails in an old snapshot
-        # A listener of the application may have read a table, which begins MySQL's snapshot.
-        handle = connection.handle
-        listeners = (
-            getattr(self._handle.dispatch, "after_begin", None),
-            handle.dispatch.begin,
-            handle.dispatch.engine_connect,
-            handle.engine.pool.dispatch.checkout,
-        )
-        return "unverified" if any(listeners) else "own"
-
     def _watch(self, block: Block, handle: Any) -> SqlalchemyConnection:
+        for outer in open_blocks():
+            is_fenced = any(handle is each.handle for each in outer.shared.connections)
+            if is_fenced and not outer.shared.is_committing:
+                raise InvalidArgument(
+                    f'lock "{block.name}": the block of lock "{outer.name}" uses this connection '
+                    "through another object. Pass the same session or connection to both blocks"
+                )
         connection = SqlalchemyConnection(handle)
         connection.check_support(block.name)
 
@@ -180,11 +169,8 @@ class SqlalchemyTarget(Target):
             _: Any, cursor: Any, sql: str, values: Any, context: Any, many: bool
         ) -> None:
             connection.after_statement()
-            if context is not None and not connection.is_running_own:
-                is_dml = context.isinsert or context.isupdate or context.isdelete
-                self._has_written = self._has_written or is_dml or cursor.description is None
-                # A streamed result can still fail while the body fetches it.
-                connection.has_doubt |= bool(context.execution_options.get("stream_results"))
+            if context is not None and context.execution_options.get("stream_results"):
+                connection.has_doubt = True  # the result can still fail while the body fetches it
 
         try:
             _listen(self._statement_listeners, handle, before_cursor_execute, after_cursor_execute)
@@ -193,30 +179,8 @@ class SqlalchemyTarget(Target):
             connection.has_doubt = True
         return connection
 
-    def _sessions(self, block: Block) -> list[Session]:
-        """Returns the sessions of all open blocks in this transaction."""
-        handles = dict.fromkeys(_blocking(each.target.value) for each in block.scope.blocks)
-        return [handle for handle in handles if isinstance(handle, Session)]
-
-    def _has_new_handle(self, block: Block) -> bool:
-        """Returns True for a nested block on another object than all enclosing blocks."""
-        outer = [_blocking(each.target.value) for each in block.scope.blocks if each is not block]
-        return bool(outer) and self._handle not in outer
-
-    async def before_body(self, block: Block) -> None:
-        for session in self._sessions(block):
-            session.flush()  # a refresh or a rollback to the savepoint would drop these changes
-            if self._refreshes and (not block.is_reentry or self._has_new_handle(block)):
-                _refresh(session, self.is_async)
-
     async def after_body(self, block: Block) -> None:
-        for session in self._sessions(block):
-            if not session.is_active:
-                raise block.failed_statement_error()
-            session.flush()
-            if self._refreshes and session is not self._handle:
-                _refresh(session, self.is_async)  # it hasn't seen the writes of this block
-        if any(connection.handle.closed for connection in block.scope.connections):
+        if any(connection.handle.closed for connection in block.shared.connections):
             raise block.error("ended")
 
     async def commit(self) -> None:
@@ -248,15 +212,14 @@ class SessionTarget(SqlalchemyTarget):
     def __init__(
         self, value: Any, factory: Any, refresh: bool, unfenced: Collection[object]
     ) -> None:
-        super().__init__(value, factory, refresh)
+        super().__init__(value, factory)
+        self._refreshes = refresh
         self._unfenced = [_blocking(bind) for bind in unfenced]
         if not all(isinstance(bind, engine.Engine) for bind in self._unfenced):
             raise TypeError("unfenced must list engines")
-        self._added: list[weakref.ref[object]] = []
         self._first: Any = None
         if isinstance(self._handle.bind, engine.Connection):  # its sessions share one transaction
-            self.identity = self._handle.bind
-            self.is_pool = self.is_pool and not self.identity.in_transaction()
+            self.key = id(self._handle.bind)
 
     async def _connect(self, block: Block) -> None:
         self._must_close = self._factory is not None
@@ -273,15 +236,14 @@ class SessionTarget(SqlalchemyTarget):
                 f'lock "{block.name}": with `unfenced`, the block might fence nothing. Give the '
                 "session a default bind, which is always fenced"
             )
-        self.has_outer_transaction = isinstance(bind, engine.Connection) and bind.in_transaction()
         if not session.in_transaction():
-            self.has_begun = not self.has_outer_transaction
+            self.has_begun = not (isinstance(bind, engine.Connection) and bind.in_transaction())
             session.begin()
         if bind is not None:
             self._unfenced = [each for each in self._unfenced if each is not bind.engine]
             self._first = session.connection(bind_arguments={"bind": bind})
 
-    async def begin(self, block: Block) -> None:
+    async def _fence(self, block: Block) -> None:
         if self._first is not None:
             await self._fence_first(block, self._first)
         self._follow_transactions(block)
@@ -289,12 +251,12 @@ class SessionTarget(SqlalchemyTarget):
             self._follow_open_binds(block)
 
     def _fence_later(self, block: Block, handle: Any, may_have_read: bool) -> None:
-        is_fenced = any(handle is connection.handle for connection in block.scope.connections)
+        is_fenced = any(handle is connection.handle for connection in block.shared.connections)
         if is_fenced or handle.engine in self._unfenced:
             return
         try:
             connection = self._watch(block, handle)
-            block.scope.check()
+            block.shared.check()
             if may_have_read:
                 run_blocking(block.check_join(connection))
             run_blocking(block.add(connection, "joined"))
@@ -302,13 +264,13 @@ class SessionTarget(SqlalchemyTarget):
             if self._first is not None and handle.engine is not self._first.engine:
                 cure = "If that bind needs no fence, pass unfenced=[engine]"
                 add_note(error, f"The session used {handle.engine.url!r}. {cure}.")
-            block.scope.fail(error)
+            block.shared.fail(error)
             raise
 
     def _follow_transactions(self, block: Block) -> None:
         """Fences each further transaction of the session, and verifies it before its commit."""
-        scope = block.scope
-        is_first, is_settled = True, False
+        shared = block.shared
+        is_settled = False
 
         def after_begin(_: Session, transaction: Any, handle: Any) -> None:
             self._fence_later(block, handle, may_have_read=transaction.nested)
@@ -317,27 +279,20 @@ class SessionTarget(SqlalchemyTarget):
             nonlocal is_settled
             if not session.in_nested_transaction():
                 session.flush()
-                run_blocking(scope.verify())
+                for each in reversed(shared.blocks):
+                    run_blocking(each.verify())
                 is_settled = True
 
         def after_rollback(session: Session) -> None:
             nonlocal is_settled
-            is_settled = not session.in_nested_transaction()
+            is_settled |= not session.in_nested_transaction()
 
         def after_transaction_end(_: Session, transaction: Any) -> None:
-            nonlocal is_first, is_settled
-            if transaction.parent is not None:
-                return
-            if not is_settled and (is_first or self._has_written or self._added):
-                scope.fail(block.error("ended"))  # `close` has dropped the work
-            is_first = is_settled = self._has_written = False
-            self._statement_listeners.close()
-            for connection in scope.connections if self.has_outer_transaction else ():
-                block.remember_fences(connection)
-            scope.connections.clear()
-            for each in scope.blocks:
-                if isinstance(each.target, SessionTarget):
-                    each.target._added.clear()
+            if transaction.parent is None:
+                if not is_settled:
+                    shared.fail(block.error("ended"))  # `close` has dropped all of the work
+                self._statement_listeners.close()
+                shared.connections.clear()
 
         listeners = after_begin, before_commit, after_rollback, after_transaction_end
         _listen(self._listeners, self._handle, *listeners)
@@ -359,26 +314,15 @@ class SessionTarget(SqlalchemyTarget):
         _listen(self._listeners, self._handle, do_orm_execute, before_flush)
 
     async def before_body(self, block: Block) -> None:
-        def transient_to_pending(_: Session, instance: object) -> None:
-            self._added.append(weakref.ref(instance))
-
-        await super().before_body(block)
-        _listen(self._listeners, self._handle, transient_to_pending)
+        if self._refreshes and not block.is_reentry:
+            self._handle.flush()  # the refresh would drop these changes
+            _refresh(self._handle, self.is_async)
 
     async def after_body(self, block: Block) -> None:
+        if not self._handle.is_active:
+            raise block.failed_statement_error()
+        self._handle.flush()
         await super().after_body(block)
-        if self._has_new_handle(block) and block.options.commit:
-            await self.commit()  # this leaves the transaction of the outer block open
-
-    async def roll_back_to_savepoint(self, block: Block) -> None:
-        """Resets the objects itself, because ``begin_nested`` would run ``after_commit`` early."""
-        await super().roll_back_to_savepoint(block)
-        session = self._handle
-        for instance in (added() for added in self._added):
-            if instance is not None:
-                make_transient(instance)
-        session.add_all(list(session.deleted))
-        _refresh(session, self.is_async)
 
     async def commit(self) -> None:
         if self._handle.in_nested_transaction():  # SQLAlchemy 1.4 would only end the savepoint

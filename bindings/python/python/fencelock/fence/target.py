@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
-from .connection import Connection, Statement
-
 if TYPE_CHECKING:
     from .block import Block
 
@@ -14,10 +12,11 @@ if TYPE_CHECKING:
 class Target:
     """Runs a transaction on the object that you passed. Each block has its own instance.
 
-    The outermost block calls ``connect`` and ``begin``, and a nested block calls ``join``. A block
-    that leaves the transaction open puts a savepoint around its body. ``close`` ends each attempt.
+    A block calls ``begin``, ``before_body``, ``after_body``, ``commit`` or ``roll_back``, and
+    ``close``. A nested block neither begins nor commits.
 
-    After a signal handler has raised, ``roll_back`` and ``close`` may be called again.
+    This is no context manager, because a signal handler can interrupt an exit. The block then calls
+    ``roll_back`` and ``close`` again.
     """
 
     is_async = False
@@ -25,14 +24,18 @@ class Target:
     """True if each block gets its own connection."""
     has_begun = False
     """True if this block began the transaction, so that a rollback undoes no earlier work."""
-    has_outer_transaction = False
-    """True if the caller's transaction stays open even after ``commit``."""
+    has_savepoints = False
+    """True if ``roll_back`` can undo a nested block alone."""
+    may_hold_rows = False
+    """True if an open transaction may hold fence rows that ``uncommitted`` doesn't know."""
 
     def __init__(self, given: Any) -> None:
         self.identity = given
         """A nested block with an equal identity joins the transaction."""
         self.value = given
         """The value that the body gets."""
+        self.key = object() if self.is_pool else id(given)
+        """The key of the target's open transaction in ``uncommitted``."""
 
     def check_block(self, name: str, is_async: bool) -> None:
         """Rejects ``with`` on an asynchronous target, and ``async with`` on a blocking one."""
@@ -40,24 +43,13 @@ class Target:
             kind, cure = ("asynchronous", "async with") if self.is_async else ("blocking", "with")
             raise TypeError(f'lock "{name}": the target of its transaction is {kind}; use `{cure}`')
 
-    def joins(self, outer: Block) -> bool:
+    def joins(self, outer: Target) -> bool:
         """Returns True if this target stands for the transaction of an enclosing block."""
-        return self.identity in (outer.target.identity, outer.target.value)
-
-    def join(self, outer: Target) -> None:
-        """Prepares a nested block."""
-        self.value = outer.value
+        return self.identity in (outer.identity, outer.value)
 
     async def call(self, steps: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Runs steps that use the target's connections."""
         await steps()
-
-    async def reopen(self, handle: Any) -> Connection | None:
-        """Returns the connection of an earlier block, or None if it has no transaction."""
-        return None
-
-    async def connect(self, block: Block) -> None:
-        """Waits for a connection."""
 
     async def begin(self, block: Block) -> None:
         """Begins or joins a transaction, and calls ``block.add`` for its connection."""
@@ -68,22 +60,11 @@ class Target:
     async def after_body(self, block: Block) -> None:
         """Sends pending writes, and raises if the library knows that the commit would fail."""
 
-    async def set_savepoint(self, block: Block, connection: Connection) -> None:
-        await connection.run(Statement(f"SAVEPOINT {block.savepoint}"))
-
-    async def release_savepoint(self, block: Block, connection: Connection) -> None:
-        await connection.run(Statement(f"RELEASE SAVEPOINT {block.savepoint}"))
-
-    async def roll_back_to_savepoint(self, block: Block) -> None:
-        for connection in block.scope.connections:
-            await connection.run(Statement(f"ROLLBACK TO SAVEPOINT {block.savepoint}"))
-            await self.release_savepoint(block, connection)
-
     async def commit(self) -> None:
         """Commits, and runs the library's callbacks."""
 
     async def roll_back(self, block: Block, error: BaseException) -> None:
-        """Rolls back the whole transaction."""
+        """Rolls back the transaction."""
 
     async def close(self) -> None:
         """Removes listeners, restores settings and returns the connection."""
