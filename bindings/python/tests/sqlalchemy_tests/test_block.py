@@ -311,6 +311,24 @@ def test_the_body_may_close_after_a_commit_or_roll_back(
     assert db.sales() == 1
 
 
+@on_mysql
+def test_g11_a_hook_that_reads_leaves_no_old_snapshot(
+    lock: Lock, db: Database, engine: Engine
+) -> None:
+    sessions = sessionmaker(engine)
+    with engine.connect() as earlier:
+        with lock.transaction(earlier, commit=False):
+            earlier.execute(SELL)
+
+        @event.listens_for(sessions, "after_begin")
+        def find_tenant(session: Session, transaction: object, connection: Any) -> None:
+            connection.execute(text("SELECT id FROM buyer")).all()
+            earlier.commit()
+
+        with lock.transaction(sessions) as session:
+            assert session.scalar(READ) == 99
+
+
 @on_postgresql
 def test_a_hook_may_set_the_isolation_level_of_each_transaction(lock: Lock, engine: Engine) -> None:
     sessions = sessionmaker(engine)

@@ -80,10 +80,21 @@ class SqlalchemyConnection(WatchedConnection):
         _records.setdefault(self._transaction, []).append(record)
         return record
 
-    def start(self) -> Start:
-        """Returns ``own`` if autocommit can be ruled out without statements."""
+    def start(self, given: Any) -> Start:
+        """Returns ``own`` if autocommit and an old snapshot can be ruled out without statements."""
         is_known = self.status() is not None or is_autocommit(self.driver) is False
-        return "own" if is_known and self.dialect != "sqlite" else "unverified"
+        if not is_known or self.dialect == "sqlite":
+            return "unverified"
+        if self.dialect == "postgresql":
+            return "own"  # the write fails in an old snapshot
+        # A listener of the application may have read a table, which begins MySQL's snapshot.
+        listeners = (
+            getattr(given.dispatch, "after_begin", None),
+            self.handle.dispatch.begin,
+            self.handle.dispatch.engine_connect,
+            self.handle.engine.pool.dispatch.checkout,
+        )
+        return "unverified" if any(listeners) else "own"
 
     def check_support(self, name: str) -> None:
         if isinstance(self._transaction, engine.TwoPhaseTransaction):
@@ -147,7 +158,7 @@ class SqlalchemyTarget(Target):
             await block.check_join(connection)
             await block.add(connection, "joined")
             return
-        await block.add(connection, connection.start())
+        await block.add(connection, connection.start(self._handle))
         if connection.status() == "idle":
             raise block.error("autocommit")
 
