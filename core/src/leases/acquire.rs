@@ -151,6 +151,7 @@ impl LockSpec {
                 ttl: self.options.ttl,
                 limit: self.options.holder_limit(),
                 metadata: "".into(),
+                missed_claim: false,
             });
             let request_timeout = client.settings.request_timeout;
             let entries = [None, None];

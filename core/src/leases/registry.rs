@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
@@ -95,11 +95,8 @@ impl Registry {
 }
 
 impl EventSink for Registry {
-    fn on_granted(&self, owner: OwnerId, token: u64) {
-        if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
-            inbox.token.fetch_max(token, Ordering::AcqRel);
-            inbox.waker.wake();
-        }
+    fn on_granted(&self, owner: OwnerId, _: u64) {
+        self.on_lock_changed(owner);
     }
 
     fn on_lock_changed(&self, owner: OwnerId) {
@@ -136,8 +133,6 @@ impl EventSink for Registry {
 /// arrives.
 #[derive(Default)]
 pub(crate) struct Inbox {
-    /// The highest token among the unread grant notifications, or 0 if there is none.
-    token: AtomicU64,
     changed: AtomicBool,
     waker: AtomicWaker,
 }
@@ -153,10 +148,6 @@ impl Inbox {
         let mut is_registered = false;
         poll_fn(|cx| {
             self.waker.register(cx.waker());
-            let token = self.token.swap(0, Ordering::AcqRel);
-            if token > 0 {
-                return Poll::Ready(Notification::Granted(token));
-            }
             if self.changed.swap(false, Ordering::AcqRel) {
                 return Poll::Ready(Notification::Changed);
             }

@@ -47,6 +47,7 @@ pub(super) struct Acquire<'a> {
     counters: &'a Arc<Counters>,
     metadata: OwnerMetadata,
     wait: WaitMachine,
+    has_restarted: bool,
     diagnostics: WaitDiagnostics,
     entry: QueueEntry,
     /// The call's request slot, from the end of its wait for the name until its first reply.
@@ -94,6 +95,7 @@ impl<'a> Acquire<'a> {
             counters,
             metadata,
             wait,
+            has_restarted: false,
             diagnostics: WaitDiagnostics::new(timeout, now),
             entry,
             slot: None,
@@ -121,7 +123,7 @@ impl<'a> Acquire<'a> {
             match Box::pin(Waiter::new(self).run(cancelled.as_mut())).await? {
                 Outcome::Held(lease) => return Ok(Some(lease)),
                 Outcome::Busy => return Ok(None),
-                Outcome::Restart => {}
+                Outcome::Restart => self.has_restarted = true,
             }
         }
     }
@@ -230,6 +232,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
             ttl: acquire.options.ttl,
             limit: acquire.options.holder_limit(),
             metadata: acquire.metadata.clone(),
+            missed_claim: acquire.has_restarted,
         });
         let inbox = acquire.client.registry.add_waiter(request.owner);
         Waiter { acquire, request, inbox, in_flight: None, is_settled: false }

@@ -27,6 +27,9 @@ pub(crate) struct LockRequest {
     /// [`NO_LIMIT`] for a shared one.
     pub(crate) limit: u32,
     pub(crate) metadata: OwnerMetadata,
+    /// True if this acquire has lost a queue entry before. Its claim window is then the whole waiter
+    /// ttl, so that a slow waiter doesn't starve.
+    pub(crate) missed_claim: bool,
 }
 
 /// The kind of an acquire request.
@@ -34,8 +37,8 @@ pub(crate) struct LockRequest {
 pub(crate) enum AcquireMode {
     /// Takes the lock or joins the queue. It is idempotent: an owner id gets only one queue entry.
     Enqueue,
-    /// Checks if a queued waiter was granted the lock, and keeps its queue entry alive. Never
-    /// creates a queue entry.
+    /// Claims the lock if it is reserved for this waiter, and otherwise keeps the queue entry
+    /// alive. Never creates a queue entry.
     Poll,
     /// Takes the lock if it is free and has no waiters. Never queues.
     Try,

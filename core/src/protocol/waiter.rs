@@ -10,7 +10,7 @@ use crate::name::Name;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::{Instant, STALL_THRESHOLD, stall_grace};
 use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
-use crate::protocol::timing::{PollSchedule, Validity, claim_window, deadline, last_stretch};
+use crate::protocol::timing::{PollSchedule, Validity, last_stretch};
 use crate::token::Token;
 
 /// The first poll interval while a client of another library holds the lock.
@@ -87,8 +87,6 @@ pub(crate) enum Event {
 /// A notification from the backend to one waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notification {
-    /// The lock was granted with this token.
-    Granted(u64),
     /// The lock's state may have changed, so the waiter should poll the backend.
     Changed,
     /// The waiter was woken without a change to its lock, for example because its client is
@@ -165,8 +163,6 @@ struct RequestState {
     queued: Option<(Instant, Queued)>,
     /// The first instant at which the backend had no room for this waiter in its queue.
     full_since: Option<Instant>,
-    /// The highest token received in a grant notification, or 0 if there was none.
-    pushed_token: u64,
     foreign_poll_interval: Duration,
     /// The instant at which the waiter's timer should fire.
     wake_at: Instant,
@@ -198,7 +194,6 @@ impl RequestState {
             backoff: INITIAL_BACKOFF,
             queued: None,
             full_since: None,
-            pushed_token: 0,
             foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
             wake_at: Instant::NEVER,
             grace_until: Instant::from_nanos(0),
@@ -300,10 +295,6 @@ impl WaitMachine {
             }
             Event::Reply(Ok(reply)) => self.on_reply(reply, now),
             Event::Reply(Err(error)) => self.on_error(error, now),
-            Event::Notification(Notification::Granted(token)) => {
-                self.owner.pushed_token = self.owner.pushed_token.max(token);
-                self.claim_pushed_grant(now)
-            }
             Event::Notification(Notification::Changed) => {
                 self.owner.must_poll = true;
                 None
@@ -367,7 +358,7 @@ impl WaitMachine {
             AcquireReply::Queued(queued) => {
                 self.owner.queued = Some((sent, queued));
                 self.owner.next_attempt = now.plus(self.delay_until_poll(queued));
-                self.claim_pushed_grant(now)
+                None
             }
             AcquireReply::Busy => Some(Action::Busy),
             AcquireReply::Gone => Some(Action::Restart),
@@ -416,28 +407,6 @@ impl WaitMachine {
         self.owner.backoff =
             (self.owner.backoff * 2).min(self.poll_interval().max(INITIAL_BACKOFF));
         None
-    }
-
-    /// Accepts the lease from a grant notification. If less than a third of its claim window
-    /// remains, schedules a poll instead.
-    ///
-    /// A notification is valid only after a `Queued` reply, and only if its token is at least that
-    /// reply's `min_token`. A lower token belongs to an older grant, which may have expired.
-    ///
-    /// The deadline is measured from the request that got the `Queued` reply, which is known to
-    /// precede the grant. Measuring from the notification's arrival would be unsafe, because it may
-    /// have been delayed.
-    fn claim_pushed_grant(&mut self, now: Instant) -> Option<Action> {
-        let (sent, queued) = self.owner.queued?;
-        let token =
-            Token::new(self.owner.pushed_token).filter(|token| token.get() >= queued.min_token)?;
-        let window = claim_window(self.config.ttl);
-        let deadline = deadline(sent, window);
-        if now.until(deadline) < window / 3 {
-            self.owner.must_poll = true;
-            return None;
-        }
-        Some(Action::Hold(Grant { token, sent, deadline, handed_over: true }))
     }
 
     /// Returns the next action: fail if a timeout has expired, send a request if one is due, or

@@ -107,6 +107,7 @@ mod tests {
             ttl: Duration::from_millis(86_400_000),
             limit,
             metadata: metadata.into(),
+            missed_claim: false,
         }
     }
 

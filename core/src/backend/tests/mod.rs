@@ -172,7 +172,14 @@ impl Run<'_> {
         let number = (self.calls.len() as u128) << 120;
         let owner = OwnerId::from_bits(number | u128::from(self.rng.u64(..)));
         let (name, limit) = (self.locks[lock].name.clone(), self.rng.choice(self.limits).unwrap());
-        let request = LockRequest { owner, name, ttl: TTL, limit: *limit, metadata: "m".into() };
+        let request = LockRequest {
+            owner,
+            name,
+            ttl: TTL,
+            limit: *limit,
+            metadata: "m".into(),
+            missed_claim: false,
+        };
         let (request, client) = (Arc::new(request), self.rng.usize(..self.clients.len()));
         let mode = if self.rng.u8(..4) == 0 { Try } else { Enqueue };
         let waiter =

@@ -91,6 +91,7 @@ mod tests {
             ttl: Duration::from_secs(30),
             limit: 1,
             metadata: "host=a pid=1 lang=rust".into(),
+            missed_claim: false,
         };
         let data = NodeData::parse(&NodeData::encode(&waiter)).unwrap();
         assert_eq!(

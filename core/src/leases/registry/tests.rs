@@ -29,6 +29,7 @@ fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<HeldLease>
         ttl: ms(30_000),
         limit: 1,
         metadata: "".into(),
+        missed_claim: false,
     };
     let deadline = at(if handed_over { 4_948 } else { 29_698 });
     let grant = Grant { token: Token::new(1).unwrap(), sent: at(0), deadline, handed_over };
@@ -120,6 +121,7 @@ fn waiter_of(held: &HeldLease) -> LockRequest {
         ttl: *ttl,
         limit: 1,
         metadata: metadata.clone(),
+        missed_claim: false,
     }
 }
 

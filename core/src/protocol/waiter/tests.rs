@@ -48,7 +48,7 @@ fn granted(token: u64, validity: Validity) -> Event {
 }
 
 fn push(token: u64) -> Event {
-    Event::Notification(Notification::Granted(token))
+    Event::Notification(Notification::Changed)
 }
 
 fn transient_error() -> Event {

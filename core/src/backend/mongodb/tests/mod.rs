@@ -296,6 +296,7 @@ fn waiter_with_limit(name: &str, ttl: Duration, metadata: &str, limit: u32) -> A
         ttl,
         limit,
         metadata: metadata.into(),
+        missed_claim: false,
     })
 }
 

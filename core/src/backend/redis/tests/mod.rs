@@ -200,6 +200,7 @@ fn limited(name: &str, ttl: Duration, limit: u32) -> Arc<LockRequest> {
         ttl,
         limit,
         metadata: "host=test pid=1 lang=rust".into(),
+        missed_claim: false,
     })
 }
 

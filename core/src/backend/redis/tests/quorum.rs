@@ -379,7 +379,14 @@ async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
     let new_waiter = || {
         let LockRequest { name, ttl, limit, metadata, .. } =
             Arc::into_inner(waiter("n", TTL)).unwrap();
-        Arc::new(LockRequest { owner: quorum.new_owner_id(), name, ttl, limit, metadata })
+        Arc::new(LockRequest {
+            owner: quorum.new_owner_id(),
+            name,
+            ttl,
+            limit,
+            metadata,
+            missed_claim: false,
+        })
     };
     let (ended, live) = (new_waiter(), new_waiter());
     quorum.release(&ended, None, true).await.unwrap();

@@ -114,6 +114,7 @@ async fn g6_of_many_leases_only_the_one_whose_node_is_gone_is_lost_slow() {
                 ttl: TTL,
                 limit: 1,
                 metadata: "".into(),
+                missed_claim: false,
             })
         })
         .collect();
@@ -143,6 +144,7 @@ async fn g2_locks_of_one_ttl_share_a_session_and_others_do_not() {
         ttl: ms(20_000),
         limit: 1,
         metadata: "".into(),
+        missed_claim: false,
     });
     let (first, _) = fixture.hold(ms(20_000)).await;
     expect_granted(fixture.enqueue(&other_name).await);

@@ -205,6 +205,7 @@ fn waiter_with_limit(limit: u32, ttl: Duration) -> Arc<LockRequest> {
         ttl,
         limit,
         metadata: "host=test pid=1 lang=rust".into(),
+        missed_claim: false,
     })
 }
 

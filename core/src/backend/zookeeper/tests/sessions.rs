@@ -136,6 +136,7 @@ async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
         ttl: ms(4_000),
         limit: 1,
         metadata: "".into(),
+        missed_claim: false,
     });
     expect_granted(fixture.enqueue(&unused).await);
     let (kept, idle) = (fixture.heartbeat(&used), fixture.heartbeat(&unused));
