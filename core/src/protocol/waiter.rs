@@ -87,6 +87,8 @@ pub(crate) enum Event {
 /// A notification from the backend to one waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notification {
+    #[cfg(test)]
+    Granted(u64),
     /// The lock's state may have changed, so the waiter should poll the backend.
     Changed,
     /// The waiter was woken without a change to its lock, for example because its client is
@@ -295,6 +297,8 @@ impl WaitMachine {
             }
             Event::Reply(Ok(reply)) => self.on_reply(reply, now),
             Event::Reply(Err(error)) => self.on_error(error, now),
+            #[cfg(test)]
+            Event::Notification(Notification::Granted(_)) => None,
             Event::Notification(Notification::Changed) => {
                 self.owner.must_poll = true;
                 None
