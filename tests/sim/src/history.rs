@@ -1,5 +1,6 @@
 //! The course of one history. Calm phases alternate with storms, and with quiet minutes or weeks.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use crate::faults::{self, Fault};
 use crate::liveness::{self, Mishap};
 use crate::network::TCP_TIMEOUT;
 use crate::plan::Topology;
-use crate::servers;
 use crate::workload::{self, Program, Work, random_duration};
 use crate::world::{World, trace};
+use crate::{outages, scenarios, servers};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -31,6 +32,8 @@ pub(crate) async fn run(world: Rc<World>) {
         // A quorum only recovers from an unnoticed restart of all servers while all of them reply.
         history.calm(!has_restarted_all).await;
     }
+    history.outages().await;
+    scenarios::run(&history.world).await;
     history.closed.extend(history.programs.drain(..).map(|program| program.process));
     sleep(MINUTE).await;
     for process in history.closed {
@@ -60,7 +63,7 @@ impl History {
                 injected.push(Process::default().spawn(fault));
             }
         };
-        self.work_during(inject).await;
+        self.work_during(Work::random(&world), inject).await;
         join_all(injected).await;
         sleep(TCP_TIMEOUT).await;
         self.await_rest().await;
@@ -99,12 +102,43 @@ impl History {
                 client.crash();
             }
         };
-        self.work_during(strike).await;
+        self.work_during(Work::random(&world), strike).await;
         liveness::check(&world, &world.calls.borrow()[first_call..], mishap);
         if let (Mishap::ServerFailed(_), Some(server)) = (mishap, spare) {
             servers::start(&world, server);
         }
         self.await_rest().await;
+        self.check_servers().await;
+    }
+
+    /// Runs the programs with one outage at a time, and checks that leases and calls survive.
+    async fn outages(&mut self) {
+        let world = self.world.clone();
+        trace!(world, "OUTAGES");
+        let (first_call, is_done) = (world.calls.borrow().len(), Cell::new(false));
+        let work = async {
+            self.work_during(Work::random(&world).for_outages(), async {}).await;
+            is_done.set(true);
+        };
+        let inject = async {
+            // The promises are for clients that have connected.
+            sleep(world.plan.prompt() * 2).await;
+            while !is_done.get() && world.outages.borrow().len() < 8 {
+                if chance(0.3) {
+                    await_random_moment(&world).await;
+                } else {
+                    // A lease is weakest just after its handover, and just before its renewal.
+                    cancel_after(world.plan.ttl * 2, world.lease_granted.notified()).await;
+                    sleep(pick(&[Duration::ZERO, world.plan.ttl.mul_f64(0.29)])).await;
+                }
+                world.is_calm.set(false);
+                outages::inject(&world).await;
+            }
+        };
+        join(work, inject).await;
+        liveness::check_outages(&world, &world.calls.borrow()[first_call..]);
+        self.await_rest().await;
+        world.is_calm.set(true);
         self.check_servers().await;
     }
 
@@ -137,14 +171,13 @@ impl History {
     }
 
     /// Lets all programs do random work. `faults` is dropped when they are done.
-    async fn work_during(&mut self, faults: impl Future<Output = ()>) {
+    async fn work_during(&mut self, work: Work, faults: impl Future<Output = ()>) {
         let world = &self.world;
         // Some programs stay for the whole history, and the others make room for new ones.
         let leaves = |program: &mut Program| program.process.has_crashed() || chance(0.3);
         self.closed.extend(self.programs.extract_if(.., leaves).map(|program| program.process));
         self.programs.resize_with(world.plan.clients, || Program::start(world));
         world.clients.replace(self.programs.iter().map(|program| program.process).collect());
-        let work = Work::random(world);
         let programs = join_all(self.programs.iter().map(|program| program.run(work)));
         let patience = sleep(world.plan.ttl * 400 + 10 * MINUTE);
         tokio::select! {

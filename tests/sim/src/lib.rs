@@ -18,17 +18,19 @@ mod history;
 mod host;
 mod liveness;
 mod network;
+mod outages;
 mod plan;
 pub mod redis;
 mod safety;
+mod scenarios;
 mod servers;
 mod workload;
 mod world;
 
 /// The result of a history that has kept all promises.
 pub struct Report {
-    /// The simulated time.
-    pub time: Duration,
+    /// The number of outages that the leases and calls had to survive.
+    pub outages: u64,
     /// The number of leases that the programs got, outside transactions.
     pub grants: u64,
     /// The number of committed transactions.
@@ -58,7 +60,7 @@ pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
         executor::run(history::run(world.clone()), || safety::check_leases(&world));
         let grants = world.calls.borrow().iter().filter(|call| !call.tokens.is_empty()).count();
         Report {
-            time: executor::now(),
+            outages: world.outages.borrow().len() as u64,
             grants: grants as u64,
             commits: world.database.commits.get(),
             requests: world.servers().request_count,

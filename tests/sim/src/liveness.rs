@@ -1,4 +1,4 @@
-//! The promises that hold once the faults have healed. The checks read the calls of a calm phase.
+//! The promises of progress. The checks read the calls of a calm phase, or of one with outages.
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ const DEAD_WAITERS: Duration = Duration::from_secs(13);
 const SILENT_SERVER: Duration = Duration::from_millis(500);
 /// The time for which a server that fails in the middle of a vote can delay that vote.
 const LOST_REQUEST: Duration = Duration::from_secs(2);
+/// The time for which a lock may stay free after an outage: a lost request, a poll and a claim.
+const AFTER_OUTAGE: Duration = Duration::from_secs(5);
 
 /// A fault that fencelock must absorb in a calm phase, and its time.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +32,7 @@ pub(crate) fn check(world: &World, calls: &[Call], mishap: Mishap) {
     let phase = Phase { world, calls, mishap, prompt: world.plan.prompt() };
     for call in calls.iter().filter(|call| !phase.has_crashed(call)) {
         if matches!(call.outcome, Outcome::Granted | Outcome::Released) {
+            phase.check_full_ttl(call);
             phase.check_duration(call);
             phase.check_cooldown(call);
         }
@@ -44,6 +47,16 @@ pub(crate) fn check(world: &World, calls: &[Call], mishap: Mishap) {
     }
 }
 
+/// Checks that each lock was in use again soon after each outage.
+pub(crate) fn check_outages(world: &World, calls: &[Call]) {
+    let phase = Phase { world, calls, mishap: Mishap::None, prompt: world.plan.prompt() };
+    for call in calls {
+        if let (CallKind::Acquire, [name]) = (call.kind, &*call.names) {
+            phase.check_handover(call, name);
+        }
+    }
+}
+
 struct Phase<'a> {
     world: &'a World,
     calls: &'a [Call],
@@ -52,6 +65,17 @@ struct Phase<'a> {
 }
 
 impl Phase<'_> {
+    /// A lease begins with its full ttl, also after a wait.
+    fn check_full_ttl(&self, call: &Call) {
+        // The first of several names may be due for a renewal.
+        let due = call.ttl.mul_f64(if call.names.len() == 1 { 0.98 } else { 0.65 });
+        let Call { id, ttl, granted_for, .. } = *call;
+        assert!(
+            granted_for + self.prompt >= due,
+            "short lease: #{id} began with {granted_for:?} of {ttl:?}"
+        );
+    }
+
     /// No lease ends before its time. A lease without the watchdog gets its whole ttl.
     fn check_duration(&self, call: &Call) {
         // A lease needs a moment to collect the votes beyond its majority.
@@ -114,6 +138,12 @@ impl Phase<'_> {
             (self.mishap, self.world.plan.topology)
         {
             occupations.push((time, time + LOST_REQUEST));
+        }
+        for outage in self.world.outages.borrow().iter() {
+            // A lost lease stays on the servers until it expires.
+            let plan = &self.world.plan;
+            let expiry = plan.longest_ttl() * outage.may_end_lease(plan.ttl).into();
+            occupations.push((outage.start, outage.end + expiry + AFTER_OUTAGE));
         }
         occupations.sort_unstable();
         let mut free_since = call.began;
@@ -183,7 +213,7 @@ impl Phase<'_> {
             Mishap::ClientCrashed(process, crash)
                 if process == call.process && crash <= call.ended + self.prompt =>
             {
-                let expiry = crash + call.ttl.mul_f64(1.01) + AFTER_TTL;
+                let expiry = crash + call.longest_ttl.mul_f64(1.01) + AFTER_TTL;
                 let was_waiting = call.tokens.is_empty();
                 (
                     start.min(crash),

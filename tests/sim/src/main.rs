@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use fencelock_sim::{Mode, Topology, simulate};
 
@@ -13,13 +13,11 @@ use fencelock_sim::{Mode, Topology, simulate};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const SECONDS_PER_YEAR: f64 = 365.25 * 86_400.0;
-
 /// The sums over the histories of one topology.
 #[derive(Default)]
 struct Totals {
     seeds: u64,
-    time: Duration,
+    outages: u64,
     requests: u64,
     grants: u64,
     commits: u64,
@@ -51,7 +49,7 @@ fn main() -> ExitCode {
                 Ok(report) => {
                     let totals = totals.entry(Topology::of(seed)).or_default();
                     totals.seeds += 1;
-                    totals.time += report.time;
+                    totals.outages += report.outages;
                     totals.requests += report.requests;
                     totals.grants += report.grants;
                     totals.commits += report.commits;
@@ -70,11 +68,10 @@ fn main() -> ExitCode {
     let (totals, failures) = results.into_inner().expect("no thread panics");
     let count = next.into_inner().min(end) - first;
     println!("FROM={first} SEEDS={count}: {:.0?} on {threads} threads\n", start.elapsed());
-    println!("| Servers | Seeds | Simulated years | Requests | Leases | Transactions |");
+    println!("| Servers | Seeds | Outages | Requests | Leases | Transactions |");
     println!("|---|--:|--:|--:|--:|--:|");
-    for (topology, Totals { seeds, time, requests, grants, commits }) in totals {
-        let years = time.as_secs_f64() / SECONDS_PER_YEAR;
-        println!("| {topology:?} | {seeds} | {years:.0} | {requests} | {grants} | {commits} |");
+    for (topology, Totals { seeds, outages, requests, grants, commits }) in totals {
+        println!("| {topology:?} | {seeds} | {outages} | {requests} | {grants} | {commits} |");
     }
     finish(failures)
 }

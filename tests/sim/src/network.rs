@@ -55,6 +55,8 @@ struct PipeState {
     packets: VecDeque<(Time, Vec<u8>)>,
     stalled_until: Time,
     is_closed: bool,
+    /// True if the next write resets the connection.
+    is_forgotten: bool,
     reader: Option<Waker>,
 }
 
@@ -116,6 +118,20 @@ impl Link {
         &self.connections
     }
 
+    pub(crate) fn set_delay(&mut self, delay: Duration) {
+        self.delay = delay;
+        for Connection { requests, replies } in &self.connections {
+            requests.state().delay = delay;
+            replies.state().delay = delay;
+        }
+    }
+
+    /// Holds back all data and all new connections until `time`.
+    pub(crate) fn stall_until(&mut self, time: Time) {
+        self.cut_until = self.cut_until.max(time);
+        self.connections.iter().for_each(|connection| connection.stall_until(time));
+    }
+
     /// Lets nothing pass until `time`. The connections survive unless TCP gives them up.
     pub(crate) fn cut_until(&mut self, time: Time) {
         self.cut_until = self.cut_until.max(time);
@@ -133,6 +149,10 @@ impl Connection {
     fn stall_until(&self, time: Time) {
         self.requests.stall_until(time);
         self.replies.stall_until(time);
+    }
+
+    pub(crate) fn reset_at_next_request(&self) {
+        self.requests.state().is_forgotten = true;
     }
 
     /// Loses all data in flight and all later data. Both ends only notice that at `time`.
@@ -220,7 +240,11 @@ impl AsyncWrite for Socket {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if !bytes.is_empty() {
+        if self.outgoing.state().is_forgotten && !self.outgoing.is_closed() {
+            let arrival = now() + self.outgoing.state().delay;
+            self.outgoing.lose_all_and_close_at(arrival);
+            self.incoming.lose_all_and_close_at(arrival);
+        } else if !bytes.is_empty() {
             self.outgoing.send(bytes.to_vec());
         }
         Poll::Ready(Ok(bytes.len()))

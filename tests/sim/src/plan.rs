@@ -94,8 +94,9 @@ impl Plan {
         features
             .retain(|feature| chance(0.4) && (*feature, topology) != (Limits, Topology::Quorum));
         let share = pick(&[0.2, 0.4, 0.8]);
-        let ttl =
-            Duration::from_millis(pick(&[500, 500, 2_000, 2_000, 2_000, 8_000, 8_000, 30_000]));
+        let ttl = Duration::from_millis(pick(&[
+            500, 500, 2_000, 2_000, 2_000, 8_000, 8_000, 30_000, 60_000,
+        ]));
         let drift = pick(&[Drift::None, Drift::Clients, Drift::All]);
         Plan {
             topology,

@@ -67,7 +67,7 @@ impl Safety {
         self.amnesties.iter().any(|(name, end)| {
             name.is_none_or(|name| call.names.contains(&name))
                 && call.began <= *end
-                && now().saturating_sub(*end) <= call.ttl.mul_f64(1.02)
+                && now().saturating_sub(*end) <= call.longest_ttl.mul_f64(1.02)
         })
     }
 }

@@ -124,6 +124,14 @@ impl Servers {
         self.nodes[self.primary].redis.is_replica = false;
     }
 
+    /// Makes the replica the primary at once, with all data and with a replica of its own.
+    pub(crate) fn switch_primary(&mut self) {
+        self.attach_replica();
+        self.promote_replica();
+        self.attach_replica();
+        self.nodes.iter_mut().for_each(|node| node.named_primary = self.primary);
+    }
+
     /// Sends the data of this server to its replica, if it has one. Returns the time of arrival.
     pub(crate) fn replicate(&mut self, index: usize, delay: Duration) -> Time {
         self.apply_replicated_states();

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::executor::{Process, Time, cancel_after, chance, now, pick, sleep, sleep_until, up_to};
 use crate::faults::Fault;
 use crate::host::TIMER_RESOLUTION;
+use crate::outages::{self, RETRY_LIMIT};
 use crate::plan::{Drift, Feature, Topology, random_clock_rate};
 use crate::safety::Amnesty;
 use crate::world::{World, trace};
@@ -22,8 +23,9 @@ pub(crate) struct Call {
     pub(crate) names: Vec<&'static str>,
     pub(crate) kind: CallKind,
     pub(crate) limit: u32,
-    /// The longest ttl that the call or its renewals have asked for.
     pub(crate) ttl: Duration,
+    /// The longest ttl that the call or its renewals have asked for.
+    pub(crate) longest_ttl: Duration,
     pub(crate) min_hold: Duration,
     pub(crate) max_hold: Option<Duration>,
     pub(crate) has_watchdog: bool,
@@ -37,6 +39,8 @@ pub(crate) struct Call {
     /// The token of each name.
     pub(crate) tokens: Vec<u64>,
     pub(crate) lease: Weak<Lease>,
+    /// The time that the lease had left when the acquire returned.
+    pub(crate) granted_for: Duration,
     /// The last deadline of the lease, in true time.
     pub(crate) deadline: Time,
     pub(crate) was_lost: bool,
@@ -70,12 +74,18 @@ pub(crate) struct Work {
     calls: usize,
     /// The probability that a call is a try.
     tries: f64,
+    has_outages: bool,
 }
 
 impl Work {
     pub(crate) fn random(world: &World) -> Self {
         let tries = if world.plan.uses(Feature::Try, 1.0) { pick(&[0.2, 0.5, 1.0]) } else { 0.0 };
-        Work { calls: pick(&[1, 2, 4]), tries }
+        Work { calls: pick(&[1, 2, 4]), tries, has_outages: false }
+    }
+
+    /// Makes all clients connect first, some timeouts long, and all leases last until a release.
+    pub(crate) fn for_outages(self) -> Self {
+        Work { has_outages: true, calls: self.calls.max(2), ..self }
     }
 }
 
@@ -98,6 +108,9 @@ impl Program {
                     client = connect(&world, world.plan.uses(Feature::LazyConnect, 0.5)).await;
                 }
                 let Some(client) = &client else { continue };
+                if work.has_outages {
+                    client.inspect(world.plan.names[0]).await.expect("all servers are up");
+                }
                 let thread = |_| process.spawn(run_thread(world.clone(), client.clone(), work));
                 let is_crowd = world.plan.uses(Feature::Crowd, 0.4);
                 let threads: &[usize] = if is_crowd { &[4, 6, 12] } else { &[1, 1, 2, 3] };
@@ -157,7 +170,8 @@ async fn run_thread(world: Rc<World>, client: Client, work: Work) {
         } else {
             sleep(random_duration(&world)).await;
         }
-        if !world.is_calm.get() && plan.faults.contains(&Fault::ForceRelease) && chance(0.1) {
+        let is_storm = !world.is_calm.get() && !work.has_outages;
+        if is_storm && plan.faults.contains(&Fault::ForceRelease) && chance(0.1) {
             let name = pick(plan.names);
             let _amnesty = Amnesty::begin(&world, Some(name));
             let result = client.force_release(name).await;
@@ -169,7 +183,9 @@ async fn run_thread(world: Rc<World>, client: Client, work: Work) {
         let lease = cancel_after(patience, acquire(&world, id, &lock)).await.flatten().map(Rc::new);
         world.call(id).returned = now();
         if let Some(lease) = lease {
+            world.call(id).granted_for = lease.remaining();
             safety::on_grant(&world, id, &lease);
+            world.lease_granted.notify_waiters();
             hold(&world, id, &lease).await;
         } else if world.call(id).outcome == Outcome::Pending {
             world.call(id).outcome = Outcome::Abandoned;
@@ -205,9 +221,11 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let limit = if may_share { pick(&[2, 3, u32::MAX]) } else { 1 };
     let ttl = plan.ttl * pick(&[1, 1, 2]);
     let min_hold = if plan.uses(Feature::MinHold, 0.5) { up_to(ttl / 2) } else { Duration::ZERO };
-    let max_hold = plan.uses(Feature::MaxHold, 0.5).then(|| ttl * 9 / 8 + up_to(ttl));
-    let has_watchdog = !plan.uses(Feature::NoWatchdog, 0.5);
-    let timeout = plan.uses(Feature::Timeout, 0.5).then(|| plan.prompt() + up_to(plan.ttl * 2));
+    let expiring = if work.has_outages { 0.0 } else { 0.5 };
+    let max_hold = plan.uses(Feature::MaxHold, expiring).then(|| ttl * 9 / 8 + up_to(ttl));
+    let has_watchdog = !plan.uses(Feature::NoWatchdog, expiring);
+    let longest_wait = if work.has_outages && chance(0.7) { RETRY_LIMIT * 4 } else { plan.ttl * 2 };
+    let timeout = plan.uses(Feature::Timeout, 0.5).then(|| plan.prompt() + up_to(longest_wait));
     let id = world.calls.borrow().len();
     let options = LockOptions::new().ttl(ttl).min_hold(min_hold).max_hold(max_hold);
     // The servers store the metadata, so the checks can find this call's lease there.
@@ -217,7 +235,8 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     trace!(
         world,
         "#{id} of {process:?} begins: {kind:?} {names:?}, ttl {ttl:?}, limit {limit}, \
-         min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}"
+         min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}, \
+         timeout {timeout:.1?}"
     );
     let lock = client.lock_all_with(&names, options).expect("the options are valid");
     world.calls.borrow_mut().push(Call {
@@ -227,6 +246,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         kind,
         limit,
         ttl,
+        longest_ttl: ttl,
         min_hold,
         max_hold,
         has_watchdog,
@@ -237,6 +257,7 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         ended: FOREVER,
         tokens: Vec::new(),
         lease: Weak::new(),
+        granted_for: Duration::ZERO,
         deadline: Time::ZERO,
         was_lost: false,
         was_binding: false,
@@ -256,21 +277,37 @@ async fn acquire(world: &Rc<World>, id: usize, lock: &Lock) -> Option<Lease> {
     if matches!(result, Ok(None)) && kind == CallKind::Try {
         world.call(id).outcome = Outcome::Busy;
     }
-    result.inspect_err(|error| check_error(world, &format!("#{id}"), error)).ok()?
+    if let Err(error) = &result {
+        check_error(world, &format!("#{id}"), error);
+        outages::check_failed_acquire(world, &world.call(id), error);
+    }
+    result.ok()?
 }
 
 /// Works under a lease, and then releases or drops it.
 async fn hold(world: &World, id: usize, lease: &Lease) {
+    let retry_limit = || now() + lease.remaining().min(RETRY_LIMIT).mul_f64(0.99);
     let work = async {
         for _ in 0..pick(&[0, 1, 1, 3]) {
             sleep(random_duration(world)).await;
             if world.plan.uses(Feature::ManualRenewal, 0.6) {
                 let ttl = pick(&[world.plan.ttl / 2, world.plan.ttl, world.plan.longest_ttl()]);
-                let longest = world.call(id).ttl.max(ttl);
-                world.call(id).ttl = longest;
+                let longest = world.call(id).longest_ttl.max(ttl);
+                world.call(id).longest_ttl = longest;
+                let limit = retry_limit();
                 let result = lease.renew_for(ttl).await;
                 trace!(world, "#{id} renewed for {ttl:?}: {result:?}");
+                if let Err(error) = result {
+                    outages::check_failure(world, &format!("a renewal of #{id}"), &error, |_| {
+                        limit
+                    });
+                }
             }
+        }
+        // A release in the middle of an outage would hide that the lease doesn't survive it.
+        let outage = world.outages.borrow().last().copied();
+        if let Some(outage) = outage.filter(|outage| now() < outage.end && chance(0.7)) {
+            sleep_until(outage.end + world.plan.ttl / 2).await;
         }
     };
     tokio::select! {
@@ -282,6 +319,7 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
         trace!(world, "#{id} is lost");
         let mut call = world.call(id);
         call.was_lost = true;
+        outages::check_lost_lease(world, &call);
         let due = call.deadline.max(call.process.paused_until()) + TIMER_RESOLUTION * 2;
         assert!(now() <= due, "deadline: #{id} heard of its loss {:?} late", now() - due);
         return;
@@ -295,10 +333,15 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
         let was_too_young = |failure| (granted..granted + prompt).contains(&failure);
         let may_be_lost =
             lease.remaining() < prompt || world.spare_failed_at.get().is_some_and(was_too_young);
+        let limit = retry_limit();
         match cancel_after(patience, lease.release()).await {
             Some(Ok(())) => world.call(id).outcome = Outcome::Released,
             Some(Err(error)) if error.kind() == ErrorKind::Lost && may_be_lost => {}
-            Some(Err(error)) => check_error(world, &format!("the release of #{id}"), &error),
+            Some(Err(error)) => {
+                let call = format!("the release of #{id}");
+                check_error(world, &call, &error);
+                outages::check_failure(world, &call, &error, |_| limit);
+            }
             None => {}
         }
     }

@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 
 use crate::database::Database;
 use crate::executor::{Process, Time, now};
+use crate::outages::Outage;
 use crate::plan::Plan;
 use crate::redis::{Frame, Redis};
 use crate::safety::{self, Safety};
@@ -46,10 +47,14 @@ pub(crate) struct World {
     pub(crate) safety: RefCell<Safety>,
     /// True while fencelock has to work without errors and delays.
     pub(crate) is_calm: Cell<bool>,
+    /// The outages so far. They only happen in the last phase with random calls.
+    pub(crate) outages: RefCell<Vec<Outage>>,
     /// The last time at which a spare server failed in a calm phase.
     pub(crate) spare_failed_at: Cell<Option<Time>>,
     /// Signals each request, so that a fault can hit in the middle of an exchange.
     pub(crate) request_served: Notify,
+    /// Signals each new lease.
+    pub(crate) lease_granted: Notify,
     /// A hash of the time and the reply of each request.
     pub(crate) fingerprint: RefCell<DefaultHasher>,
     pub(crate) recording: RefCell<Vec<(Redis, Vec<String>)>>,
@@ -66,8 +71,10 @@ impl World {
             calls: RefCell::default(),
             safety: RefCell::default(),
             is_calm: Cell::new(true),
+            outages: RefCell::default(),
             spare_failed_at: Cell::new(None),
             request_served: Notify::new(),
+            lease_granted: Notify::new(),
             fingerprint: RefCell::default(),
             recording: RefCell::default(),
         }

@@ -1,0 +1,166 @@
+//! Outages that lose no data, one at a time, and the two promises about them:
+//!
+//! - An outage shorter than half the ttl loses no lease.
+//! - An outage that ends well before the caller's timeout fails no call.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use fencelock::{Error, ErrorKind};
+
+use crate::executor::{Time, chance, now, pick, sleep, sleep_until, up_to};
+use crate::faults::{self, Fault};
+use crate::network::{self, Connection, Link};
+use crate::plan::Topology;
+use crate::servers;
+use crate::workload::{Call, CallKind};
+use crate::world::{World, trace};
+
+/// The time for which a call without a timeout retries.
+pub(crate) const RETRY_LIMIT: Duration = Duration::from_secs(30);
+/// The default of the option `request_timeout`.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest pause between two attempts.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The round trips from a new connection to a sentinel until a replica has confirmed a new script.
+const RECONNECT_ROUND_TRIPS: u32 = 12;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// All data arrives at the end of the outage.
+    Stall,
+    /// Like a stall, but old connections recover late or never.
+    Cut,
+    /// The connections lose their data in flight, and both ends notice that at once.
+    Reset,
+    /// A load balancer forgets the idle connections, and resets each one at its next request.
+    CloseIdle,
+    Freeze,
+    Restart,
+    /// The primary dies or freezes, and Sentinel promotes a replica that has all data.
+    Failover,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outage {
+    kind: Kind,
+    pub(crate) start: Time,
+    /// The time by which a new connection can have brought a reply.
+    pub(crate) end: Time,
+}
+
+impl Outage {
+    /// Returns true if the outage is too long for a lease with this ttl.
+    pub(crate) fn may_end_lease(&self, ttl: Duration) -> bool {
+        self.end - self.start >= ttl / 2
+    }
+
+    /// Returns true if a call has time to give up a request, to pause and to retry before `limit`.
+    fn ends_well_before(&self, limit: Time) -> bool {
+        let is_silent = matches!(self.kind, Kind::Cut | Kind::Failover);
+        let backoff = (self.end - self.start + MAX_BACKOFF / 4).min(MAX_BACKOFF);
+        self.end + REQUEST_TIMEOUT * is_silent.into() + backoff < limit
+    }
+}
+
+/// Lets an outage happen to one client or to all, and returns when the next one may begin.
+pub(crate) async fn inject(world: &Rc<World>) {
+    use Kind::*;
+    let plan = &world.plan;
+    let has_failover = plan.topology == Topology::Sentinel && chance(0.3);
+    let kind = if has_failover {
+        Failover
+    } else {
+        pick(&[Stall, Cut, Reset, CloseIdle, Freeze, Restart])
+    };
+    let reconnect = plan.round_trip * RECONNECT_ROUND_TRIPS;
+    let longest = plan.ttl.mul_f64(0.499) - reconnect;
+    let duration = match kind {
+        Reset | CloseIdle => Duration::ZERO,
+        _ => pick(&[longest, longest, up_to(longest), up_to(RETRY_LIMIT * 3 / 2)]),
+    };
+    let end = now() + duration;
+    world.outages.borrow_mut().push(Outage { kind, start: now(), end: end + reconnect });
+    let clients = world.clients.borrow().clone();
+    let clients = if chance(0.5) { vec![pick(&clients)] } else { clients };
+    let (primary, share) = (world.servers().primary, pick(&[0.0, 0.5, 1.0]));
+    let servers = Vec::from_iter((0..plan.servers).filter(|s| *s == primary || chance(share)));
+    trace!(world, "OUTAGE {kind:?} for {duration:?}: {clients:?}, servers {servers:?}");
+    let on_links = |harm: &dyn Fn(&mut Link)| {
+        for client in &clients {
+            servers.iter().for_each(|server| network::with_link(*client, *server, harm));
+        }
+    };
+    let on_connections =
+        |harm: fn(&Connection)| on_links(&|link| link.connections().iter().for_each(harm));
+    match kind {
+        Stall => on_links(&|link| link.stall_until(end)),
+        Cut => on_links(&|link| link.cut_until(end)),
+        Reset => on_connections(|connection| connection.lose_all_and_close_at(now())),
+        CloseIdle => on_connections(Connection::reset_at_next_request),
+        Freeze => servers.iter().for_each(|s| world.servers().nodes[*s].process.pause_until(end)),
+        // A quorum always restarts the same server, because that server then stays out for long.
+        Restart => faults::restart(world, primary, Fault::Restart, duration).await,
+        Failover => fail_over(world, end).await,
+    }
+    sleep_until(end + plan.ttl + plan.prompt()).await;
+}
+
+async fn fail_over(world: &Rc<World>, end: Time) {
+    let old = world.servers().primary;
+    if chance(0.5) {
+        servers::stop(world, old);
+    } else {
+        world.servers().nodes[old].process.pause_until(end + RETRY_LIMIT * 2);
+    }
+    sleep_until(end).await;
+    world.servers().switch_primary();
+    sleep(up_to(RETRY_LIMIT)).await;
+    servers::stop(world, old);
+    servers::start(world, old);
+}
+
+/// Returns true if a long outage can explain that a call has lost its lease.
+fn explains_loss(world: &World, call: &Call) -> bool {
+    let is_cause =
+        |outage: &Outage| outage.may_end_lease(call.ttl) && now() < outage.end + call.ttl;
+    world.outages.borrow().iter().any(is_cause)
+}
+
+/// Checks that only a long outage has ended a lease.
+pub(crate) fn check_lost_lease(world: &World, call: &Call) {
+    let Some(last) = world.outages.borrow().last().copied() else { return };
+    let Call { id, ttl, .. } = *call;
+    assert!(explains_loss(world, call), "lost lease: #{id} with ttl {ttl:?} ended in {last:?}");
+}
+
+/// Checks the error of an acquire. `liveness.rs` checks that a lock was busy until a timeout.
+pub(crate) fn check_failed_acquire(world: &World, call: &Call, error: &Error) {
+    let is_loss = matches!(error.kind(), ErrorKind::Lost | ErrorKind::Conflict);
+    if error.kind() == ErrorKind::Timeout || is_loss && explains_loss(world, call) {
+        return;
+    }
+    let limit = |outage: &Outage| match (call.kind, call.timeout) {
+        (CallKind::Try, _) => call.began + REQUEST_TIMEOUT.min(call.ttl / 3),
+        (_, Some(timeout)) => call.began + timeout.mul_f64(0.99),
+        (_, None) => call.began.max(outage.start) + RETRY_LIMIT,
+    };
+    check_failure(world, &format!("#{}", call.id), error, limit);
+}
+
+/// Checks that an outage lasted almost until the `limit` of a failed call's retries.
+pub(crate) fn check_failure(
+    world: &World,
+    call: &str,
+    error: &Error,
+    limit: impl Fn(&Outage) -> Time,
+) {
+    let outages = world.outages.borrow();
+    let Some(last) = outages.last() else { return };
+    let is_cause = |outage: &Outage| !outage.ends_well_before(limit(outage).max(now()));
+    assert!(
+        outages.iter().any(is_cause),
+        "failed call: {call} had time until {:?}, but failed after {last:?}: {error}",
+        limit(last)
+    );
+}
