@@ -11,10 +11,11 @@ use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Stats;
 use crate::error::{Error, Result};
 use crate::leases::client_handle::ClientHandle;
-use crate::leases::wait_diagnostics::find_deadlocks;
+use crate::leases::retry::Retry;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
+use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 
 /// A client of one backend. All its locks share its connections and its renewal task.
@@ -124,7 +125,7 @@ impl Client {
     /// errors are those of [`Lock::acquire`].
     pub async fn inspect(&self, name: &str) -> Result<LockInfo> {
         let name = Name::new(name)?;
-        let info = self.send_admin_request(|backend| backend.inspect(&name)).await;
+        let info = self.read(|backend| backend.inspect(&name)).await;
         let mut info = info.map_err(|e| e.for_lock(&name))?;
         self.handle.inner()?.local_queues.add_waiters_to(&mut info);
         Ok(info)
@@ -141,7 +142,15 @@ impl Client {
     pub async fn list(&self) -> Result<Vec<LockInfo>> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
-        inner.call(inner.local_queues.list(&*inner.backend)).await
+        let retry_until = Instant::now().plus(inner.settings.request_timeout);
+        let list = || inner.call(async { inner.backend.list().await });
+        let mut locks = match list().await {
+            // The connection may have been closed while it was idle.
+            Err(error) if error.is_transient() && Instant::now() < retry_until => list().await,
+            result => result,
+        }?;
+        locks.iter_mut().for_each(|info| inner.local_queues.add_waiters_to(info));
+        Ok(locks)
     }
 
     /// Finds deadlocks: threads or tasks that wait for each other. Cancel-safe.
@@ -149,12 +158,14 @@ impl Client {
     /// The search covers the locks of this backend and prefix, whichever language their clients
     /// use. It lists all locks twice, so use it for inspection only.
     ///
-    /// During a long wait, an acquire also runs this search automatically and logs a warning if it
-    /// is part of a deadlock.
+    /// fencelock only searches when you call this function. The search can't see the local waiters
+    /// of other clients.
     pub async fn deadlocks(&self) -> Result<Vec<Deadlock>> {
-        let inner = self.handle.inner()?;
-        inner.check_usable()?;
-        inner.call(find_deadlocks(&*inner.backend, &inner.local_queues)).await
+        let candidates = Deadlock::find_cycles(&self.list().await?);
+        if candidates.is_empty() {
+            return Ok(candidates);
+        }
+        Ok(Deadlock::retain_confirmed_deadlocks(candidates, &self.list().await?))
     }
 
     /// Reports whether locks in this deployment survive events such as a restart, a failover or
@@ -164,7 +175,7 @@ impl Client {
     ///
     /// `connect` logs a warning if the servers are configured to evict held locks.
     pub async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        self.send_admin_request(|backend| backend.guarantees()).await
+        self.read(|backend| backend.guarantees()).await
     }
 
     /// Returns the statistics of this client in this process, by group. No I/O.
@@ -179,9 +190,12 @@ impl Client {
     /// holders can briefly believe that they have the lock.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
         let name = Name::new(name)?;
-        self.send_admin_request(|backend| backend.force_release(&name))
-            .await
-            .map_err(|e| e.for_lock(&name))
+        let inner = self.handle.inner()?;
+        inner.check_usable()?;
+        // This request is never repeated, because it could then end the next holder's lease too.
+        let request = async { inner.backend.force_release(&name).await };
+        let reply = inner.call(reply_within(inner.settings.request_timeout, request)).await;
+        reply.map_err(|e| e.for_lock(&name))
     }
 
     /// Releases all leases, fails pending acquires with `Closed` and closes the connections. Takes
@@ -217,15 +231,14 @@ impl Client {
         self.handle.is_closed()
     }
 
-    /// Sends one administrative request, within the request timeout.
-    async fn send_admin_request<T>(
-        &self,
-        request: impl FnOnce(&dyn Backend) -> ReplyFuture<T>,
-    ) -> Result<T> {
+    /// Sends a request that changes nothing. Like a try, it is repeated within the request timeout.
+    async fn read<T>(&self, request: impl Fn(&dyn Backend) -> ReplyFuture<T>) -> Result<T> {
         let inner = self.handle.inner()?;
         inner.check_usable()?;
         let timeout = inner.settings.request_timeout;
-        inner.call(async { reply_within(timeout, request(&*inner.backend)).await }).await
+        let until = Instant::now().plus(timeout);
+        let retry = Retry { timeout, max_timeout: timeout, until, lease: None };
+        inner.call(retry.run(|| request(&*inner.backend))).await
     }
 }
 

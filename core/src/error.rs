@@ -178,12 +178,6 @@ impl Error {
         self
     }
 
-    /// Appends `text` to the message.
-    pub(crate) fn with_message_suffix(mut self, text: &str) -> Self {
-        self.message += text;
-        self
-    }
-
     /// Prefixes the message with the lock's name.
     pub(crate) fn for_lock(mut self, name: &Name) -> Self {
         self.message = format!("lock {name}: {}", self.message);

@@ -158,8 +158,8 @@ impl Lease {
     ///
     /// Returns `Lost` if the lock is no longer yours.
     ///
-    /// Returns `Unavailable` if the backend doesn't reply within the request timeout, which is
-    /// capped at about a third of the ttl. The lease then keeps its current deadline.
+    /// In an outage, the call retries until the lease's deadline, for at most 30 s. It then returns
+    /// `Unavailable`, or `Lost` if the deadline has passed.
     pub async fn renew(&self) -> Result<()> {
         self.renew_for(self.0.leases.first().waiter.ttl).await
     }
@@ -187,8 +187,8 @@ impl Lease {
     /// Returns `Lost` if the lease was lost before the release. If the loss is already known, the
     /// call returns at once, without I/O.
     ///
-    /// Returns `Unavailable` if the backend doesn't reply within the request timeout. The release
-    /// then continues in the background until the deadline.
+    /// Returns `Unavailable` if an outage outlasts the lease, or lasts for 30 s. The release then
+    /// continues in the background until the deadline.
     pub async fn release(&self) -> Result<()> {
         self.0.release().await
     }

@@ -84,8 +84,8 @@ impl Lock {
     /// # Errors
     ///
     /// - `Timeout` if the lock has a timeout, as in [`acquire_timeout`](Lock::acquire_timeout).
-    /// - `Unavailable` if the backend never replied within the connect timeout. Once the waiter is
-    ///   in the queue, it tolerates 30 s without a reply.
+    /// - `Unavailable` if an outage lasts until the timeout, or for 30 s without one. A lazy client
+    ///   that has never connected gives up after its connect timeout.
     /// - `AuthFailed`, `Conflict` or `Unsupported` if the backend reports such an error.
     /// - `Closed` or `Forked` if you can no longer use this client.
     pub async fn acquire(&self) -> Result<Lease> {
@@ -97,14 +97,13 @@ impl Lock {
     /// A zero timeout makes a single attempt, which succeeds if the lock is free and has no
     /// waiters.
     ///
-    /// The call takes at most `timeout` + 50 ms, even if the server doesn't respond. With a zero
-    /// timeout, the limit is the request timeout + 50 ms. Cancel-safe like
-    /// [`acquire`](Lock::acquire).
+    /// The first attempt always gets its reply, within the request timeout, so a short `timeout`
+    /// never fails on a free lock. Apart from that, the call takes at most `timeout` + 50 ms.
+    /// Cancel-safe like [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///
-    /// - `Timeout` if the lock wasn't acquired in time.
-    /// - `Unavailable` if the backend never replied within `timeout`.
+    /// - `Timeout` if other holders or waiters kept the lock from you.
     /// - `InvalidArgument` if `timeout` is above 10 years.
     /// - The errors of [`acquire`](Lock::acquire).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Lease> {
@@ -143,10 +142,10 @@ impl Lock {
         }
     }
 
-    /// Takes the lock if it is free and has no waiters. It never queues or retries.
+    /// Takes the lock if it is free and has no waiters. It never queues.
     ///
-    /// The call takes at most the request timeout + 50 ms. Cancel-safe like
-    /// [`acquire`](Lock::acquire).
+    /// The server gets the request timeout for its reply. Within that time, the request is repeated
+    /// after a broken connection. Cancel-safe like [`acquire`](Lock::acquire).
     ///
     /// # Errors
     ///

@@ -14,6 +14,8 @@ mod deployments {
     mod frozen;
     #[cfg(feature = "mongodb")]
     mod mongodb;
+    #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]
+    mod outages;
     #[cfg(feature = "redis")]
     mod redis;
     #[cfg(all(feature = "mongodb", feature = "redis", feature = "zookeeper"))]

@@ -131,8 +131,8 @@ impl Backend for LazyBackend {
         self.connect_and_send(|backend| backend.guarantees())
     }
 
-    fn is_listing_cheap(&self) -> ReplyFuture<bool> {
-        self.connect_and_send(|backend| backend.is_listing_cheap())
+    fn has_connected(&self) -> bool {
+        self.0.connected.initialized()
     }
 
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {

@@ -154,10 +154,9 @@ pub(crate) trait Backend: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Returns true if [`list`](Backend::list) is cheap enough for the waiters' automatic deadlock
-    /// searches.
-    fn is_listing_cheap(&self) -> ReplyFuture<bool> {
-        Box::pin(std::future::ready(Ok(true)))
+    /// Returns false until a backend that connects lazily has reached its server.
+    fn has_connected(&self) -> bool {
+        true
     }
 
     /// Ends all current leases of the name, including those of other clients. Returns false if

@@ -65,11 +65,6 @@ impl Deadlock {
         candidates.into_iter().filter(|deadlock| deadlock.cycle.iter().all(still_exists)).collect()
     }
 
-    /// Returns true if this task is part of the deadlock.
-    pub(crate) fn involves(&self, task: &str) -> bool {
-        self.cycle.iter().any(|edge| edge.waiter.task_id.as_deref() == Some(task))
-    }
-
     /// Finds the deadlocks in a list of all locks. Each task appears in at most one deadlock.
     ///
     /// A waiter may still get its lock if any holder can make progress. So a waiter is stuck only

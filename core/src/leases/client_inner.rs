@@ -21,7 +21,6 @@ use super::{release, watchdog};
 use crate::backend::{self, Backend, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
-use crate::diagnostics::deadlock::Deadlock;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
@@ -51,8 +50,6 @@ pub(crate) struct ClientInner {
     /// The statistics counters, by lock group.
     pub(crate) group_counters: GroupCounters,
     pub(super) inspections: SingleFlight<Name, LockInfo>,
-    /// The deadlock searches in progress.
-    pub(super) deadlock_searches: SingleFlight<(), Vec<Deadlock>>,
     pub(super) engine: &'static Engine,
     /// Tracks the acquires and background cleanup that `close` must wait for.
     tasks: TaskTracker,
@@ -121,7 +118,6 @@ impl ClientInner {
             request_slots,
             group_counters: GroupCounters::default(),
             inspections: SingleFlight::default(),
-            deadlock_searches: SingleFlight::default(),
             engine,
             tasks: TaskTracker::new(),
             closed: AtomicBool::new(false),
@@ -186,18 +182,16 @@ impl ClientInner {
         }
     }
 
-    /// Registers a lease with the watchdog.
-    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, handed_over: bool) {
+    /// Registers a lease with the watchdog. The policy `if_fixed` applies with `renew(false)`.
+    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, if_fixed: RenewPolicy) {
         let policy = if self.settings.backend_kind.uses_sessions() {
             RenewPolicy::Never
         } else if held.auto_renew {
             RenewPolicy::Always
-        } else if handed_over {
-            RenewPolicy::Once
         } else {
-            RenewPolicy::Never
+            if_fixed
         };
-        self.registry.add_lease(held, policy, handed_over);
+        self.registry.add_lease(held, policy);
     }
 
     /// Spawns a task that releases a lease or removes a waiter from the queue. `close` waits for

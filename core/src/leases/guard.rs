@@ -9,11 +9,14 @@ use super::client_inner::{ClientInner, ClientRef};
 use super::counters::LossReason;
 use super::held_lease::{HeldLease, LeaseState};
 use super::lease_set::LeaseSet;
+use super::registry::RenewPolicy;
 use super::release::{WITHDRAWAL_TIMEOUT, release, release_in_background};
+use super::retry::Retry;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::LockOptions;
 use crate::protocol::messages::{ReleaseReply, RenewReply};
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::protocol::timing::RETRY_TIME;
+use crate::runtime::clock::Instant;
 
 /// The implementation behind [`Lease`](crate::Lease). See that type for the documentation of each
 /// method.
@@ -49,7 +52,7 @@ impl LeaseGuard {
         let now = Instant::now();
         self.leases.replace_each(|held| {
             let updated = Arc::new(held.with_options(options, now));
-            self.client.add_lease(&updated, true);
+            self.client.add_lease(&updated, RenewPolicy::Once);
             updated
         });
         self.leases.release_all_on_loss(&self.client);
@@ -75,21 +78,19 @@ impl LeaseGuard {
         let ttl = ttl.map_err(|e| e.for_lock(&self.leases.first().waiter.name))?;
         self.client.check_usable()?;
         self.check()?;
-        // Unlike the watchdog, this call doesn't retry. Cap its timeout at about a third of the
-        // ttl, so that the caller can retry before the lease expires.
-        let first = self.leases.first();
-        let timeout = self.client.settings.request_timeout.min(first.waiter.ttl / 3);
-        let timeout = timeout.max(first.request_timeout);
+        let (first, timeout) = (self.leases.first(), self.client.settings.request_timeout);
+        let until = self.leases.deadline().min(Instant::now().plus(RETRY_TIME));
+        let retry = Retry { timeout, max_timeout: timeout, until, lease: Some(first) };
+        let result = self.client.call(retry.run(|| self.renew_once(ttl))).await;
+        self.check().and(result.map_err(|e| e.for_lock(&first.waiter.name)))
+    }
+
+    async fn renew_once(&self, ttl: Duration) -> Result<()> {
+        self.check()?;
         let sent = Instant::now();
         let renewals = self.leases.iter().map(|held| held.renewal_request(ttl, sent)).collect();
-        let renewal = async { self.client.backend.renew(renewals).await };
-        let results = match self.client.call(with_timeout(timeout, renewal)).await {
-            Some(results) => results,
-            None => Err(Error::no_reply(timeout)),
-        };
-        let results = results.map_err(|e| e.for_lock(&self.leases.first().waiter.name))?;
-        for (held, renewed) in self.leases.iter().zip(results) {
-            match renewed.map_err(|e| e.for_lock(&held.waiter.name))? {
+        for (held, renewed) in self.leases.iter().zip(self.client.backend.renew(renewals).await?) {
+            match renewed? {
                 RenewReply::Renewed(validity) => {
                     held.extend(ttl, sent, validity, Instant::now());
                     self.client.registry.reschedule_after_renewal(held);
@@ -97,16 +98,12 @@ impl LeaseGuard {
                 RenewReply::Lost => held.mark_lost(LossReason::Revoked),
             }
         }
-        self.check()
+        Ok(())
     }
 
     pub(crate) async fn release(&self) -> Result<()> {
         self.client.check_not_forked()?;
-        match self
-            .client
-            .call(self.release_with_timeout(self.client.settings.request_timeout))
-            .await?
-        {
+        match self.client.call(self.release_with_timeout(RETRY_TIME)).await? {
             ReleaseReply::Released => Ok(()),
             ReleaseReply::Lost => Err(self.lost_error()),
             ReleaseReply::Unknown => Err(self.error(

@@ -138,7 +138,7 @@ impl HeldLease {
     /// non-renewing lease are counted from `now`.
     pub(crate) fn with_options(&self, options: &LockOptions, now: Instant) -> Self {
         let deadline = self.deadline();
-        let grant = Grant { token: self.token, sent: now, deadline, handed_over: true };
+        let grant = Grant { token: self.token, sent: now, deadline };
         let waiter = self.waiter.clone();
         let counters = self.counters.clone();
         HeldLease::new(

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::backend::Backend;
 use crate::diagnostics::info::{LockInfo, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
@@ -111,13 +110,6 @@ impl LocalQueues {
         }));
     }
 
-    /// Lists the locks on the backend, with their local waiters.
-    pub(crate) async fn list(&self, backend: &dyn Backend) -> Result<Vec<LockInfo>> {
-        let mut locks = backend.list().await?;
-        locks.iter_mut().for_each(|info| self.add_waiters_to(info));
-        Ok(locks)
-    }
-
     /// Wakes all local calls, so that they see that the client is closed.
     pub(super) fn close(&self) {
         let _dropped_after_unlocking = std::mem::take(&mut *self.by_name());
@@ -131,7 +123,7 @@ impl LocalQueues {
 
 /// Limits a client's first requests in flight, over all names.
 pub(super) struct RequestSlots {
-    /// Has one queue for waiters and one for tries, which can't wait as long. All calls count as
+    /// Has one queue for waiters and one for tries, which shouldn't wait as long. All calls count as
     /// readers there.
     queues: Arc<LocalQueues>,
     keys: [Name; 2],
@@ -174,19 +166,10 @@ impl QueueEntry {
             queue.heartbeat(self.number, now);
             Vec::new()
         });
-        let state =
-            self.read(|queue| (queue.contact.clone(), queue.next_heartbeat(self.number, now)));
+        let state = self
+            .read(|queue| (queue.contact_of(self.number), queue.next_heartbeat(self.number, now)));
         // Without a queue, the client has closed, and that wakes the call.
         state.unwrap_or((Contact::default(), Instant::NEVER))
-    }
-
-    /// Sends this waiter to the backend if no call of the client has got the lock `since`, and if
-    /// `holds_lease` returns true.
-    pub(super) fn send_if_stuck(&self, since: Instant, holds_lease: impl FnOnce() -> bool) {
-        if self.read(|queue| queue.is_stuck(since)) == Some(true) && holds_lease() {
-            let now = Instant::now();
-            self.change(now, |queue| queue.send_out_of_turn(self.number, now));
-        }
     }
 
     /// Tells the local calls about a reply or a failure.
@@ -201,7 +184,10 @@ impl QueueEntry {
 
     /// Records the progress of the sent call, whose timer fires at `due`.
     pub(super) fn update(&self, stage: Stage, due: Instant, now: Instant) {
-        self.change(now, |queue| queue.update(self.number, stage, due));
+        self.change(now, |queue| {
+            queue.update(self.number, stage, due);
+            Vec::new()
+        });
     }
 
     /// Moves the entry to the call's withdrawal, which must drop it by `due`.

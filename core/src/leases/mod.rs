@@ -12,7 +12,7 @@ pub(crate) mod lease_set;
 pub(crate) mod local_queues;
 pub(crate) mod registry;
 mod release;
+pub(crate) mod retry;
 mod single_flight;
 mod wait;
-pub(crate) mod wait_diagnostics;
 mod watchdog;

@@ -15,8 +15,8 @@ use super::held_lease::{HeldLease, LeaseState};
 use crate::backend::EventSink;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::messages::{RenewReply, Renewal};
-use crate::protocol::owner::{OwnerId, TaskId};
-use crate::protocol::timing::claim_window;
+use crate::protocol::owner::OwnerId;
+use crate::protocol::timing::drift_margin;
 use crate::protocol::waiter::Notification;
 use crate::runtime::clock::Instant;
 
@@ -29,7 +29,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 ///
 /// The registry ignores backend events for owner ids that it no longer contains.
 ///
-/// Ignoring a late grant doesn't leak the lock. A removed waiter or lease always sends a release
+/// Ignoring a late handover doesn't leak the lock. A removed waiter or lease always sends a release
 /// request, which frees anything granted to its owner id.
 #[derive(Default)]
 pub(crate) struct Registry {
@@ -47,8 +47,8 @@ impl Registry {
     }
 
     /// Replaces a waiter's entry with its lease, and schedules the first renewal.
-    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, policy: RenewPolicy, handed_over: bool) {
-        let added = self.entries().add_lease(held, policy, handed_over, Instant::now());
+    pub(crate) fn add_lease(&self, held: &Arc<HeldLease>, policy: RenewPolicy) {
+        let added = self.entries().add_lease(held, policy, Instant::now());
         if added.is_before_alarm {
             self.wake_watchdog.notify_one();
         }
@@ -68,12 +68,6 @@ impl Registry {
     pub(crate) fn leases(&self) -> Vec<Arc<HeldLease>> {
         let entries = self.entries();
         entries.by_owner.values().filter_map(|entry| entry.lease().cloned()).collect()
-    }
-
-    /// Returns true if this task holds a lease.
-    pub(crate) fn has_lease_for_task(&self, task_id: TaskId) -> bool {
-        let is_theirs = |held: &Arc<HeldLease>| held.waiter.metadata.task_id == Some(task_id);
-        self.entries().by_owner.values().filter_map(Entry::lease).any(is_theirs)
     }
 
     /// Wakes all waiters, so that they see that the client is closed.
@@ -164,8 +158,8 @@ impl Inbox {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewPolicy {
     Always,
-    /// Renews only once, to extend a handed-over lease from its short initial lifetime to a full
-    /// ttl.
+    /// Renews only once, because the first names of a lock have used up part of their ttl while
+    /// the caller waited for the others.
     Once,
     Never,
 }
@@ -253,16 +247,17 @@ impl RegistryState {
         &mut self,
         held: &Arc<HeldLease>,
         policy: RenewPolicy,
-        handed_over: bool,
         now: Instant,
     ) -> AddLeaseOutcome {
         let deadline = held.deadline();
         let ttl = held.waiter.ttl;
-        let delay = if handed_over {
-            first_renewal_delay(ttl, now.until(deadline))
+        let delay = if policy == RenewPolicy::Once {
+            // The delay saves a request if the lease is released quickly.
+            (ttl / 10).min(Duration::from_millis(500))
         } else {
-            // A slow reply may have used up much of the ttl.
-            renewal_interval(held).min(now.until(deadline) / 2)
+            // A slow reply, or the wait for further names, has used up part of the interval.
+            let used = ttl.saturating_sub(now.until(deadline) + drift_margin(ttl));
+            renewal_interval(held).saturating_sub(used)
         };
         let next = if policy == RenewPolicy::Never || !held.can_extend() {
             deadline
@@ -420,16 +415,6 @@ impl RegistryState {
 fn renewal_interval(held: &HeldLease) -> Duration {
     let ttl = held.waiter.ttl;
     ttl / 3 - held.waiter.owner.jitter(ttl / 30)
-}
-
-/// Returns the delay before the first renewal of a handed-over lease. Until that renewal, the lease
-/// lasts only for the short claim window.
-///
-/// The delay saves a request if the lease is released quickly. It is zero if less than two thirds
-/// of the window remain, because a short server stall could then lose the lease.
-fn first_renewal_delay(ttl: Duration, left: Duration) -> Duration {
-    let window = claim_window(ttl);
-    if left < window * 2 / 3 { Duration::ZERO } else { window / 10 }
 }
 
 #[cfg(test)]

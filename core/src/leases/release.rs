@@ -4,24 +4,24 @@
 use std::future::Future;
 use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseState};
 use super::local_queues::QueueEntry;
+use super::retry::Retry;
 use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireReply, LockRequest, ReleaseReply};
-use crate::runtime::clock::{self, Instant, sleep, with_timeout};
+use crate::protocol::timing::RETRY_TIME;
+use crate::runtime::clock::{self, Instant, with_timeout};
 
-/// The delay before the first retry of a release. It doubles after each failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// The maximum time that a failed acquire waits for the backend to remove it from the queue.
 ///
-/// An acquire must return within 50 ms of its timeout. The remaining 15 ms cover timer rounding and
-/// waking the caller's thread.
+/// A wait for a busy lock must end within 50 ms of its timeout. The remaining 15 ms cover timer
+/// rounding and waking the caller's thread.
 pub(crate) const WITHDRAWAL_TIMEOUT: Duration = Duration::from_millis(35);
 /// The maximum time for which a withdrawal keeps the next local waiter from the backend. Without
 /// this wait, a crowd that leaves would send two requests for each of its waiters.
@@ -44,20 +44,15 @@ pub(crate) async fn release(
         LeaseState::Released => return Ok(ReleaseReply::Released),
         LeaseState::Lost => return Ok(ReleaseReply::Lost),
     }
-    let last_error = Arc::<LastError>::default();
-    let work = release_with_retries(client, held, last_error.clone());
-    match with_timeout(timeout, SpawnOnDrop::new(client, work)).await {
-        Some(reply) => reply,
-        None => Err(last_error
-            .take()
-            .unwrap_or_else(|| Error::no_reply(timeout).for_lock(&held.waiter.name))),
-    }
+    let work = SpawnOnDrop::new(client, release_with_retries(client, held));
+    let reply = with_timeout(timeout, work).await;
+    reply.unwrap_or_else(|| Err(Error::no_reply(timeout).for_lock(&held.waiter.name)))
 }
 
 /// Releases a lease in the background, unless it has ended or its release has begun.
 pub(crate) fn release_in_background(client: &Arc<ClientInner>, held: &Arc<HeldLease>) {
     if begin_release(client, held) == LeaseState::Held {
-        client.spawn_cleanup(release_with_retries(client, held, Arc::default()));
+        client.spawn_cleanup(release_with_retries(client, held));
     }
 }
 
@@ -92,7 +87,7 @@ async fn release_batch(client: ClientRef, batch: Vec<Arc<HeldLease>>) -> Result<
 
 fn release_each(client: &Arc<ClientInner>, leases: &[Arc<HeldLease>]) {
     for held in leases {
-        client.spawn_cleanup(release_with_retries(client, held, Arc::default()));
+        client.spawn_cleanup(release_with_retries(client, held));
     }
 }
 
@@ -110,7 +105,6 @@ fn begin_release(client: &ClientInner, held: &HeldLease) -> LeaseState {
 fn release_with_retries(
     client: &Arc<ClientInner>,
     held: &Arc<HeldLease>,
-    last_error: Arc<LastError>,
 ) -> impl Future<Output = Result<ReleaseReply>> + Send + 'static {
     let (client, held) = (ClientRef::new(client.clone()), held.clone());
     async move {
@@ -120,17 +114,17 @@ fn release_with_retries(
             LeaseState::Lost => return Ok(ReleaseReply::Lost),
             LeaseState::Held | LeaseState::Releasing => {}
         }
-        // Wait for at least one request timeout, even if the lease is about to expire. Without the
-        // reply, the caller can't tell if the lease was still held.
-        let after_one_request = Instant::now().plus(client.settings.request_timeout);
-        let release_loop = ReleaseLoop {
-            waiter: &held.waiter,
-            lease: Some(&held),
-            tombstone: held.needs_tombstone,
-            timeout: held.request_timeout,
-            until: held.deadline().max(after_one_request),
+        // The attempts continue past the deadline for one request timeout. Without a reply, the
+        // caller can't tell if the lease was still held.
+        let max_timeout = client.settings.request_timeout;
+        let until = held.deadline().max(Instant::now()).plus(max_timeout);
+        let retry = Retry { timeout: held.request_timeout, max_timeout, until, lease: Some(&held) };
+        let HeldLease { ref waiter, token, needs_tombstone, .. } = *held;
+        let send = || match held.remaining_cooldown(Instant::now()) {
+            Duration::ZERO => client.backend.release(waiter, Some(token), needs_tombstone),
+            left => client.backend.release_with_cooldown(waiter, token, needs_tombstone, left),
         };
-        let reply = release_loop.run(&client, &last_error).await?;
+        let reply = retry.run(send).await.map_err(|e| e.for_lock(&waiter.name))?;
         held.finish_release(reply);
         Ok(reply)
     }
@@ -167,8 +161,6 @@ impl Withdrawal {
         client: &Arc<ClientInner>,
     ) -> impl Future<Output = Result<ReleaseReply>> + Send + use<> + 'static {
         let client = ClientRef::new(client.clone());
-        let until = Instant::now()
-            .plus(client.settings.backend_kind.poll_schedule().waiter_ttl(self.waiter.ttl));
         let Withdrawal { waiter, in_flight, tombstone, request_timeout: timeout, entries } = self;
         let withdraw = async move {
             let has_reply = match in_flight {
@@ -176,11 +168,13 @@ impl Withdrawal {
                 None => true,
             };
             let tombstone = tombstone || !has_reply;
-            let release_loop =
-                ReleaseLoop { waiter: &waiter, lease: None, tombstone, timeout, until };
-            let reply = release_loop.run(&client, &LastError::default()).await;
+            // An unanswered request may have taken the lock, which would then stay for a whole ttl.
+            let max_timeout = client.settings.request_timeout;
+            let until = Instant::now().plus(waiter.ttl.min(RETRY_TIME).max(max_timeout));
+            let retry = Retry { timeout, max_timeout, until, lease: None };
+            let reply = retry.run(|| client.backend.release(&waiter, None, tombstone)).await;
             client.registry.unregister(waiter.owner);
-            reply
+            reply.map_err(|e| e.for_lock(&waiter.name))
         };
         async move {
             let mut withdraw = pin!(withdraw);
@@ -190,68 +184,6 @@ impl Withdrawal {
                 Ok(reply) => reply,
                 Err(_) => withdraw.await,
             }
-        }
-    }
-}
-
-/// The error of the last request that failed.
-#[derive(Default)]
-struct LastError(Mutex<Option<Error>>);
-
-impl LastError {
-    fn set(&self, error: Error) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
-    }
-
-    fn take(&self) -> Option<Error> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-}
-
-/// Sends and retries the request that releases a lease or withdraws a waiter.
-struct ReleaseLoop<'a> {
-    waiter: &'a Arc<LockRequest>,
-    /// The lease to release, or `None` when removing a waiter from the queue.
-    lease: Option<&'a HeldLease>,
-    tombstone: bool,
-    /// The timeout of one request.
-    timeout: Duration,
-    /// The instant after which no retry is sent.
-    until: Instant,
-}
-
-impl ReleaseLoop<'_> {
-    /// Sends requests until the backend replies, an error is permanent, or `until` is reached.
-    async fn run(self, client: &ClientInner, last_error: &LastError) -> Result<ReleaseReply> {
-        let ReleaseLoop { waiter, lease, tombstone, mut timeout, until } = self;
-        let mut backoff = INITIAL_BACKOFF;
-        loop {
-            let cooldown = lease.map(|held| (held.token, held.remaining_cooldown(Instant::now())));
-            let request = match cooldown {
-                Some((token, left)) if !left.is_zero() => {
-                    client.backend.release_with_cooldown(waiter, token, tombstone, left)
-                }
-                _ => client.backend.release(waiter, lease.map(|held| held.token), tombstone),
-            };
-            let error = match with_timeout(timeout, request).await {
-                Some(Ok(reply)) => return Ok(reply),
-                Some(Err(error)) if !error.is_transient() => {
-                    return Err(error.for_lock(&waiter.name));
-                }
-                Some(Err(error)) => error,
-                None => {
-                    let error = Error::no_reply(timeout);
-                    timeout = (timeout * 2).min(client.settings.request_timeout);
-                    error
-                }
-            };
-            let error = error.for_lock(&waiter.name);
-            if Instant::now().plus(backoff) >= until {
-                return Err(error);
-            }
-            last_error.set(error);
-            sleep(backoff - waiter.owner.jitter(backoff / 2)).await;
-            backoff = (backoff * 2).min(timeout);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::future::{Future, pending};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -15,14 +15,14 @@ use super::counters::Counters;
 use super::guard::LeaseGuard;
 use super::held_lease::HeldLease;
 use super::local_queues::QueueEntry;
-use super::registry::Inbox;
+use super::registry::{Inbox, RenewPolicy};
 use super::release::{MAX_LEAVING_TIME, Withdrawal};
-use super::wait_diagnostics::WaitDiagnostics;
 use crate::backend::ReplyFuture;
 use crate::diagnostics::describe::waiters_ahead;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
+use crate::protocol::contact::Contact;
 use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
 use crate::protocol::owner::OwnerMetadata;
@@ -48,7 +48,8 @@ pub(super) struct Acquire<'a> {
     metadata: OwnerMetadata,
     wait: WaitMachine,
     has_restarted: bool,
-    diagnostics: WaitDiagnostics,
+    /// The trace of the holder that this call waits for, once a background request has fetched it.
+    holder_trace: Option<Arc<OnceLock<String>>>,
     entry: QueueEntry,
     /// The call's request slot, from the end of its wait for the name until its first reply.
     slot: Option<QueueEntry>,
@@ -72,7 +73,9 @@ impl<'a> Acquire<'a> {
             name: name.clone(),
             ttl: options.ttl,
             schedule: client.settings.backend_kind.poll_schedule(),
-            timeout,
+            timeout: if mode == AcquireMode::Try { Some(Duration::ZERO) } else { timeout },
+            // A forked child connects lazily too, but its parent has reached the backend.
+            has_connected: !client.settings.lazy || client.backend.has_connected(),
             connect_timeout: client.settings.connect_timeout,
             request_timeout: client.settings.request_timeout,
         };
@@ -96,7 +99,7 @@ impl<'a> Acquire<'a> {
             metadata,
             wait,
             has_restarted: false,
-            diagnostics: WaitDiagnostics::new(timeout, now),
+            holder_trace: None,
             entry,
             slot: None,
             turn,
@@ -111,9 +114,8 @@ impl<'a> Acquire<'a> {
     ) -> Result<Option<LeaseGuard>> {
         while let Some(turn) = self.turn.take().or_else(|| self.ask_for_slot()) {
             match self.wait_locally(turn, cancelled.as_mut()).await {
-                Ok(Turn::Send | Turn::SendEarly) => {}
+                Ok(Turn::Send) => {}
                 Ok(Turn::Busy) => return Ok(None),
-                Ok(Turn::Fail(failure)) => return Err(failure.to_error().for_lock(self.name)),
                 // The boxes keep the future of a local waiter small.
                 Err(error) => return Err(Box::pin(self.explain_local_failure(error)).await),
             }
@@ -141,33 +143,19 @@ impl<'a> Acquire<'a> {
         mut turn: oneshot::Receiver<Turn>,
         mut cancelled: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Turn> {
-        let (mut last_check, mut result) = (Instant::now(), None);
+        let mut result = None;
         loop {
             self.client.check_usable()?;
             let now = Instant::now();
-            let (contact, mut latest) = self.slot.as_ref().unwrap_or(&self.entry).heartbeat(now);
-            if now < self.diagnostics.next_search {
-                latest = latest.min(self.diagnostics.next_search);
-            }
+            let (contact, latest) = self.slot.as_ref().unwrap_or(&self.entry).heartbeat(now);
             let until = self.wait.check_local_wait(&contact, latest, now)?;
             if let Some(turn) = result {
-                if turn == Turn::Send {
-                    self.diagnostics.postpone_search(now);
-                }
                 return Ok(turn);
             }
             if self.slot.is_some() {
                 self.entry.report(&contact);
                 self.entry.update(Stage::Unanswered, until, now);
-            } else if let Some(task) = self.metadata.task_id
-                && now >= self.diagnostics.next_search
-            {
-                // This waiter may be part of a deadlock, which other clients can only see if the
-                // backend has the waiter.
-                let holds_lease = || self.client.registry.has_lease_for_task(task);
-                self.entry.send_if_stuck(last_check, holds_lease);
             }
-            last_check = now;
             tokio::select! {
                 biased;
                 () = cancelled.as_mut() => return Err(Error::cancelled(self.name)),
@@ -177,15 +165,24 @@ impl<'a> Acquire<'a> {
         }
     }
 
+    /// Fetches the holder's trace in the background, once, if this call has a trace too.
+    fn fetch_holder_trace(&mut self) {
+        if self.holder_trace.is_some() || self.metadata.trace.is_none() {
+            return;
+        }
+        let cell = self.holder_trace.insert(Arc::default()).clone();
+        let inspection = self.client.shared_inspection(self.name);
+        self.client.engine.spawn(async move {
+            if let Some(trace) = inspection.await.and_then(|it| it.holders.first()?.trace.clone()) {
+                let _ = cell.set(trace);
+            }
+        });
+    }
+
     /// Leaves the local queue. Adds the lock's holder to the message of a timeout.
     async fn explain_local_failure(&mut self, error: Error) -> Error {
         if error.kind() != ErrorKind::Timeout {
             return error;
-        }
-        if self.slot.is_some() {
-            return error.with_message_suffix(
-                "; the server can't keep up with this client's other requests",
-            );
         }
         let (ahead, now) = (self.entry.waiters_ahead(), Instant::now());
         self.entry.finish(Ending::GaveUp, now);
@@ -248,7 +245,11 @@ impl<'a, 'b> Waiter<'a, 'b> {
             let (Acquire { wait, entry, slot, .. }, now) = (&mut *self.acquire, Instant::now());
             let action = wait.handle(event, now);
             let news = wait.take_news();
-            slot.iter().chain([&*entry]).for_each(|entry| entry.report(&news));
+            entry.report(&news);
+            if let Some(slot) = slot {
+                // The calls that wait for a slot want other names.
+                slot.report(&Contact { is_busy: false, ..news.clone() });
+            }
             if news.last_reply.is_some() {
                 *slot = None;
             }
@@ -267,7 +268,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
                     return self.into_lease(grant).map(Outcome::Held);
                 }
                 Action::Busy => {
-                    // A try also fails if its grant arrives too late. It must then withdraw.
+                    // A repeated try must withdraw, because its first request may still arrive.
                     if wait.leftover() == Leftover::None {
                         entry.finish(Ending::Busy, now);
                     }
@@ -285,7 +286,7 @@ impl<'a, 'b> Waiter<'a, 'b> {
     }
 
     /// Removes the waiter from the backend and returns `error`. If it is a timeout, adds the lock's
-    /// holder and any detected deadlock to the message.
+    /// holder to the message.
     async fn give_up(&mut self, error: Error) -> Error {
         let (client, withdrawal) = (self.acquire.client, self.leave());
         let withdrawing = async {
@@ -303,16 +304,11 @@ impl<'a, 'b> Waiter<'a, 'b> {
         let (info, ()) = join(inspection, withdrawing).await;
         let owner = self.request.owner.to_string();
         let waited = self.acquire.wait.started().until(Instant::now());
-        let error = match info {
+        // The lock may have just been reserved for this waiter.
+        match info.filter(|info| info.holders.iter().all(|holder| holder.owner != owner)) {
             Some(info) => {
                 let ahead = waiters_ahead(&info, Some(&owner), waited);
                 error.with_lock_info(info, ahead)
-            }
-            None => error,
-        };
-        match self.acquire.diagnostics.deadlock() {
-            Some(deadlock) => {
-                error.with_message_suffix(&format!("; possible deadlock: {deadlock}"))
             }
             None => error,
         }
@@ -320,19 +316,9 @@ impl<'a, 'b> Waiter<'a, 'b> {
 
     async fn next_event(
         &mut self,
-        mut until: Instant,
+        until: Instant,
         cancelled: Pin<&mut impl Future<Output = ()>>,
     ) -> Event {
-        let Acquire { client, wait, diagnostics, .. } = &mut *self.acquire;
-        let now = Instant::now();
-        // A search can only find this waiter once the backend has queued it.
-        if wait.is_queued() {
-            if now >= diagnostics.next_search {
-                diagnostics.start_deadlock_search(client, &self.request, now);
-            }
-            // This extra wake-up is harmless, because the state machine ignores an early timer.
-            until = until.min(diagnostics.next_search);
-        }
         let next_reply = async {
             match &mut self.in_flight {
                 Some(reply) => reply.await,
@@ -344,19 +330,19 @@ impl<'a, 'b> Waiter<'a, 'b> {
             reply = next_reply => {
                 self.in_flight = None;
                 if matches!(reply, Ok(AcquireReply::Queued(_))) {
-                    diagnostics.fetch_holder_trace(client, &self.request);
+                    self.acquire.fetch_holder_trace();
                 }
                 Event::Reply(reply)
             }
             notification = self.inbox.next() => Event::Notification(notification),
             () = cancelled => Event::Cancelled,
-            () = sleep(now.until(until)) => Event::Timer,
+            () = sleep(Instant::now().until(until)) => Event::Timer,
         }
     }
 
     fn into_lease(mut self, grant: Grant) -> Result<LeaseGuard> {
         self.is_settled = true;
-        let Acquire { client, options, counters, wait, diagnostics, .. } = &*self.acquire;
+        let Acquire { client, options, counters, wait, holder_trace, .. } = &*self.acquire;
         let held = Arc::new(HeldLease::new(
             self.request.clone(),
             grant,
@@ -366,8 +352,8 @@ impl<'a, 'b> Waiter<'a, 'b> {
             Instant::now(),
             Arc::clone(counters),
         ));
-        client.add_lease(&held, grant.handed_over);
-        let lease = LeaseGuard::new(held, Arc::clone(client), diagnostics.holder_trace());
+        client.add_lease(&held, RenewPolicy::Never);
+        let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());
         // `close` releases only the leases that it finds in the registry, so it may have missed
         // this one. If the client is closed, dropping `lease` here releases it.
         client.check_usable().map(|()| lease)

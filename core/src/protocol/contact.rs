@@ -10,18 +10,20 @@ use crate::protocol::instant::Instant;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contact {
     pub(crate) last_reply: Option<Instant>,
+    /// True if the last reply shows that the local waiters must wait for the lock.
+    pub(crate) is_busy: bool,
     /// The last transient error, unless a reply has followed it.
     pub(crate) failure: Option<Failure>,
 }
 
 impl Contact {
-    pub(crate) fn replied(now: Instant) -> Self {
-        Contact { last_reply: Some(now), failure: None }
+    pub(crate) fn replied(now: Instant, is_busy: bool) -> Self {
+        Contact { last_reply: Some(now), is_busy, failure: None }
     }
 
     pub(crate) fn failed(error: &Error) -> Self {
         let (message, is_recovering) = (error.to_string().into(), error.is_recovering());
-        Contact { last_reply: None, failure: Some(Failure { message, is_recovering }) }
+        Contact { failure: Some(Failure { message, is_recovering }), ..Contact::default() }
     }
 
     /// Adds the outcomes that another waiter has seen.
@@ -35,14 +37,15 @@ impl Contact {
 }
 
 /// A copy of a transient error, for other waiters.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
     message: Arc<str>,
-    pub(crate) is_recovering: bool,
+    is_recovering: bool,
 }
 
 impl Failure {
     pub(crate) fn to_error(&self) -> Error {
-        Error::unavailable(&*self.message)
+        let error = Error::unavailable(&*self.message);
+        if self.is_recovering { error.mark_recovering() } else { error }
     }
 }

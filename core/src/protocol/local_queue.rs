@@ -1,14 +1,14 @@
 //! Decides which of a client's waiters for one name may go to the backend.
 //!
-//! The backend only needs the next few waiters, so that it can hand the lock over without a round
-//! trip. The others wait here, in order, and cost no request. These rules decide:
+//! The backend only needs the next few waiters, so that it can hand the lock over without a
+//! gap. The others wait here, in order, and cost no request. These rules decide:
 //!
 //! - **The window.** A waiter stays here if the backend has queued more waiters of this client than
-//!   the lock's limit, or more than eight.
+//!   the lock's limit, or more than eight. Readers must enter together, so a thousand may queue.
 //! - **Order.** A request waits for the reply to the one before, because requests can overtake each
-//!   other. Readers and permits go in bursts, until the backend queues one of them.
-//! - **Timeouts.** A waiter whose time is almost up lets later waiters pass. Otherwise, under
-//!   overload, the backend would only get waiters that are about to give up.
+//!   other. Readers go in bursts. So do permits, until the backend queues one of them.
+//! - **Timeouts.** On a busy lock, a waiter whose time is almost up lets later waiters pass.
+//!   Otherwise, the backend would only get waiters that are about to give up.
 //! - **Tries** share their replies, and fail without a request behind a local waiter.
 //! - **Silence.** A waiter doesn't count while its caller fails to poll it.
 //!
@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::protocol::contact::{Contact, Failure};
+use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::timing::last_stretch;
@@ -31,10 +31,10 @@ const HEARTBEAT: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_secs(1);
 /// The longest time for which a sent try holds up the next one.
 const MAX_TRY_DELAY: Duration = Duration::from_millis(250);
-/// The most queued readers or permits next to which another one is sent.
+/// The most queued permits next to which another one is sent.
 const MAX_WINDOW: usize = 8;
-/// The most waiters that are sent out of turn, for the search for deadlocks.
-const MAX_OUT_OF_TURN: usize = 16;
+/// The most queued readers. Each one polls, so an unlimited crowd would overload the backend.
+const MAX_READERS: usize = 1_000;
 /// The longest stay that counts in the average.
 const MAX_STAY: Duration = Duration::from_secs(1);
 
@@ -51,7 +51,6 @@ pub(crate) struct LocalQueue<T> {
     pub(crate) contact: Contact,
     /// A moving average of the time for which a waiter stays on the backend.
     stay: Duration,
-    last_grant: Instant,
     /// The last two instants, at least [`SILENCE`] apart, at which this process was running.
     awake_at: [Instant; 2],
 }
@@ -82,7 +81,6 @@ struct Sent {
     since: Instant,
     /// The instant at which the call's timer fires.
     due: Instant,
-    is_out_of_turn: bool,
     /// The tries up to this number began before the request, so its reply holds for them too.
     last_try: Option<CallNumber>,
 }
@@ -117,12 +115,8 @@ pub(crate) enum Ending {
 pub(crate) enum Turn {
     /// The call goes to the backend now.
     Send,
-    /// The waiter goes to the backend early, because it may be part of a deadlock.
-    SendEarly,
     /// The try fails, because the lock isn't free.
     Busy,
-    /// The try fails, because the backend does.
-    Fail(Failure),
 }
 
 /// The local calls to wake.
@@ -136,7 +130,6 @@ impl<T> LocalQueue<T> {
             tries: BTreeMap::new(),
             contact: Contact::default(),
             stay: Duration::ZERO,
-            last_grant: Instant::default(),
             awake_at: [now; 2],
         }
     }
@@ -157,7 +150,7 @@ impl<T> LocalQueue<T> {
     /// Adds a call. If it must wait, calls `data` for the means to wake it.
     pub(crate) fn join(&mut self, call: Call, data: impl FnOnce() -> T, now: Instant) {
         if self.waiters.is_empty() && self.tries.is_empty() && self.has_room(&call, now) {
-            return self.send(call, false, now);
+            return self.send(call, now);
         }
         let calls = if call.is_try { &mut self.tries } else { &mut self.waiters };
         calls.insert(call.number, Local { call, due: now.plus(HEARTBEAT), data: data() });
@@ -178,35 +171,24 @@ impl<T> LocalQueue<T> {
         unanswered.map(Sent::takes_room_until).fold(now.plus(HEARTBEAT), Instant::min)
     }
 
-    /// Records the progress of a sent call, which will report again by `due`. Returns the tries
-    /// that fail with it.
-    pub(crate) fn update(&mut self, number: CallNumber, stage: Stage, due: Instant) -> Turns<T> {
-        let Some(sent) = self.sent.iter_mut().find(|sent| sent.call.number == number) else {
-            return Vec::new();
-        };
-        (sent.stage, sent.due) = (stage, due);
-        match &self.contact.failure {
-            Some(failure) if sent.call.is_try && stage == Stage::Leaving => {
-                let tries = std::mem::take(&mut self.tries).into_values();
-                tries.map(|local| (local.data, Turn::Fail(failure.clone()))).collect()
-            }
-            _ => Vec::new(),
+    /// Returns the backend's health, as it applies to a local call.
+    pub(crate) fn contact_of(&self, number: CallNumber) -> Contact {
+        let is_busy = self.waiters.get(&number).is_some_and(|local| self.is_busy_for(&local.call));
+        Contact { is_busy, ..self.contact.clone() }
+    }
+
+    /// Returns true if a local waiter waits for the lock, and not just for its turn to ask.
+    fn is_busy_for(&self, call: &Call) -> bool {
+        self.contact.is_busy
+            || self.waiters.len() >= call.limit as usize
+            || self.sent.iter().any(|sent| sent.call.limit == 1)
+    }
+
+    /// Records the progress of a sent call, which will report again by `due`.
+    pub(crate) fn update(&mut self, number: CallNumber, stage: Stage, due: Instant) {
+        if let Some(sent) = self.sent.iter_mut().find(|sent| sent.call.number == number) {
+            (sent.stage, sent.due) = (stage, due);
         }
-    }
-
-    /// Returns true if a waiter may be sent out of turn, because no call has got the lock `since`.
-    pub(crate) fn is_stuck(&self, since: Instant) -> bool {
-        self.last_grant < since
-            && self.sent.iter().filter(|sent| sent.is_out_of_turn).count() < MAX_OUT_OF_TURN
-    }
-
-    /// Sends a local waiter now. It takes no room from the others, so none of them starves.
-    pub(crate) fn send_out_of_turn(&mut self, number: CallNumber, now: Instant) -> Turns<T> {
-        let Some(Local { call, data, .. }) = self.waiters.remove(&number) else {
-            return Vec::new();
-        };
-        self.send(call, true, now);
-        vec![(data, Turn::SendEarly)]
     }
 
     /// Removes a call. Returns the tries that its result decides.
@@ -219,9 +201,6 @@ impl<T> LocalQueue<T> {
         let Sent { call, since, last_try, .. } = self.sent.swap_remove(index);
         if !call.is_try {
             self.stay = (self.stay * 3 + since.until(now).min(MAX_STAY)) / 4;
-        }
-        if ending == Ending::Granted {
-            self.last_grant = now;
         }
         let (last_number, highest_limit) = match (ending, last_try) {
             (Ending::Granted, _) if call.limit == 1 => (CallNumber::MAX, NO_LIMIT),
@@ -243,7 +222,7 @@ impl<T> LocalQueue<T> {
             let calls = if call.is_try { &mut self.tries } else { &mut self.waiters };
             let Some(local) = calls.remove(&call.number) else { break };
             if turn == Turn::Send {
-                self.send(call, false, now);
+                self.send(call, now);
             }
             turns.push((local.data, turn));
         }
@@ -252,6 +231,9 @@ impl<T> LocalQueue<T> {
 
     fn next_waiter(&self, now: Instant) -> Option<(Call, Turn)> {
         let first = self.alive(&self.waiters).next().filter(|call| self.has_room(call, now))?;
+        if !self.is_busy_for(&first) {
+            return Some((first, Turn::Send));
+        }
         let has_time = |call: &Call| {
             let timeout = call.started.until(call.deadline);
             now.until(call.deadline) >= (self.stay * 2).min(last_stretch(timeout))
@@ -273,36 +255,39 @@ impl<T> LocalQueue<T> {
         self.has_room(&call, now).then_some((call, Turn::Send))
     }
 
-    fn send(&mut self, call: Call, is_out_of_turn: bool, now: Instant) {
+    fn send(&mut self, call: Call, now: Instant) {
         let last_try = self.tries.last_key_value().map(|(number, _)| *number);
         let stage = Stage::Unanswered;
-        self.sent.push(Sent { call, stage, since: now, due: now, is_out_of_turn, last_try });
+        self.sent.push(Sent { call, stage, since: now, due: now, last_try });
     }
 
     /// Returns true if the call may be sent now. Waiters and tries take no room from each other.
     fn has_room(&self, call: &Call, now: Instant) -> bool {
         let limit = call.limit as usize;
-        let (mut unanswered, mut waiting, mut burst) = (0, 0, limit.min(call.burst.into()));
+        let (mut unanswered, mut queued, mut leaving) = (0, 0, 0);
+        let mut burst = limit.min(call.burst.into());
         for sent in self.active(call.is_try, now) {
-            if sent.stage == Stage::Unanswered {
-                unanswered += 1;
-                burst = burst.min(sent.call.limit as usize);
-            } else if !call.is_try || self.contact.failure.is_none() {
-                // In an outage, tries must fail quickly, and their withdrawals take long.
-                waiting += 1;
+            match sent.stage {
+                Stage::Unanswered => {
+                    unanswered += 1;
+                    burst = burst.min(sent.call.limit as usize);
+                }
+                Stage::Queued => queued += 1,
+                Stage::Leaving => leaving += 1,
             }
         }
-        match waiting {
-            0 => unanswered < burst,
-            _ => unanswered == 0 && waiting <= MAX_WINDOW.min(limit),
+        if call.limit == NO_LIMIT || queued + leaving == 0 {
+            unanswered + leaving < burst && queued < MAX_READERS
+        } else {
+            unanswered == 0 && queued + leaving <= MAX_WINDOW.min(limit)
         }
     }
 
     /// Returns the sent tries, or the sent waiters, that take up room.
     fn active(&self, is_try: bool, now: Instant) -> impl Iterator<Item = &Sent> {
-        self.sent.iter().filter(move |sent| {
-            sent.call.is_try == is_try && !sent.is_out_of_turn && now < sent.takes_room_until()
-        })
+        self.sent
+            .iter()
+            .filter(move |sent| sent.call.is_try == is_try && now < sent.takes_room_until())
     }
 
     /// Returns the local calls that aren't silent.

@@ -6,5 +6,6 @@ pub(crate) mod local_queue;
 pub(crate) mod messages;
 pub(crate) mod owner;
 pub(crate) mod table;
+mod timeouts;
 pub(crate) mod timing;
 pub(crate) mod waiter;

@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use crate::protocol::instant::Instant;
 
+/// The longest outage that a call without a timeout tolerates.
+pub(crate) const RETRY_TIME: Duration = Duration::from_secs(30);
+/// The delay after a failed request. Each further failure doubles it, up to [`MAX_BACKOFF`].
+pub(crate) const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
 /// Returns the safety margin for clock drift between client and server: 1% of `period` plus 2 ms.
 pub(crate) fn drift_margin(period: Duration) -> Duration {
     period / 100 + Duration::from_millis(2)

@@ -10,7 +10,8 @@ use crate::name::Name;
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::{Instant, STALL_THRESHOLD, stall_grace};
 use crate::protocol::messages::{AcquireMode, AcquireReply, Queued};
-use crate::protocol::timing::{PollSchedule, Validity, last_stretch};
+use crate::protocol::timeouts::Timeouts;
+use crate::protocol::timing::{INITIAL_BACKOFF, MAX_BACKOFF, PollSchedule, last_stretch};
 use crate::token::Token;
 
 /// The first poll interval while a client of another library holds the lock.
@@ -26,14 +27,6 @@ const BACKUP_POLL_DELAY: Duration = Duration::from_millis(700);
 /// The limits of the delay before a waiter tries again to join a full queue.
 const MIN_FULL_QUEUE_DELAY: Duration = Duration::from_millis(200);
 const MAX_FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
-/// The time that a waiter keeps retrying during an outage, if the backend has replied at least
-/// once.
-const RETRY_BUDGET: Duration = Duration::from_secs(30);
-/// The minimum wait before a backend that never replied is reported as `Unavailable`. Shorter waits
-/// fail with `Timeout`, because the backend may just be slow.
-const UNAVAILABLE_THRESHOLD: Duration = Duration::from_millis(250);
-/// The delay after an error. Each further error doubles it, up to the poll interval.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The lock name and the timeouts for one acquire.
 #[derive(Clone, Debug)]
@@ -41,26 +34,25 @@ pub(crate) struct WaitConfig {
     pub(crate) name: Name,
     pub(crate) ttl: Duration,
     pub(crate) schedule: PollSchedule,
-    /// The timeout of the whole acquire.
+    /// The timeout of the whole acquire. It is zero for a try.
     pub(crate) timeout: Option<Duration>,
-    /// The maximum time to wait for the backend's first reply.
+    /// False until a lazy client has reached its backend.
+    pub(crate) has_connected: bool,
     pub(crate) connect_timeout: Duration,
     /// The upper bound for the timeout of one request.
     pub(crate) request_timeout: Duration,
 }
 
 impl WaitConfig {
-    /// Returns the timeout of the first request.
-    ///
-    /// [`AcquireMode::Try`] is never retried, so it gets the maximum timeout. That maximum is
-    /// capped at the ttl, because a grant that took longer to arrive would already have expired.
-    fn initial_request_timeout(&self, first_mode: AcquireMode) -> Duration {
-        match first_mode {
-            AcquireMode::Try => self.max_request_timeout(),
+    /// Returns the timeout of the first request. That is the maximum if no time remains for another.
+    fn initial_request_timeout(&self) -> Duration {
+        match self.timeout {
+            Some(timeout) if timeout <= self.request_timeout => self.max_request_timeout(),
             _ => self.schedule.request_timeout(self.ttl, self.request_timeout),
         }
     }
 
+    /// A grant that took longer than the ttl to arrive would already have expired.
     fn max_request_timeout(&self) -> Duration {
         self.ttl.min(self.request_timeout)
     }
@@ -119,33 +111,18 @@ pub(crate) struct Grant {
     /// The instant at which the acquire request was sent. `deadline` is measured from it.
     pub(crate) sent: Instant,
     pub(crate) deadline: Instant,
-    /// True if the lease must be renewed early, because it was handed over with less than a full
-    /// ttl.
-    pub(crate) handed_over: bool,
 }
 
 /// The state machine for one acquire. It keeps running if the waiter restarts with a new owner id.
 pub(crate) struct WaitMachine {
-    config: WaitConfig,
+    timeouts: Timeouts,
     /// The mode for requests until the waiter is queued: [`AcquireMode::Enqueue`] or
     /// [`AcquireMode::Try`].
     first_mode: AcquireMode,
-    started: Instant,
+    has_started: bool,
     /// The timeout of one request. It doubles after each request that times out, because the server
     /// may just be slow.
     request_timeout: Duration,
-    /// The instant at which the acquire fails if the backend has never replied.
-    first_reply_deadline: Instant,
-    /// True once the backend has replied to any request of this acquire.
-    has_reply: bool,
-    /// The time of the first failed request since the last reply.
-    ///
-    /// Measuring the outage from the last reply would wrongly include any time that this machine
-    /// was suspended.
-    outage_start: Option<Instant>,
-    /// True if the servers have announced that they will recover from this outage.
-    is_recovering: bool,
-    last_error: Option<Error>,
     /// The reply or failure that [`take_news`](Self::take_news) hasn't returned yet.
     news: Contact,
     owner: RequestState,
@@ -161,8 +138,7 @@ struct RequestState {
     must_poll: bool,
     jitter: f64,
     backoff: Duration,
-    /// The last `Queued` reply, and the instant before its request was sent.
-    queued: Option<(Instant, Queued)>,
+    is_queued: bool,
     /// The first instant at which the backend had no room for this waiter in its queue.
     full_since: Option<Instant>,
     foreign_poll_interval: Duration,
@@ -194,7 +170,7 @@ impl RequestState {
             must_poll: false,
             jitter,
             backoff: INITIAL_BACKOFF,
-            queued: None,
+            is_queued: false,
             full_since: None,
             foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
             wake_at: Instant::NEVER,
@@ -207,15 +183,10 @@ impl RequestState {
 impl WaitMachine {
     pub(crate) fn new(config: WaitConfig, first_mode: AcquireMode, now: Instant) -> Self {
         WaitMachine {
-            request_timeout: config.initial_request_timeout(first_mode),
-            first_reply_deadline: now.plus(config.connect_timeout),
-            config,
+            request_timeout: config.initial_request_timeout(),
+            timeouts: Timeouts::new(config, now),
             first_mode,
-            started: now,
-            has_reply: false,
-            outage_start: None,
-            is_recovering: false,
-            last_error: None,
+            has_started: false,
             news: Contact::default(),
             owner: RequestState::new(0.0),
         }
@@ -232,7 +203,7 @@ impl WaitMachine {
 
     /// Returns the instant at which the wait began.
     pub(crate) fn started(&self) -> Instant {
-        self.started
+        self.timeouts.started
     }
 
     /// Returns the data that the backend may still store under the waiter's current owner id.
@@ -242,7 +213,7 @@ impl WaitMachine {
 
     /// Returns true if the backend has queued the waiter's current owner id.
     pub(crate) fn is_queued(&self) -> bool {
-        self.owner.queued.is_some()
+        self.owner.is_queued
     }
 
     /// Returns the outcome of the last request, once, to pass it on to the local waiters.
@@ -259,32 +230,18 @@ impl WaitMachine {
         now: Instant,
     ) -> Result<Instant> {
         self.allow_for_stall(now);
-        if self.first_mode == AcquireMode::Enqueue {
-            self.adopt(contact, now);
-        } else if self.owner.wake_at == Instant::NEVER {
-            // A try has one request timeout for its local wait and its request together.
-            let end = self.started.plus(self.config.request_timeout);
-            self.first_reply_deadline = self.first_reply_deadline.min(end);
-        }
-        if let Some(error) = self.timeout_error(now) {
+        self.timeouts.record_contact(contact, now);
+        if let Some(error) = self.timeouts.take_error(now) {
             return Err(error);
         }
-        self.owner.wake_at = latest.min(self.acquire_deadline()).min(self.outage_deadline());
+        self.owner.wake_at = latest.min(self.timeouts.end());
+        // The next reply may show that the lock is busy, and then the caller's timeout applies.
+        if !self.is_try() {
+            let overdue = self.acquire_deadline().until(now);
+            let next_check = now.plus((overdue / 2).max(Duration::from_millis(10)));
+            self.owner.wake_at = self.owner.wake_at.min(self.acquire_deadline().max(next_check));
+        }
         Ok(self.owner.wake_at)
-    }
-
-    fn adopt(&mut self, contact: &Contact, now: Instant) {
-        let since = self.outage_start.unwrap_or(self.started);
-        // An earlier reply counts too, until the reply to a queued waiter's next poll is overdue.
-        let poll_interval = self.config.schedule.poll_interval(Duration::MAX);
-        let max_age = poll_interval * 11 / 10 + self.config.request_timeout;
-        let is_current = |time: Instant| contact.failure.is_none() && time.until(now) < max_age;
-        if contact.last_reply.is_some_and(|time| time >= since || is_current(time)) {
-            self.record_reply();
-        }
-        if let Some(failure) = &contact.failure {
-            self.record_failure(failure.to_error(), failure.is_recovering, now);
-        }
     }
 
     /// Processes an event and returns the next action.
@@ -292,6 +249,9 @@ impl WaitMachine {
         self.allow_for_stall(now);
         let action = match event {
             Event::Started { jitter } => {
+                if !std::mem::replace(&mut self.has_started, true) {
+                    self.timeouts.record_first_attempt(now);
+                }
                 self.owner = RequestState::new(jitter);
                 None
             }
@@ -304,7 +264,7 @@ impl WaitMachine {
                 None
             }
             Event::Notification(Notification::Woken) | Event::Timer => None,
-            Event::Cancelled => Some(Action::Fail(Error::cancelled(&self.config.name))),
+            Event::Cancelled => Some(Action::Fail(Error::cancelled(&self.config().name))),
         };
         action.unwrap_or_else(|| self.next_action(now))
     }
@@ -314,33 +274,21 @@ impl WaitMachine {
         let Some(grace) = stall_grace(self.request_timeout, self.owner.wake_at, now) else {
             return;
         };
-        let stall = self.owner.wake_at.until(now);
-        self.first_reply_deadline = self.first_reply_deadline.plus(stall);
-        self.outage_start = self.outage_start.map(|start| start.plus(stall));
+        self.timeouts.record_stall(self.owner.wake_at.until(now), grace, now);
         if self.owner.in_flight.is_some() {
-            // The caller's own timeout only waits for a reply that has already arrived.
-            let latest = self.acquire_deadline().max(now.plus(STALL_THRESHOLD));
+            // On a busy lock, the caller's timeout only waits for a reply that has already arrived.
+            let latest = self.timeouts.end().max(now.plus(STALL_THRESHOLD));
             self.owner.grace_until = now.plus(grace).min(latest);
         }
     }
 
-    fn record_reply(&mut self) {
-        self.has_reply = true;
-        self.outage_start = None;
-        self.is_recovering = false;
-        self.last_error = None;
-    }
-
-    fn record_failure(&mut self, error: Error, is_recovering: bool, now: Instant) {
-        self.outage_start.get_or_insert(now);
-        self.is_recovering |= is_recovering;
-        self.last_error = Some(error);
-    }
-
     fn on_reply(&mut self, reply: AcquireReply, now: Instant) -> Option<Action> {
         let (_, sent) = self.owner.in_flight.take()?;
-        self.record_reply();
-        self.news = Contact::replied(now);
+        let is_busy = matches!(reply, AcquireReply::Queued(_) | AcquireReply::Full);
+        if is_busy {
+            self.timeouts.record_busy();
+        }
+        self.news = Contact::replied(now, is_busy);
         self.owner.backoff = INITIAL_BACKOFF;
         if matches!(reply, AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full)
             && self.owner.leftover == Leftover::Entry
@@ -349,18 +297,16 @@ impl WaitMachine {
         }
         match reply {
             AcquireReply::Granted(token, validity) => {
-                let deadline = validity.deadline(sent, self.config.ttl);
-                Some(if now < deadline {
-                    let handed_over = deadline < Validity::FullTtl.deadline(sent, self.config.ttl);
-                    Action::Hold(Grant { token, sent, deadline, handed_over })
-                } else if self.first_mode == AcquireMode::Try {
-                    Action::Busy
-                } else {
-                    Action::Restart
-                })
+                let deadline = validity.deadline(sent, self.config().ttl);
+                if now < deadline {
+                    return Some(Action::Hold(Grant { token, sent, deadline }));
+                }
+                let message = "the lease expired before the server's reply arrived; raise the ttl";
+                self.timeouts.record_failure(Error::unavailable(message), now);
+                Some(Action::Restart)
             }
             AcquireReply::Queued(queued) => {
-                self.owner.queued = Some((sent, queued));
+                self.owner.is_queued = true;
                 self.owner.next_attempt = now.plus(self.delay_until_poll(queued));
                 None
             }
@@ -380,68 +326,54 @@ impl WaitMachine {
             self.owner.leftover = Leftover::Unanswered;
         } else if error.is_transient() {
             let delay = self.with_jitter(self.owner.backoff);
-            return self.on_unanswered_request(mode, error, now, delay);
-        } else if self.owner.queued.is_none() && self.owner.leftover == Leftover::Entry {
+            self.on_unanswered_request(mode, error, now, delay);
+            return None;
+        } else if !self.owner.is_queued && self.owner.leftover == Leftover::Entry {
             // The backend rejected the request and wrote nothing.
             self.owner.leftover = Leftover::None;
         }
-        Some(Action::Fail(error.for_lock(&self.config.name)))
+        Some(Action::Fail(error.for_lock(&self.config().name)))
     }
 
-    /// Handles a request whose outcome is unknown. Fails in [`AcquireMode::Try`], and otherwise
-    /// schedules a retry after `delay`.
+    /// Handles a request whose outcome is unknown. Schedules a retry after `delay`.
     fn on_unanswered_request(
         &mut self,
         mode: AcquireMode,
         error: Error,
         now: Instant,
         delay: Duration,
-    ) -> Option<Action> {
+    ) {
         if mode != AcquireMode::Poll {
             self.owner.leftover = Leftover::Unanswered;
         }
         self.news = Contact::failed(&error);
-        // After a stall, the error may come from a driver's own timeout, so even a try is repeated.
-        if mode == AcquireMode::Try && now >= self.owner.grace_until {
-            return Some(Action::Fail(error.for_lock(&self.config.name)));
-        }
-        let is_recovering = error.is_recovering();
-        self.record_failure(error, is_recovering, now);
+        self.timeouts.record_failure(error, now);
         self.owner.next_attempt = now.plus(delay);
-        self.owner.backoff =
-            (self.owner.backoff * 2).min(self.poll_interval().max(INITIAL_BACKOFF));
-        None
+        let max_backoff = self.poll_interval().clamp(INITIAL_BACKOFF, MAX_BACKOFF);
+        self.owner.backoff = (self.owner.backoff * 2).min(max_backoff);
     }
 
     /// Returns the next action: fail if a timeout has expired, send a request if one is due, or
     /// wait.
     fn next_action(&mut self, now: Instant) -> Action {
-        let is_first_attempt =
-            self.owner.leftover == Leftover::None && self.owner.full_since.is_none();
-        if !is_first_attempt {
-            if self.owner.in_flight.is_some() && now < self.owner.grace_until {
-                self.owner.wake_at = self.owner.grace_until;
-                return Action::Wait(None, self.owner.wake_at);
-            }
-            if let Some(error) = self.timeout_error(now) {
-                return Action::Fail(error);
-            }
+        if self.owner.in_flight.is_some() && now < self.owner.grace_until {
+            self.owner.wake_at = self.owner.grace_until;
+            return Action::Wait(None, self.owner.wake_at);
+        }
+        if let Some(error) = self.timeouts.take_error(now) {
+            return Action::Fail(error);
         }
         let timeout = self.request_timeout;
         if let Some((mode, _)) = self.owner.in_flight.take_if(|(_, sent)| now >= sent.plus(timeout))
         {
-            self.request_timeout = (timeout * 2).min(self.config.max_request_timeout());
-            let error = Error::no_reply(timeout);
-            if let Some(action) = self.on_unanswered_request(mode, error, now, Duration::ZERO) {
-                return action;
-            }
+            self.request_timeout = (timeout * 2).min(self.config().max_request_timeout());
+            self.on_unanswered_request(mode, Error::no_reply(timeout), now, Duration::ZERO);
         }
         let mut to_send = None;
         let is_due = self.owner.must_poll || now >= self.owner.next_attempt;
         if self.owner.in_flight.is_none() && is_due {
             self.owner.must_poll = false;
-            let mode =
-                if self.owner.queued.is_some() { AcquireMode::Poll } else { self.first_mode };
+            let mode = if self.owner.is_queued { AcquireMode::Poll } else { self.first_mode };
             to_send = Some(mode);
             self.owner.in_flight = Some((mode, now));
             if self.owner.leftover == Leftover::None {
@@ -452,60 +384,28 @@ impl WaitMachine {
             Some((_, sent)) => sent.plus(self.request_timeout),
             None => self.owner.next_attempt,
         };
-        self.owner.wake_at = due.min(self.acquire_deadline()).min(self.outage_deadline());
+        self.owner.wake_at = due.min(self.timeouts.end());
         Action::Wait(to_send, self.owner.wake_at)
     }
 
     pub(crate) fn acquire_deadline(&self) -> Instant {
-        self.config.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
+        self.timeouts.caller_deadline()
     }
 
-    fn outage_deadline(&self) -> Instant {
-        match self.outage_start {
-            // By default, a quorum's server recovers for the whole budget. Leave it time to reply.
-            Some(since) if self.is_recovering => {
-                since.plus(RETRY_BUDGET + self.config.connect_timeout)
-            }
-            _ if !self.has_reply => self.first_reply_deadline,
-            Some(since) => since.plus(RETRY_BUDGET),
-            None => Instant::NEVER,
-        }
-    }
-
-    /// Returns the error to fail with if a timeout has expired.
-    ///
-    /// If the backend never replied, the error is `Unavailable` even when the caller's timeout
-    /// expired first. See [`UNAVAILABLE_THRESHOLD`] for the exception.
-    fn timeout_error(&mut self, now: Instant) -> Option<Error> {
-        let waited = self.started.until(now);
-        let timed_out = now >= self.acquire_deadline();
-        let is_short_wait =
-            self.config.timeout.is_some_and(|timeout| timeout < UNAVAILABLE_THRESHOLD);
-        let may_be_slow = is_short_wait && self.last_error.is_none();
-        if timed_out && (self.has_reply || may_be_slow) {
-            let error = Error::timeout(&self.config.name, self.config.timeout.unwrap_or(waited));
-            return Some(match self.last_error.take() {
-                Some(source) => error.with_source(source),
-                None => error,
-            });
-        }
-        if timed_out || now >= self.outage_deadline() {
-            let error = self.last_error.take().unwrap_or_else(|| Error::no_reply(waited));
-            return Some(error.for_lock(&self.config.name));
-        }
-        None
+    fn config(&self) -> &WaitConfig {
+        &self.timeouts.config
     }
 
     fn poll_interval(&self) -> Duration {
-        self.config.schedule.poll_interval(self.config.ttl)
+        self.config().schedule.poll_interval(self.config().ttl)
     }
 
     /// Doubles the delay with each attempt. A waiter doesn't join late, only to withdraw again.
     fn next_attempt_at_full_queue(&mut self, now: Instant) -> Instant {
         let waited = self.owner.full_since.get_or_insert(now).until(now);
         let delay = self.with_jitter(waited.clamp(MIN_FULL_QUEUE_DELAY, MAX_FULL_QUEUE_DELAY));
-        let Some(timeout) = self.config.timeout else { return now.plus(delay) };
-        let last = self.started.plus(timeout - last_stretch(timeout));
+        let Some(timeout) = self.config().timeout else { return now.plus(delay) };
+        let last = self.timeouts.started.plus(timeout - last_stretch(timeout));
         if now < last { now.plus(delay).min(last) } else { Instant::NEVER }
     }
 

@@ -1,8 +1,5 @@
 //! A crowd on one name: only a few of a client's waiters reach the backend.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use fencelock::{Client, ErrorKind, Lease, Lock, LockOptions};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -21,7 +18,9 @@ on_each_backend!(
     g5_each_of_many_clients_gets_its_turns,
     a_crowd_on_many_names_is_served,
     a_backlog_of_first_requests_holds_up_no_release_slow,
-    a_deadlock_behind_two_crowds_is_found_slow,
+    a_deadlock_behind_a_crowd_is_found_by_its_own_client,
+    g5_the_readers_of_a_client_enter_before_a_later_writer_slow,
+    a_burst_of_short_calls_gets_all_free_names_slow,
     g4_waiters_that_are_never_polled_block_no_other_slow,
 );
 
@@ -103,10 +102,6 @@ async fn a_backlog_of_first_requests_holds_up_no_release_slow(fixture: Fixture) 
     let mut backlog = Vec::from_iter(locks.iter().map(|lock| Box::pin(lock.acquire())));
     backlog.retain_mut(|acquire| acquire.now_or_never().is_none());
     let other = lock(&client, "b", ms(30_000));
-    if ["mongodb:", "zookeeper:"].iter().any(|scheme| fixture.url.starts_with(scheme)) {
-        let error = other.acquire_timeout(ms(20)).await.unwrap_err();
-        assert!(error.to_string().contains("can't keep up"), "{error}");
-    }
     lease.renew().await.unwrap();
     lease.release().await.unwrap();
     other.try_acquire().await.unwrap().unwrap().release().await.unwrap();
@@ -184,26 +179,40 @@ async fn g7_close_ends_local_waits(fixture: Fixture) {
     }
 }
 
-async fn a_deadlock_behind_two_crowds_is_found_slow(fixture: Fixture) {
-    let clients = [fixture.client().await, fixture.client().await];
-    let (is_crowded, mut crowds) = (Arc::new(AtomicBool::new(false)), Vec::new());
-    for (client, [own, wanted]) in clients.iter().zip([["a", "b"], ["b", "a"]]) {
-        let (client, is_crowded) = (client.clone(), is_crowded.clone());
-        tokio::spawn(async move {
-            let _lease = client.lock(own).unwrap().acquire().await.unwrap();
-            wait_until("the crowds", || async { is_crowded.load(Ordering::Relaxed) }).await;
-            client.lock(wanted).unwrap().acquire().await
-        });
-    }
-    for (client, wanted) in clients.iter().zip(["b", "a"]) {
-        wait_until("a holder", || async { client.inspect(wanted).await.unwrap().owner.is_some() })
-            .await;
-        crowds.push(crowd(&client.lock(wanted).unwrap(), 100));
-    }
-    is_crowded.store(true, Ordering::Relaxed);
-    let observer = fixture.client().await;
-    wait_until("the deadlock", || async { observer.deadlocks().await.unwrap().len() == 1 }).await;
-    join_all(clients.iter().map(Client::close)).await;
+async fn a_deadlock_behind_a_crowd_is_found_by_its_own_client(fixture: Fixture) {
+    let client = fixture.client().await;
+    let lock = lock(&client, "a", ms(30_000)).called_by(fencelock::Caller::task(1 << 41));
+    let _lease = lock.acquire().await.unwrap();
+    let _crowd = crowd(&lock, 100);
+    tokio::spawn(async move { lock.acquire().await });
+    wait_until("the deadlock", || async { client.deadlocks().await.unwrap().len() == 1 }).await;
+    client.close().await;
+}
+
+async fn g5_the_readers_of_a_client_enter_before_a_later_writer_slow(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let Ok(shared) = client.lock_with("a", LockOptions::new().shared()) else {
+        return assert!(fixture.url.starts_with("redis-quorum:"));
+    };
+    let exclusive = lock(&other, "a", ms(30_000));
+    let holder = exclusive.acquire().await.unwrap();
+    let readers = crowd(&shared, 100);
+    await_waiters(&other, "a", 100).await;
+    let writer = spawn_waiter(&other, &exclusive).await;
+    holder.release().await.unwrap();
+    let leases = expect_soon("all readers at once", join_all(readers)).await;
+    assert!(leases.iter().all(|lease| matches!(lease, Ok(Ok(_)))) && !writer.is_finished());
+    drop(leases);
+    let _lease = expect_soon("the writer", writer).await.unwrap();
+}
+
+async fn a_burst_of_short_calls_gets_all_free_names_slow(fixture: Fixture) {
+    let client = fixture.client().await;
+    let call = async |number: u64| {
+        let lock = lock(&client, &format!("a{number}"), ms(30_000));
+        lock.acquire_timeout(ms(number % 2)).await.unwrap().release().await.unwrap();
+    };
+    expect_soon("all calls", join_all((0..fixture.max_parallel_holders * 15).map(call))).await;
 }
 
 async fn g4_waiters_that_are_never_polled_block_no_other_slow(fixture: Fixture) {

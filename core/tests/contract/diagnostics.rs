@@ -20,8 +20,6 @@ on_each_backend!(
 /// It may take several attempts: a slow machine may not reply in the moment after a time limit.
 async fn timeout_error_with_holder(client: &Client, limit: Duration) -> Error {
     let waiting = lock(client, "a", ms(30_000));
-    // The wait runs in its own task. If this task waited for itself, the error would report a
-    // deadlock.
     let waiting = tokio::spawn(async move {
         loop {
             let error = waiting.acquire_timeout(limit).await.unwrap_err();
@@ -137,7 +135,7 @@ async fn a_deadlock_names_the_tasks_that_wait_for_each_other_slow(fixture: Fixtu
         assert!(found.contains(part), "{found}");
     }
     let error = short.await.unwrap().expect("a wait that has a time limit");
-    assert!(error.contains("; possible deadlock: "), "{error}");
+    assert!(error.contains("not acquired within 8 s"), "{error}");
     assert_eq!(long.await.unwrap(), None);
     assert_eq!(client.deadlocks().await.unwrap(), []);
 }

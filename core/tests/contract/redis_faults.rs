@@ -82,9 +82,7 @@ async fn g7_an_unanswered_release_continues_and_nothing_is_renewed_slow() {
     let lease = lock(&client, "a", ms(3_000)).acquire().await.unwrap();
     server.freeze();
     let start = Instant::now();
-    let error = lease.release().await.unwrap_err();
-    assert_eq!(error.kind().code(), "UNAVAILABLE");
-    assert!(start.elapsed() < ms(2_000), "{:?}", start.elapsed());
+    tokio::time::timeout(ms(700), lease.release()).await.expect_err("it retries");
     assert!(!lease.is_held());
     server.thaw();
     let next =
@@ -171,17 +169,13 @@ async fn g7_waits_end_in_time_whatever_the_server_does_slow() {
     let client = Client::connect_with(&server.url(), options).await.unwrap();
     let lock = lock(&client, "a", ms(30_000));
     server.freeze();
-    // The time limit, the expected error and its latest time. A busy machine gets more time below.
-    let (timed_out, unavailable) = ("TIMEOUT", "UNAVAILABLE");
-    for (timeout, code, latest) in [
-        (Some(ms(50)), timed_out, ms(100)),
-        (Some(ms(500)), unavailable, ms(550)),
-        (Some(ms(0)), unavailable, ms(350)),
-        (None, unavailable, ms(1_050)),
-    ] {
+    // The timeout, and the latest time of the error. A busy machine gets more time below.
+    for (timeout, latest) in [(0, 350), (50, 350), (500, 550), (1_500, 1_550)] {
+        let (timeout, latest) = (ms(timeout), ms(latest));
         let start = Instant::now();
-        let error = lock.acquire_unless(timeout.into(), std::future::pending()).await.unwrap_err();
-        assert_eq!(error.kind().code(), code, "{timeout:?}: {error}");
+        let error = lock.acquire_timeout(timeout).await.unwrap_err();
+        assert_eq!(error.kind().code(), "UNAVAILABLE", "{timeout:?}: {error}");
+        assert!(start.elapsed() >= timeout);
         assert!(start.elapsed() < latest + ms(400), "{timeout:?}: {:?}", start.elapsed());
     }
     server.thaw();

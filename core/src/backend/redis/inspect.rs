@@ -26,9 +26,6 @@ const MAX_VALUE_BYTES: usize = 1024;
 const MAX_INSPECTED_ENTRIES: usize = 1000;
 /// A heartbeat's score is this number plus its expiry; see `lua/common.lua`.
 const ID_SCORE_BASE: u64 = 10_u64.pow(16);
-/// The largest database that is cheap to list. Scanning this many keys takes the server tens of
-/// milliseconds.
-const MAX_KEYS_FOR_CHEAP_LISTING: u64 = 100_000;
 /// The number of keys that the server examines in one SCAN call.
 const SCAN_COUNT: usize = 500;
 
@@ -98,22 +95,6 @@ impl RedisInner {
             }
         }
         Ok(infos)
-    }
-
-    /// Returns true if no server has more than `MAX_KEYS_FOR_CHEAP_LISTING` keys.
-    pub(super) async fn is_listing_cheap(&self) -> Result<bool> {
-        for manager in self.managers().await? {
-            let size = manager.send_optional(&redis::cmd("DBSIZE")).await;
-            let size = size.map_err(|error| self.server.translate_error(&error))?;
-            if size
-                .as_ref()
-                .and_then(parse_unsigned)
-                .is_none_or(|size| size > MAX_KEYS_FOR_CHEAP_LISTING)
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Scans every primary, and returns the names that have a lock key or a queue key.

@@ -250,11 +250,6 @@ impl Backend for Redis {
         Box::pin(async move { inner.eviction_risk().await })
     }
 
-    fn is_listing_cheap(&self) -> ReplyFuture<bool> {
-        let inner = self.inner.clone();
-        Box::pin(async move { inner.is_listing_cheap().await })
-    }
-
     fn force_release(&self, name: &Name) -> ReplyFuture<bool> {
         let inner = self.inner.clone();
         let name = name.clone();

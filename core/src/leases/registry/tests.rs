@@ -21,8 +21,8 @@ fn owner(number: u64) -> OwnerId {
     format!("{number:024x}00000000").parse().unwrap()
 }
 
-/// Returns a lease that began at 0. Its deadline is at 29,698 ms, or at 4,948 ms after a handover.
-fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<HeldLease> {
+/// Returns a lease that began at 0. Its deadline is at 29,698 ms.
+fn lease(number: u64, options: LockOptions) -> Arc<HeldLease> {
     let waiter = LockRequest {
         owner: owner(number),
         name: Name::new("a").unwrap(),
@@ -31,8 +31,8 @@ fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<HeldLease>
         metadata: "".into(),
         missed_claim: false,
     };
-    let deadline = at(if handed_over { 4_948 } else { 29_698 });
-    let grant = Grant { token: Token::new(1).unwrap(), sent: at(0), deadline, handed_over };
+    let deadline = at(29_698);
+    let grant = Grant { token: Token::new(1).unwrap(), sent: at(0), deadline };
     Arc::new(HeldLease::new(
         Arc::new(waiter),
         grant,
@@ -45,12 +45,12 @@ fn lease(number: u64, options: LockOptions, handed_over: bool) -> Arc<HeldLease>
 }
 
 fn auto_renewed_lease() -> Arc<HeldLease> {
-    lease(1, LockOptions::new(), false)
+    lease(1, LockOptions::new())
 }
 
 fn entries(held: &Arc<HeldLease>, policy: RenewPolicy) -> RegistryState {
     let mut entries = RegistryState::default();
-    entries.add_lease(held, policy, false, at(0));
+    entries.add_lease(held, policy, at(0));
     entries
 }
 
@@ -97,8 +97,7 @@ fn g2_jitter_only_shortens_the_renewal_interval() {
     for _ in 0..100 {
         let held = auto_renewed_lease();
         let waiter = LockRequest { owner: OwnerId::random(), ..waiter_of(&held) };
-        let grant =
-            Grant { token: held.token, sent: at(0), deadline: held.deadline(), handed_over: false };
+        let grant = Grant { token: held.token, sent: at(0), deadline: held.deadline() };
         let options = LockOptions::new();
         let held = HeldLease::new(
             Arc::new(waiter),
@@ -187,10 +186,10 @@ fn g2_one_error_does_not_end_the_renewals() {
 
 #[test]
 fn g2_each_result_of_a_batch_applies_to_its_own_lease() {
-    let leases = [1, 2, 3].map(|number| lease(number, LockOptions::new(), false));
+    let leases = [1, 2, 3].map(|number| lease(number, LockOptions::new()));
     let mut entries = RegistryState::default();
     for held in &leases {
-        entries.add_lease(held, RenewPolicy::Always, false, at(0));
+        entries.add_lease(held, RenewPolicy::Always, at(0));
     }
     let renewal_ids: Vec<_> =
         entries.take_due_leases(at(10_000)).renew.into_iter().map(|(_, round)| round).collect();
@@ -216,39 +215,34 @@ fn g2_each_result_of_a_batch_applies_to_its_own_lease() {
 
 #[test]
 fn g2_a_fixed_lease_is_never_renewed_and_ends_at_its_ttl() {
-    let held = lease(1, LockOptions::new().renew(false), false);
+    let held = lease(1, LockOptions::new().renew(false));
     let mut entries = entries(&held, RenewPolicy::Never);
     assert_eq!(next(&entries), at(29_698));
     assert_eq!(entries.take_due_leases(at(29_698)).lost.len(), 1);
 }
 
 #[test]
-fn g2_a_lease_gets_its_full_ttl_soon_after_a_handover() {
-    for renews in [true, false] {
-        let held = lease(1, LockOptions::new().renew(renews), true);
-        let policy = if renews { RenewPolicy::Always } else { RenewPolicy::Once };
+fn g2_a_fixed_lease_that_waited_for_further_names_is_renewed_once() {
+    let held = lease(1, LockOptions::new().renew(false));
+    let mut entries = entries(&held, RenewPolicy::Once);
+    assert_eq!(next(&entries), at(500), "a short hold costs no renewal");
+    let round = one_renewal(&mut entries, at(500));
+    deliver_reply(&mut entries, round, 500, success(), 501);
+    assert_eq!((held.deadline(), next(&entries)), (at(30_198), at(30_198)));
+}
+
+#[test]
+fn g2_a_late_grant_does_not_postpone_the_first_renewal() {
+    for (now, renewal) in [(1_900, 10_000), (12_000, 12_000)] {
         let mut entries = RegistryState::default();
-        entries.add_lease(&held, policy, true, at(0));
-        assert_eq!(next(&entries), at(500), "a short hold costs no renewal");
-        let round = one_renewal(&mut entries, at(500));
-        deliver_reply(&mut entries, round, 500, success(), 501);
-        assert_eq!(held.deadline(), at(500 + 29_698));
-        // A fixed lease gets only this one renewal.
-        assert_eq!(next(&entries), if renews { at(10_500) } else { at(30_198) });
+        entries.add_lease(&auto_renewed_lease(), RenewPolicy::Always, at(now));
+        assert_eq!(next(&entries), at(renewal));
     }
 }
 
 #[test]
-fn g2_a_handover_with_little_time_left_is_renewed_at_once() {
-    let held = lease(1, LockOptions::new(), true);
-    let mut entries = RegistryState::default();
-    entries.add_lease(&held, RenewPolicy::Always, true, at(1_900));
-    one_renewal(&mut entries, at(1_900));
-}
-
-#[test]
 fn g2_max_hold_caps_every_deadline() {
-    let held = lease(1, LockOptions::new().max_hold(ms(45_000)), false);
+    let held = lease(1, LockOptions::new().max_hold(ms(45_000)));
     let mut entries = entries(&held, RenewPolicy::Always);
     for sent in [10_000, 20_000] {
         let round = one_renewal(&mut entries, at(sent));
@@ -280,14 +274,14 @@ fn short_leases_do_not_move_the_alarm() {
     let mut entries = RegistryState::default();
     assert_eq!(entries.set_alarm(at(0)), Instant::NEVER);
     for round in 0..5 {
-        let held = lease(round, LockOptions::new(), false);
-        let added = entries.add_lease(&held, RenewPolicy::Always, false, at(round));
+        let held = lease(round, LockOptions::new());
+        let added = entries.add_lease(&held, RenewPolicy::Always, at(round));
         assert_eq!(added.is_before_alarm, round == 0, "only the first must set the alarm");
         entries.remove(held.waiter.owner);
         assert_eq!(entries.set_alarm(at(round)), at(10_000));
     }
-    let early = lease(9, LockOptions::new(), true);
-    assert!(entries.add_lease(&early, RenewPolicy::Always, true, at(5)).is_before_alarm);
+    let early = lease(9, LockOptions::new());
+    assert!(entries.add_lease(&early, RenewPolicy::Once, at(5)).is_before_alarm);
     assert_eq!(entries.set_alarm(at(5)), at(505));
     // The alarm goes off although its lease has ended. No lease is left to set the next one.
     entries.remove(early.waiter.owner);
@@ -297,7 +291,7 @@ fn short_leases_do_not_move_the_alarm() {
 #[test]
 fn g2_a_lease_in_a_session_is_never_renewed_and_a_fixed_one_ends_at_its_ttl() {
     for (renews, end) in [(true, 60_000), (false, 29_698)] {
-        let held = lease(1, LockOptions::new().renew(renews), false);
+        let held = lease(1, LockOptions::new().renew(renews));
         let mut entries = entries(&held, RenewPolicy::Never);
         held.extend_deadline_to(at(60_000), at(10));
         assert_eq!(held.deadline(), at(end));
@@ -312,7 +306,7 @@ fn g2_a_lease_in_a_session_is_never_renewed_and_a_fixed_one_ends_at_its_ttl() {
 
 #[test]
 fn g2_renewing_a_fixed_lease_gives_it_another_full_ttl_in_its_session() {
-    let held = lease(1, LockOptions::new().renew(false), false);
+    let held = lease(1, LockOptions::new().renew(false));
     held.extend(ms(30_000), at(10_000), Validity::Until(at(20_000)), at(10_001));
     assert_eq!(held.deadline(), at(29_698));
     held.extend_deadline_to(at(60_000), at(10_002));
@@ -333,7 +327,7 @@ fn g2_a_short_renewal_covers_a_later_deadline_and_does_not_move_it() {
 
 #[test]
 fn g4_a_long_renewal_asks_for_little_more_than_max_hold() {
-    let held = lease(1, LockOptions::new().max_hold(ms(60_000)), false);
+    let held = lease(1, LockOptions::new().max_hold(ms(60_000)));
     let requested = held.renewal_request(ms(600_000), at(0)).ttl;
     held.extend(ms(600_000), at(0), Validity::FullTtl, at(1));
     assert_eq!(held.deadline(), at(60_000));

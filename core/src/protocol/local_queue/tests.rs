@@ -55,9 +55,8 @@ impl Crowd {
     }
 
     fn reach(&mut self, number: CallNumber, stage: Stage) -> Turns<u64> {
-        let mut turns = self.queue.update(number, stage, at(self.now + 2_000));
-        turns.append(&mut self.queue.advance(at(self.now)));
-        turns
+        self.queue.update(number, stage, at(self.now + 2_000));
+        self.queue.advance(at(self.now))
     }
 
     fn end(&mut self, number: CallNumber, ending: Ending) -> Turns<u64> {
@@ -110,13 +109,13 @@ fn readers_and_permits_go_together_while_the_lock_has_room() {
         let mut crowd = Crowd::new();
         assert_eq!(crowd.wait(200, limit), Vec::from_iter(0..burst));
         assert_eq!(crowd.end(0, Ending::Granted), sent([burst]));
-        assert_eq!(crowd.reach(1, Stage::Queued), []);
+        assert_eq!(crowd.reach(1, Stage::Queued).is_empty(), limit != NO_LIMIT);
     }
 }
 
 #[test]
 fn the_backend_queues_one_permit_more_than_the_limit_up_to_nine() {
-    for (limit, window) in [(2, 3), (8, 9), (NO_LIMIT, 9)] {
+    for (limit, window) in [(2, 3), (8, 9), (1_000, 9)] {
         let mut crowd = Crowd::new();
         crowd.wait(1, limit);
         crowd.reach(0, Stage::Queued);
@@ -217,13 +216,10 @@ fn a_try_asks_the_backend_if_that_has_all_waiters() {
 fn in_an_outage_one_try_at_a_time_finds_out_if_it_is_over() {
     let mut crowd = Crowd::new();
     crowd.wait(2, 1);
-    let failure = Contact::failed(&Error::unavailable("connection reset")).failure.unwrap();
-    crowd.queue.contact.failure = Some(failure.clone());
-    for first in [2, 4, 6] {
-        crowd.try_once(2, 1);
-        assert_eq!(crowd.heartbeat(first, 0), sent([first]));
-        assert_eq!(crowd.reach(first, Stage::Leaving), [(first + 1, Turn::Fail(failure.clone()))]);
-    }
+    crowd.queue.contact = Contact::failed(&Error::unavailable("connection reset"));
+    crowd.try_once(3, 1);
+    assert_eq!(crowd.heartbeat(2, 0), sent([2]));
+    assert_eq!(crowd.reach(2, Stage::Leaving), sent([3]));
 }
 
 #[test]
@@ -255,16 +251,22 @@ fn g5_a_pause_of_the_process_keeps_the_order_and_sends_no_crowd() {
 }
 
 #[test]
-fn g5_few_waiters_are_sent_out_of_turn_and_they_take_no_room() {
-    let mut crowd = Crowd::with_full_window();
-    crowd.wait(100, 1);
-    for number in 50..66 {
-        assert!(crowd.queue.is_stuck(at(0)));
-        assert_eq!(crowd.queue.send_out_of_turn(number, at(0)), [(number, Turn::SendEarly)]);
+fn g5_the_backend_queues_a_thousand_readers() {
+    let mut crowd = Crowd::new();
+    crowd.wait(10_000, NO_LIMIT);
+    for number in 0..999 {
+        assert_eq!(crowd.reach(number, Stage::Queued), sent([number + 64]));
     }
-    assert!(!crowd.queue.is_stuck(at(0)));
-    crowd.now = 5;
-    assert_eq!(crowd.end(0, Ending::Granted), sent([2]));
-    crowd.end(50, Ending::GaveUp);
-    assert!(!crowd.queue.is_stuck(at(5)) && crowd.queue.is_stuck(at(6)));
+    assert_eq!(crowd.reach(999, Stage::Queued), []);
+}
+
+#[test]
+fn a_local_call_only_counts_the_lock_as_busy_if_others_may_fill_it() {
+    for (limit, is_busy) in [(1, true), (10, true), (1_000, false), (NO_LIMIT, false)] {
+        let mut crowd = Crowd::new();
+        crowd.wait(100, limit);
+        assert_eq!(crowd.queue.contact_of(99).is_busy, is_busy, "{limit}");
+        crowd.queue.contact = Contact::replied(at(0), true);
+        assert!(crowd.queue.contact_of(99).is_busy);
+    }
 }

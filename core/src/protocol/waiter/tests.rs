@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::error::ErrorKind;
+use crate::protocol::timing::Validity;
 
 const TTL: Duration = ms(30_000);
-/// The claim window of this ttl minus its margin: 5 s - (50 ms + 2 ms).
-const WINDOW: Duration = ms(4_948);
 
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -21,6 +20,7 @@ fn config(timeout: Option<Duration>) -> WaitConfig {
         ttl: TTL,
         schedule: PollSchedule::FAST,
         timeout,
+        has_connected: true,
         connect_timeout: ms(5_000),
         request_timeout: ms(2_000),
     }
@@ -34,12 +34,16 @@ fn started(config: WaitConfig, first: AcquireMode, jitter: f64) -> WaitMachine {
     wait
 }
 
+fn trying() -> WaitMachine {
+    started(config(Some(ms(0))), AcquireMode::Try, 0.0)
+}
+
 fn waiting() -> WaitMachine {
     started(config(None), AcquireMode::Enqueue, 0.0)
 }
 
-fn queued(min_token: u64) -> Event {
-    let queued = Queued { remaining: Some(TTL), min_token, first: false, foreign: false };
+fn queued() -> Event {
+    let queued = Queued { remaining: Some(TTL), min_token: 1, first: false, foreign: false };
     Event::Reply(Ok(AcquireReply::Queued(queued)))
 }
 
@@ -47,7 +51,7 @@ fn granted(token: u64, validity: Validity) -> Event {
     Event::Reply(Ok(AcquireReply::Granted(Token::new(token).unwrap(), validity)))
 }
 
-fn push(token: u64) -> Event {
+fn push() -> Event {
     Event::Notification(Notification::Changed)
 }
 
@@ -56,10 +60,10 @@ fn transient_error() -> Event {
 }
 
 #[track_caller]
-fn assert_holds(action: Action, token: u64, sent: u64, deadline: u64, handed_over: bool) {
+fn assert_holds(action: Action, token: u64, sent: u64, deadline: u64) {
     let Action::Hold(grant) = action else { panic!("it doesn't hold: {action:?}") };
     let token = Token::new(token).unwrap();
-    assert_eq!(grant, Grant { token, sent: at(sent), deadline: at(deadline), handed_over });
+    assert_eq!(grant, Grant { token, sent: at(sent), deadline: at(deadline) });
 }
 
 #[track_caller]
@@ -77,14 +81,13 @@ fn assert_fails(action: Action, kind: ErrorKind) {
 #[test]
 fn g2_a_grant_counts_from_the_send_instant_of_its_request() {
     let action = waiting().handle(granted(7, Validity::FullTtl), at(900));
-    assert_holds(action, 7, 0, 29_698, false);
+    assert_holds(action, 7, 0, 29_698);
 }
 
 #[test]
 fn g2_a_backend_may_give_the_deadline_of_a_lease() {
     let validity = Validity::Until(at(500));
-    // The lease is as short as after a handover, so it is renewed as soon.
-    assert_holds(waiting().handle(granted(7, validity), at(499)), 7, 0, 500, true);
+    assert_holds(waiting().handle(granted(7, validity), at(499)), 7, 0, 500);
     assert!(matches!(waiting().handle(granted(7, validity), at(500)), Action::Restart));
 }
 
@@ -97,50 +100,17 @@ fn g1_a_grant_that_arrives_after_its_deadline_is_not_a_lease() {
 }
 
 #[test]
-fn g1_a_push_lasts_for_the_claim_window_from_the_last_attempt_with_a_reply() {
+fn g2_a_push_only_wakes_the_waiter_whose_poll_takes_the_full_ttl() {
     let mut wait = waiting();
-    wait.handle(queued(5), at(1));
-    assert_holds(wait.handle(push(5), at(1_500)), 5, 0, WINDOW.as_millis() as u64, true);
-}
-
-#[test]
-fn g1_a_push_before_the_first_reply_counts_only_after_that_reply() {
-    let mut wait = waiting();
-    assert_waits(wait.handle(push(5), at(1)), None, 2_000);
-    assert_holds(wait.handle(queued(5), at(2)), 5, 0, 4_948, true);
-}
-
-#[test]
-fn g1_a_push_with_a_token_below_min_token_is_an_old_grant() {
-    let mut wait = waiting();
-    wait.handle(push(5), at(1));
-    assert_waits(wait.handle(queued(6), at(3)), None, 2_003);
-    assert_waits(wait.handle(push(5), at(4)), None, 2_003);
-    assert_holds(wait.handle(push(6), at(5)), 6, 0, 4_948, true);
-}
-
-#[test]
-fn g1_a_waiter_polls_when_less_than_a_third_of_the_claim_window_is_left() {
-    let mut wait = waiting();
-    wait.handle(queued(5), at(1));
-    assert_waits(wait.handle(push(5), at(3_300)), Some(AcquireMode::Poll), 5_300);
-    // The poll finds the lease and extends it to a full ttl.
-    let action = wait.handle(granted(5, Validity::FullTtl), at(3_301));
-    assert_holds(action, 5, 3_300, 3_300 + 29_698, false);
-}
-
-#[test]
-fn g1_a_short_ttl_bounds_the_claim_window() {
-    let config = WaitConfig { ttl: ms(1_000), ..config(None) };
-    let mut wait = started(config, AcquireMode::Enqueue, 0.0);
-    wait.handle(queued(5), at(1));
-    assert_holds(wait.handle(push(5), at(2)), 5, 0, 988, true);
+    wait.handle(queued(), at(1));
+    assert_waits(wait.handle(push(), at(1_500)), Some(AcquireMode::Poll), 3_500);
+    assert_holds(wait.handle(granted(5, Validity::FullTtl), at(1_501)), 5, 1_500, 1_500 + 29_698);
 }
 
 #[test]
 fn g4_waiters_poll_every_two_seconds_plus_jitter() {
     let mut wait = started(config(None), AcquireMode::Enqueue, 0.75);
-    assert_waits(wait.handle(queued(1), at(1)), None, 2_151);
+    assert_waits(wait.handle(queued(), at(1)), None, 2_151);
     assert_waits(wait.handle(Event::Timer, at(2_151)), Some(AcquireMode::Poll), 4_151);
 }
 
@@ -148,7 +118,7 @@ fn g4_waiters_poll_every_two_seconds_plus_jitter() {
 fn g4_a_change_during_an_attempt_causes_another_poll() {
     let mut wait = waiting();
     assert_waits(wait.handle(Event::Notification(Notification::Changed), at(1)), None, 2_000);
-    assert_waits(wait.handle(queued(1), at(2)), Some(AcquireMode::Poll), 2_002);
+    assert_waits(wait.handle(queued(), at(2)), Some(AcquireMode::Poll), 2_002);
 }
 
 #[test]
@@ -216,7 +186,7 @@ fn g4_jitter_shortens_each_backoff_by_up_to_a_half() {
 #[test]
 fn g4_errors_are_retried_with_exponential_backoff() {
     let (mut wait, mut now) = (waiting(), 0);
-    for delay in [20, 40, 80, 160, 320, 640, 1_280, 2_000] {
+    for delay in [20, 40, 80, 160, 320, 640, 1_000, 1_000] {
         assert_waits(wait.handle(transient_error(), at(now)), None, now + delay);
         now += delay;
         let Action::Wait(mode, _) = wait.handle(Event::Timer, at(now)) else { panic!() };
@@ -230,28 +200,25 @@ fn g4_a_busy_server_gets_more_time_with_each_request_up_to_the_ttl() {
     for (now, until) in [(100, 300), (300, 600), (600, 900)] {
         assert_waits(wait.handle(Event::Timer, at(now)), Some(AcquireMode::Enqueue), until);
     }
-    assert_holds(wait.handle(granted(7, Validity::FullTtl), at(700)), 7, 600, 895, false);
-    let attempt = started(WaitConfig { ttl: ms(300), ..config(None) }, AcquireMode::Try, 0.0);
+    assert_holds(wait.handle(granted(7, Validity::FullTtl), at(700)), 7, 600, 895);
+    let attempt =
+        started(WaitConfig { ttl: ms(300), ..config(Some(ms(0))) }, AcquireMode::Try, 0.0);
     assert_eq!(attempt.request_timeout(), ms(300));
 }
 
 #[test]
 fn g5_an_owner_id_that_is_gone_restarts_and_a_try_never_waits() {
     let mut wait = waiting();
-    wait.handle(queued(1), at(1));
+    wait.handle(queued(), at(1));
     wait.handle(Event::Timer, at(2_001));
     assert!(matches!(
         wait.handle(Event::Reply(Ok(AcquireReply::Gone)), at(2_002)),
         Action::Restart
     ));
     assert_eq!(wait.leftover(), Leftover::None);
-    let mut attempt = started(config(None), AcquireMode::Try, 0.0);
+    let mut attempt = trying();
     assert!(matches!(attempt.handle(Event::Reply(Ok(AcquireReply::Busy)), at(1)), Action::Busy));
     assert_eq!(attempt.leftover(), Leftover::None);
-    assert_fails(
-        started(config(None), AcquireMode::Try, 0.0).handle(transient_error(), at(1)),
-        ErrorKind::Unavailable,
-    );
 }
 
 #[test]
@@ -276,26 +243,46 @@ fn time_of_unavailable(wait: &mut WaitMachine, mut action: Action) -> Instant {
 }
 
 #[test]
-fn a_wait_ends_with_timeout_after_a_reply_and_with_unavailable_without_one() {
+fn the_first_attempt_gets_its_reply_whatever_the_timeout() {
+    let short = || started(config(Some(ms(5))), AcquireMode::Enqueue, 0.0);
+    let mut free = short();
+    assert_waits(free.handle(Event::Timer, at(5)), None, 2_000);
+    assert_holds(free.handle(granted(7, Validity::FullTtl), at(1_999)), 7, 0, 29_698);
+    assert_fails(short().handle(queued(), at(30)), ErrorKind::Timeout);
+    assert_fails(short().handle(Event::Timer, at(2_000)), ErrorKind::Unavailable);
+}
+
+#[test]
+fn an_acquire_retries_until_its_timeout_or_for_30_seconds() {
+    for (timeout, has_connected, end) in [
+        (Some(ms(50)), true, 2_000),
+        (Some(ms(9_000)), true, 9_000),
+        (Some(ms(600_000)), true, 600_000),
+        (None, true, 30_000),
+        (Some(ms(600_000)), false, 5_000),
+        (None, false, 5_000),
+    ] {
+        let config = WaitConfig { has_connected, ..config(timeout) };
+        let mut wait = started(config, AcquireMode::Enqueue, 0.0);
+        let action = wait.handle(transient_error(), at(1));
+        assert_eq!(time_of_unavailable(&mut wait, action), at(end));
+    }
+}
+
+#[test]
+fn a_queued_waiter_times_out_unless_an_outage_hides_the_lock() {
     let mut wait = started(config(Some(ms(1_000))), AcquireMode::Enqueue, 0.0);
-    assert_waits(wait.handle(queued(1), at(1)), None, 1_000);
+    assert_waits(wait.handle(queued(), at(1)), None, 1_000);
     assert_fails(wait.handle(Event::Timer, at(1_000)), ErrorKind::Timeout);
-    let mut unanswered = started(config(Some(ms(1_000))), AcquireMode::Enqueue, 0.0);
-    assert_fails(unanswered.handle(Event::Timer, at(1_000)), ErrorKind::Unavailable);
-    let mut short = started(config(Some(ms(5))), AcquireMode::Enqueue, 0.0);
-    assert_fails(short.handle(Event::Timer, at(5)), ErrorKind::Timeout);
-    let mut failing = started(config(Some(ms(50))), AcquireMode::Enqueue, 0.0);
-    failing.handle(transient_error(), at(1));
-    assert_fails(failing.handle(Event::Timer, at(50)), ErrorKind::Unavailable);
-    let mut failing = started(config(None), AcquireMode::Enqueue, 0.0);
-    let action = failing.handle(transient_error(), at(1));
-    assert_eq!(time_of_unavailable(&mut failing, action), at(5_000));
+    let mut wait = started(config(Some(ms(60_000))), AcquireMode::Enqueue, 0.0);
+    let action = wait.handle(queued(), at(1));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(60_000));
 }
 
 #[test]
 fn a_waiter_tolerates_an_outage_of_30_seconds_after_its_first_reply() {
     let mut wait = waiting();
-    wait.handle(queued(1), at(0));
+    wait.handle(queued(), at(0));
     wait.handle(Event::Timer, at(2_000));
     wait.handle(transient_error(), at(2_000));
     let mut now = 2_000;
@@ -310,18 +297,9 @@ fn a_waiter_tolerates_an_outage_of_30_seconds_after_its_first_reply() {
 #[test]
 fn a_reply_that_arrived_while_the_process_was_stalled_counts() {
     let mut wait = started(config(Some(ms(60_000))), AcquireMode::Enqueue, 0.0);
-    // The request timed out at 2 s, and the connect timeout ended at 5 s. But the process was
-    // stalled.
+    // The request timed out at 2 s, but the process was stalled.
     assert_waits(wait.handle(Event::Timer, at(7_000)), None, 9_000);
-    assert_holds(wait.handle(granted(7, Validity::FullTtl), at(7_001)), 7, 0, 29_698, false);
-}
-
-#[test]
-fn g2_any_grant_for_less_than_a_full_ttl_is_renewed_early() {
-    for (until, is_short) in [(29_697, true), (29_698, false)] {
-        let action = waiting().handle(granted(7, Validity::Until(at(until))), at(1));
-        assert_holds(action, 7, 0, until, is_short);
-    }
+    assert_holds(wait.handle(granted(7, Validity::FullTtl), at(7_001)), 7, 0, 29_698);
 }
 
 #[test]
@@ -329,7 +307,7 @@ fn g4_a_waiter_outlasts_servers_that_recover_within_the_retry_budget() {
     let mut wait = waiting();
     let recovering = Event::Reply(Err(Error::unavailable("no votes").mark_recovering()));
     let action = wait.handle(recovering, at(1));
-    assert_eq!(time_of_unavailable(&mut wait, action), at(35_001));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(35_000));
 }
 
 #[test]
@@ -337,10 +315,10 @@ fn a_stall_is_no_outage_of_the_backend() {
     let mut wait = waiting();
     assert_waits(wait.handle(transient_error(), at(0)), None, 20);
     let action = wait.handle(Event::Timer, at(7_020));
-    assert_eq!(time_of_unavailable(&mut wait, action), at(12_000));
+    assert_eq!(time_of_unavailable(&mut wait, action), at(37_000));
 
     let mut wait = waiting();
-    wait.handle(queued(1), at(0));
+    wait.handle(queued(), at(0));
     wait.handle(Event::Timer, at(2_000));
     assert_waits(wait.handle(transient_error(), at(2_000)), None, 2_020);
     let action = wait.handle(Event::Timer, at(62_020));
@@ -348,17 +326,34 @@ fn a_stall_is_no_outage_of_the_backend() {
 }
 
 #[test]
-fn a_stall_barely_extends_the_timeout_of_the_caller() {
+fn a_stall_barely_extends_the_timeout_of_a_queued_waiter() {
     let mut wait = started(config(Some(ms(3_000))), AcquireMode::Enqueue, 0.0);
-    let action = wait.handle(Event::Timer, at(7_000));
-    assert_eq!(time_of_unavailable(&mut wait, action), at(7_050));
+    wait.handle(queued(), at(0));
+    wait.handle(Event::Timer, at(2_000));
+    assert_waits(wait.handle(Event::Timer, at(7_000)), None, 7_050);
+    assert_fails(wait.handle(Event::Timer, at(7_050)), ErrorKind::Timeout);
 }
 
 #[test]
-fn a_try_is_repeated_only_right_after_a_stall() {
-    let mut wait = started(config(None), AcquireMode::Try, 0.0);
+fn g8_a_try_is_repeated_within_the_request_timeout() {
+    let mut wait = trying();
+    assert_waits(wait.handle(transient_error(), at(1)), None, 21);
+    assert_waits(wait.handle(Event::Timer, at(21)), Some(AcquireMode::Try), 2_000);
+    assert!(matches!(wait.handle(Event::Reply(Ok(AcquireReply::Busy)), at(22)), Action::Busy));
+    assert_eq!(wait.leftover(), Leftover::Unanswered);
+}
+
+#[test]
+fn a_try_whose_grant_has_expired_does_not_report_a_busy_lock() {
+    let action = trying().handle(granted(7, Validity::Until(at(1))), at(2));
+    assert!(matches!(action, Action::Restart));
+}
+
+#[test]
+fn a_try_gets_its_request_timeout_again_after_a_stall() {
+    let mut wait = trying();
     assert_waits(wait.handle(transient_error(), at(7_000)), None, 7_020);
-    assert_waits(wait.handle(Event::Timer, at(7_020)), Some(AcquireMode::Try), 9_020);
+    assert_waits(wait.handle(Event::Timer, at(7_020)), Some(AcquireMode::Try), 9_000);
     assert_fails(wait.handle(transient_error(), at(9_000)), ErrorKind::Unavailable);
 }
 
@@ -386,17 +381,17 @@ fn local_failure(timeout: Option<Duration>, first: &Contact, later: &Contact) ->
 
 #[test]
 fn a_local_waiter_tells_a_busy_lock_from_an_outage() {
-    let (silent, busy) = (Contact::default(), contact_after([queued(5)]));
+    let (silent, busy) = (Contact::default(), contact_after([queued()]));
     let poll = Event::Notification(Notification::Changed);
-    let down = contact_after([queued(5), poll, transient_error()]);
+    let down = contact_after([queued(), poll, transient_error()]);
     for (timeout, first, later, expected) in [
         (Some(ms(60_000)), &busy, &busy, (ErrorKind::Timeout, 60_000)),
         (Some(ms(60_000)), &down, &busy, (ErrorKind::Timeout, 60_000)),
         (Some(ms(1_000)), &busy, &down, (ErrorKind::Timeout, 1_000)),
-        (Some(ms(1_000)), &silent, &silent, (ErrorKind::Unavailable, 1_000)),
-        (Some(ms(1_000)), &down, &down, (ErrorKind::Unavailable, 1_000)),
-        (None, &silent, &silent, (ErrorKind::Unavailable, 5_000)),
-        (None, &down, &down, (ErrorKind::Unavailable, 5_000)),
+        (Some(ms(1_000)), &silent, &silent, (ErrorKind::Unavailable, 2_000)),
+        (Some(ms(1_000)), &down, &down, (ErrorKind::Unavailable, 2_000)),
+        (None, &silent, &silent, (ErrorKind::Unavailable, 30_000)),
+        (None, &down, &down, (ErrorKind::Unavailable, 30_000)),
         (None, &busy, &down, (ErrorKind::Unavailable, 33_000)),
     ] {
         assert_eq!(local_failure(timeout, first, later), expected, "{first:?}, then {later:?}");
@@ -405,22 +400,23 @@ fn a_local_waiter_tells_a_busy_lock_from_an_outage() {
 
 #[test]
 fn an_old_reply_does_not_hide_a_frozen_backend_from_a_local_waiter() {
-    let contact = contact_after([queued(5)]);
+    let contact = contact_after([queued()]);
     for (start, expected) in [(4_000, ErrorKind::Timeout), (4_300, ErrorKind::Unavailable)] {
-        let mut wait = WaitMachine::new(config(Some(ms(1_000))), AcquireMode::Enqueue, at(start));
+        let mut wait = WaitMachine::new(config(Some(ms(3_000))), AcquireMode::Enqueue, at(start));
         let end = wait.check_local_wait(&contact, Instant::NEVER, at(start)).unwrap();
         assert_eq!(wait.check_local_wait(&contact, end, end).unwrap_err().kind(), expected);
     }
 }
 
 #[test]
-fn a_try_has_one_request_timeout_for_its_local_wait_and_its_request() {
-    let mut wait = WaitMachine::new(config(None), AcquireMode::Try, at(10));
-    for now in [10, 1_500] {
-        let next = wait.check_local_wait(&contact_after([queued(5)]), at(9_000), at(now));
-        assert_eq!(next.unwrap(), at(2_010));
+fn a_try_waits_locally_for_as_long_as_the_calls_ahead_get_replies() {
+    let mut wait = WaitMachine::new(config(Some(ms(0))), AcquireMode::Try, at(0));
+    for now in (0..=60_000).step_by(1_500) {
+        let contact = Contact::replied(at(now), false);
+        let next = wait.check_local_wait(&contact, Instant::NEVER, at(now));
+        assert_eq!(next.unwrap(), at(now + 2_000));
     }
-    let action = wait.handle(Event::Started { jitter: 0.0 }, at(1_500));
-    assert_waits(action, Some(AcquireMode::Try), 2_010);
-    assert_fails(wait.handle(Event::Timer, at(2_010)), ErrorKind::Unavailable);
+    let action = wait.handle(Event::Started { jitter: 0.0 }, at(60_000));
+    assert_waits(action, Some(AcquireMode::Try), 62_000);
+    assert_fails(wait.handle(Event::Timer, at(62_000)), ErrorKind::Unavailable);
 }

@@ -126,7 +126,7 @@ async fn g2_the_end_of_a_session_is_reported_to_its_holders_at_once() {
     let (waiter, token) = fixture.hold(TTL).await;
     let now = clock::Instant::now();
     let deadline = now.plus(10 * TTL);
-    let grant = Grant { token, sent: now, deadline, handed_over: false };
+    let grant = Grant { token, sent: now, deadline };
     let held = Arc::new(HeldLease::new(
         waiter.clone(),
         grant,
@@ -136,7 +136,7 @@ async fn g2_the_end_of_a_session_is_reported_to_its_holders_at_once() {
         now,
         Arc::default(),
     ));
-    fixture.registry.add_lease(&held, RenewPolicy::Never, false);
+    fixture.registry.add_lease(&held, RenewPolicy::Never);
     end_session(&fixture, &waiter).await;
     wait_until("the loss of the lease", || std::future::ready(!held.is_held())).await;
 }

@@ -1,0 +1,57 @@
+//! Repeats a request after transient errors. An acquire has its own loop, in `wait`.
+
+use std::time::Duration;
+
+use super::held_lease::HeldLease;
+use crate::error::{Error, Result};
+use crate::protocol::owner::OwnerId;
+use crate::protocol::timing::{INITIAL_BACKOFF, MAX_BACKOFF};
+use crate::runtime::clock::{Instant, sleep, with_timeout};
+
+/// The limits for the attempts of one request, which must be safe to repeat (guarantee G8).
+pub(crate) struct Retry<'a> {
+    /// The timeout of the first attempt. It doubles after each attempt without a reply.
+    pub(crate) timeout: Duration,
+    pub(crate) max_timeout: Duration,
+    /// The instant at which the last attempt ends.
+    pub(crate) until: Instant,
+    /// The lease that the request should reach before its deadline.
+    pub(crate) lease: Option<&'a HeldLease>,
+}
+
+impl Retry<'_> {
+    /// Calls `send` until the backend replies, an error is permanent, or the time is over.
+    pub(crate) async fn run<T, F>(mut self, mut send: impl FnMut() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let (started, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
+        loop {
+            let error = match with_timeout(self.next_timeout(), send()).await {
+                Some(Err(error)) if error.is_transient() => error,
+                Some(result) => return result,
+                None => {
+                    self.timeout = (self.timeout * 2).min(self.max_timeout);
+                    Error::no_reply(started.until(Instant::now()))
+                }
+            };
+            if Instant::now().plus(INITIAL_BACKOFF) >= self.until {
+                return Err(error);
+            }
+            let delay = backoff.min(self.next_timeout() / 4);
+            sleep(delay - OwnerId::random().jitter(delay / 2)).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
+        }
+    }
+
+    /// Returns the timeout of the next attempt. Attempts get shorter towards the lease's deadline,
+    /// so that one of them follows the end of an outage in time.
+    fn next_timeout(&self) -> Duration {
+        let now = Instant::now();
+        let timeout = self.timeout.min(now.until(self.until));
+        match self.lease.filter(|held| now < held.deadline()) {
+            Some(held) => timeout.min((now.until(held.deadline()) / 3).max(held.waiter.ttl / 10)),
+            None => timeout,
+        }
+    }
+}

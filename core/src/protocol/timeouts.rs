@@ -1,0 +1,130 @@
+//! Decides when an acquire gives up, and with which error.
+//!
+//! - **The caller's timeout rules.** An acquire retries until that timeout. Without one, it
+//!   tolerates an outage of [`RETRY_TIME`].
+//! - **Slow is not busy.** `Timeout` needs a reply that shows another holder or waiter. So the first
+//!   attempt always gets a whole request timeout. A try is an acquire with a timeout of zero.
+//! - **A wait in the client is no outage.** Each reply to a call ahead starts that request timeout
+//!   again.
+//! - A client that has never connected gives up after its connect timeout.
+
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::protocol::contact::Contact;
+use crate::protocol::instant::Instant;
+use crate::protocol::timing::RETRY_TIME;
+use crate::protocol::waiter::WaitConfig;
+
+/// The state of one acquire's timeouts.
+pub(crate) struct Timeouts {
+    pub(super) config: WaitConfig,
+    pub(super) started: Instant,
+    /// The start of the wait for a first reply. `None` once the lock is known to be busy.
+    unanswered_since: Option<Instant>,
+    outage: Option<Outage>,
+}
+
+/// The failed requests since the last reply.
+struct Outage {
+    /// The time of the first failure. The time since the last reply would wrongly include a
+    /// suspension of this machine.
+    start: Instant,
+    /// True if the servers have announced that they will recover.
+    is_recovering: bool,
+    last_error: Error,
+}
+
+impl Timeouts {
+    pub(super) fn new(config: WaitConfig, now: Instant) -> Self {
+        Timeouts { config, started: now, unanswered_since: Some(now), outage: None }
+    }
+
+    /// Records that the call leaves its local queue, and makes its own first attempt.
+    pub(super) fn record_first_attempt(&mut self, now: Instant) {
+        self.unanswered_since.get_or_insert(self.outage.as_ref().map_or(now, |it| it.start));
+    }
+
+    /// Records a reply that tells this call to wait.
+    pub(super) fn record_busy(&mut self) {
+        self.config.has_connected = true;
+        (self.unanswered_since, self.outage) = (None, None);
+    }
+
+    pub(super) fn record_failure(&mut self, last_error: Error, now: Instant) {
+        let (start, was_recovering) =
+            self.outage.as_ref().map_or((now, false), |it| (it.start, it.is_recovering));
+        let is_recovering = was_recovering || last_error.is_recovering();
+        self.outage = Some(Outage { start, is_recovering, last_error });
+    }
+
+    /// Records the replies and errors that the calls ahead of a local call have seen.
+    pub(super) fn record_contact(&mut self, contact: &Contact, now: Instant) {
+        let since = self.outage.as_ref().map_or(self.started, |outage| outage.start);
+        // An earlier reply counts too, until the reply to a queued waiter's next poll is overdue.
+        let poll_interval = self.config.schedule.poll_interval(Duration::MAX);
+        let max_age = poll_interval * 11 / 10 + self.config.request_timeout;
+        let is_current = |time: Instant| contact.failure.is_none() && time.until(now) < max_age;
+        if let Some(time) = contact.last_reply.filter(|&time| time >= since || is_current(time)) {
+            let unanswered_since = self.unanswered_since.filter(|_| !contact.is_busy);
+            self.unanswered_since = unanswered_since.map(|since| since.max(time));
+            (self.config.has_connected, self.outage) = (true, None);
+        }
+        if let Some(failure) = &contact.failure {
+            self.record_failure(failure.to_error(), now);
+        }
+    }
+
+    /// Gives the backend the time back for which this process was stalled. The stall may have begun
+    /// before the first attempt was sent, so that attempt gets at least `grace` from now.
+    pub(super) fn record_stall(&mut self, stall: Duration, grace: Duration, now: Instant) {
+        if let Some(outage) = &mut self.outage {
+            outage.start = outage.start.plus(stall);
+        }
+        self.unanswered_since = self.unanswered_since.map(|since| since.plus(stall));
+        let missing = self.end().until(now.plus(grace));
+        self.unanswered_since = self.unanswered_since.map(|since| since.plus(missing));
+    }
+
+    /// Returns the end of the caller's timeout.
+    pub(super) fn caller_deadline(&self) -> Instant {
+        self.config.timeout.map_or(Instant::NEVER, |timeout| self.started.plus(timeout))
+    }
+
+    /// Returns the instant at which the acquire gives up, unless a reply arrives first.
+    pub(super) fn end(&self) -> Instant {
+        let WaitConfig { timeout, connect_timeout, request_timeout, .. } = self.config;
+        let is_recovering = self.outage.as_ref().is_some_and(|outage| outage.is_recovering);
+        let outage_start = self.unanswered_since.or(self.outage.as_ref().map(|it| it.start));
+        let end = match (timeout, outage_start) {
+            // By default, a quorum's server recovers for the whole retry time.
+            (None, Some(start)) if is_recovering => start.plus(RETRY_TIME + connect_timeout),
+            (None, Some(start)) => start.plus(RETRY_TIME),
+            _ => self.caller_deadline(),
+        };
+        let Some(since) = self.unanswered_since else { return end };
+        let end = end.max(since.plus(request_timeout));
+        if self.config.has_connected || is_recovering {
+            end
+        } else {
+            end.min(since.plus(connect_timeout))
+        }
+    }
+
+    /// Returns the error to fail with, if the acquire must give up.
+    pub(super) fn take_error(&mut self, now: Instant) -> Option<Error> {
+        if now < self.end() {
+            return None;
+        }
+        let WaitConfig { ref name, timeout, request_timeout, .. } = self.config;
+        let timed_out = Error::timeout(name, timeout.unwrap_or_default());
+        // After a longer outage, the last reply no longer shows that the lock is busy.
+        let is_brief = |outage: &Outage| outage.start.until(now) < request_timeout.min(RETRY_TIME);
+        Some(match (self.unanswered_since, self.outage.take()) {
+            (None, None) => timed_out,
+            (None, Some(outage)) if is_brief(&outage) => timed_out.with_source(outage.last_error),
+            (_, Some(outage)) => outage.last_error.for_lock(name),
+            (Some(since), None) => Error::no_reply(since.until(now)).for_lock(name),
+        })
+    }
+}
