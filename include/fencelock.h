@@ -659,9 +659,9 @@ void fencelock_lock_free(fencelock_lock *lock);
  *
  * @param lock The lock.
  * @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
- * but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
- * returns by the timeout + 50 ms, even if the server does not reply; with 0, by the request
- * timeout + 50 ms.
+ * but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The first
+ * attempt always gets its reply, within the request timeout. Apart from that, the call returns by
+ * the timeout + 50 ms. Without a timeout, it tolerates an outage of 30 s.
  * @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
  * NULL on failure.
  * @param[out] err See fencelock_error.
@@ -676,8 +676,8 @@ fencelock_code fencelock_acquire(fencelock_lock *lock,
                                  fencelock_error **err);
 
 /**
- * Acquires the lock if it is free and has no waiters. Never queues or retries.
- * Returns by the request timeout + 50 ms.
+ * Acquires the lock if it is free and has no waiters. Never queues.
+ * The server gets the request timeout for its reply.
  *
  * @param lock The lock.
  * @param[out] lease As in fencelock_acquire(); NULL on failure.
@@ -799,8 +799,8 @@ fencelock_code fencelock_lease_check(const fencelock_lease *lease, fencelock_err
  * @param lease The lease.
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK; FENCELOCK_LOST when the lock is no longer yours; FENCELOCK_UNAVAILABLE
- * when the backend does not reply within the request timeout, and the lease continues until its
- * deadline; FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+ * after an outage of 30 s, and the lease continues until its deadline;
+ * FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
  */
 fencelock_code fencelock_lease_renew(fencelock_lease *lease, fencelock_error **err);
 
@@ -847,7 +847,7 @@ int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
  * @param[out] err See fencelock_error.
  * @return FENCELOCK_OK = the lock was yours to the end. FENCELOCK_LOST when the lease had ended
  * before; if this process knows that already, the call returns at once, without I/O.
- * FENCELOCK_UNAVAILABLE when the backend does not reply within the request timeout; the release
+ * FENCELOCK_UNAVAILABLE when an outage outlasts the lease, or lasts for 30 s; the release
  * then continues in the background until the deadline. FENCELOCK_FORKED,
  * FENCELOCK_INVALID_ARGUMENT.
  */

@@ -284,7 +284,8 @@ impl Lease {
         work: impl FnOnce(&Lease) -> Result<T, E>,
     ) -> Result<T, E> {
         let result = work(&self);
-        self.0.combine_results(result, self.release())
+        let released = self.0.engine().and_then(|it| it.block_on(self.0.release_after_block()));
+        self.0.combine_results(result, released)
     }
 
     /// As [`crate::Lease::transaction`].

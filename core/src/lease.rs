@@ -9,6 +9,7 @@ use crate::fence::adapter::{Adapter, Fenced, TransactionOptions};
 use crate::leases::guard::LeaseGuard;
 use crate::leases::held_lease::LeaseEnd;
 use crate::leases::lease_set::LeaseSet;
+use crate::protocol::timing::RETRY_TIME;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 use crate::runtime::fork;
@@ -190,7 +191,15 @@ impl Lease {
     /// Returns `Unavailable` if an outage outlasts the lease, or lasts for 30 s. The release then
     /// continues in the background until the deadline.
     pub async fn release(&self) -> Result<()> {
-        self.0.release().await
+        self.0.release(RETRY_TIME).await
+    }
+
+    /// Releases the lock like [`release`](Lease::release), but only waits for one request timeout.
+    ///
+    /// The end of a block only logs `Unavailable`, so an outage needn't delay the block's result.
+    #[doc(hidden)]
+    pub async fn release_after_block(&self) -> Result<()> {
+        self.0.release(self.0.client.settings.request_timeout).await
     }
 
     /// Runs `work` under this lease and releases it; see [`Lock::with`](crate::Lock::with).
@@ -204,7 +213,7 @@ impl Lease {
             result = work(lease.clone()) => result,
             () = lease.lost() => Err(lease.0.lost_error().into()),
         };
-        lease.combine_results(result, lease.release().await)
+        lease.combine_results(result, lease.release_after_block().await)
     }
 
     /// Runs `work` in a fenced database transaction, and commits. You keep the lease, so you can

@@ -30,7 +30,7 @@ STEPS, CAPABILITIES, BACKENDS = FORMAT["steps"], FORMAT["capabilities"], FORMAT[
 
 QUICK = os.environ.get("FENCELOCK_TEST_TIER") == "quick"
 ROOM_MS = 20_000  # the delay that a quick case must survive
-SILENCE_MS = 250  # a wait this long fails with UNAVAILABLE if the server hasn't replied
+SHORT_WAIT_MS = 250  # a timeout below this is there to expire
 PATIENT = {"connect_timeout_ms": 25_000, "request_timeout_ms": 25_000}
 
 
@@ -109,10 +109,10 @@ def bounds_time(step: Object) -> bool:
         return False
     if step["do"] in ("lock", "lock_all") and "timeout_ms" in step:
         # A short timeout of a lock is there to expire, like an expected TIMEOUT.
-        is_short = isinstance(step["timeout_ms"], int) and step["timeout_ms"] < SILENCE_MS
+        is_short = isinstance(step["timeout_ms"], int) and step["timeout_ms"] < SHORT_WAIT_MS
         step = step | {"timeout_ms": 0} if is_short else step
     if step.get("error") == "TIMEOUT":
-        return bool(step.get("timeout_ms", 0) >= SILENCE_MS)
+        return bool(step.get("timeout_ms", 0) >= SHORT_WAIT_MS)
     words = step | step.get("shows", {})
     times = {key: value for key, value in words.items() if key.endswith("_ms")} | url_times(step)
     if "at_most_ms" in times:

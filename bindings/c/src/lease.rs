@@ -148,8 +148,8 @@ pub unsafe extern "C" fn fencelock_lease_check(
 /// @param lease The lease.
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK; FENCELOCK_LOST when the lock is no longer yours; FENCELOCK_UNAVAILABLE
-/// when the backend does not reply within the request timeout, and the lease continues until its
-/// deadline; FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
+/// after an outage of 30 s, and the lease continues until its deadline;
+/// FENCELOCK_CLOSED, FENCELOCK_FORKED, FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_renew(
     lease: *mut fencelock_lease,
@@ -222,7 +222,7 @@ pub extern "C" fn fencelock_lease_lost_fd(lease: *const fencelock_lease) -> i32 
 /// @param[out] err See fencelock_error.
 /// @return FENCELOCK_OK = the lock was yours to the end. FENCELOCK_LOST when the lease had ended
 /// before; if this process knows that already, the call returns at once, without I/O.
-/// FENCELOCK_UNAVAILABLE when the backend does not reply within the request timeout; the release
+/// FENCELOCK_UNAVAILABLE when an outage outlasts the lease, or lasts for 30 s; the release
 /// then continues in the background until the deadline. FENCELOCK_FORKED,
 /// FENCELOCK_INVALID_ARGUMENT.
 #[unsafe(no_mangle)]
@@ -235,7 +235,7 @@ pub unsafe extern "C" fn fencelock_release(
     call(err, || {
         let lease = pointer::get(lease.cast_const())?;
         lease.lease.check_process()?;
-        wait(lease.lease.release())
+        wait(lease.lease.release(false))
     })
 }
 

@@ -133,9 +133,9 @@ pub(crate) fn call_timeout(millis: i64) -> Result<CallTimeout> {
 ///
 /// @param lock The lock.
 /// @param timeout_ms Milliseconds, up to 10 years; -1 = forever; 0 = one attempt, which can succeed
-/// but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The call
-/// returns by the timeout + 50 ms, even if the server does not reply; with 0, by the request
-/// timeout + 50 ms.
+/// but neither queues nor overtakes a waiter; FENCELOCK_DEFAULT_TIMEOUT = the lock's own. The first
+/// attempt always gets its reply, within the request timeout. Apart from that, the call returns by
+/// the timeout + 50 ms. Without a timeout, it tolerates an outage of 30 s.
 /// @param[out] lease The lease, to be freed with fencelock_lease_free(), which also releases it;
 /// NULL on failure.
 /// @param[out] err See fencelock_error.
@@ -164,8 +164,8 @@ pub unsafe extern "C" fn fencelock_acquire(
     })
 }
 
-/// Acquires the lock if it is free and has no waiters. Never queues or retries.
-/// Returns by the request timeout + 50 ms.
+/// Acquires the lock if it is free and has no waiters. Never queues.
+/// The server gets the request timeout for its reply.
 ///
 /// @param lock The lock.
 /// @param[out] lease As in fencelock_acquire(); NULL on failure.

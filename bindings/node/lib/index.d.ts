@@ -239,6 +239,9 @@ export class Lock {
   /**
    * Waits for the lock. The process stays alive during the wait.
    *
+   * The first attempt always gets its reply, within the request timeout. In an outage, the call
+   * retries until its timeout, or for 30 s without one.
+   *
    * Rejects with LockTimeoutError, UnavailableError, AuthFailedError, ConflictError,
    * UnsupportedError, ClosedError, InvalidArgumentError, or the signal's reason. A failed acquire
    * leaves nothing behind.
@@ -366,7 +369,7 @@ export class Lease implements AsyncDisposable, Disposable {
    * Sets the lease to a full ttl from now. You need it only with `renew: false`.
    *
    * Rejects with LockLostError when the lock is no longer yours, and with ClosedError. Rejects with
-   * UnavailableError when the backend doesn't reply; the lease then lasts until its deadline.
+   * UnavailableError after an outage of 30 s; the lease then lasts until its deadline.
    */
   renew(): Promise<void>
 
@@ -397,7 +400,8 @@ export class Lease implements AsyncDisposable, Disposable {
    * call it again: after a success it does nothing, after an error it asks the backend again.
    *
    * Rejects with LockLostError when the lease had ended before. Rejects with UnavailableError when
-   * the backend doesn't reply; the release then continues in the background until the deadline.
+   * an outage outlasts the lease, or lasts for 30 s. The release then continues in the background
+   * until the deadline.
    */
   release(): Promise<void>
 

@@ -6,6 +6,8 @@ const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('.
 
 /** Returns a lease as a source of leases. fence/index.js describes the members. */
 let leaseSource
+/** Releases a lease, but doesn't wait for the end of an outage. */
+let releaseAfterBlock
 
 /** A held lock. See index.d.ts next to this file. */
 class Lease {
@@ -15,6 +17,7 @@ class Lease {
 
   static {
     leaseSource = (lease) => lease.#source()
+    releaseAfterBlock = (lease) => call(() => lease.#native.release(bridge, false, true))
   }
 
   constructor(native, client) {
@@ -86,11 +89,11 @@ class Lease {
   }
 
   async release() {
-    await call(() => this.#native.release(bridge, false))
+    await call(() => this.#native.release(bridge, false, false))
   }
 
   releaseSync() {
-    callSync(() => this.#native.release(bridge, true))
+    callSync(() => this.#native.release(bridge, true, false))
   }
 
   async [Symbol.asyncDispose]() {
@@ -100,7 +103,7 @@ class Lease {
 
   [Symbol.dispose]() {
     try {
-      this.releaseSync()
+      callSync(() => this.#native.release(bridge, true, true))
     } catch (error) {
       if (releaseErrorToThrow(error) !== undefined) throw error
     }
@@ -151,7 +154,7 @@ class LossSignal {
 /** Releases a lease at the end of a block. Returns the error that the block must not hide. */
 async function releaseAtEnd(lease) {
   try {
-    await lease.release()
+    await releaseAfterBlock(lease)
   } catch (error) {
     return releaseErrorToThrow(error)
   }

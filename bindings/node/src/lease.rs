@@ -122,9 +122,10 @@ impl Lease {
         env: Env,
         bridge: &Bridge,
         blocking: bool,
+        ends_block: bool,
     ) -> Result<CallResult, NativeError> {
         self.released.set(true);
-        bridge.run(env, blocking, Call::new(self.lease.release()))
+        bridge.run(env, blocking, Call::new(self.lease.release(ends_block)))
     }
 
     /// Releases a lease in the background, because its caller has cancelled the acquire.

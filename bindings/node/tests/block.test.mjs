@@ -232,10 +232,15 @@ slow('g7 leaving never throws UnavailableError; an explicit release does', async
 
   const lease = await lock.acquire({ timeout: HANG_TIMEOUT })
   await freeze()
-  await assert.rejects(lease.release(), UnavailableError)
+  setTimeout(thaw, 1500)
+  await lease.release() // outlasts a short outage
+
+  const short = await client.lock(lock.name, { ttl: 2000 }).acquire()
+  await freeze()
+  await assert.rejects(short.release(), UnavailableError)
   await thaw()
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
-  await lease.release() // asks the backend again
+  await assert.rejects(short.release(), LockLostError) // asks the backend again
   await client.close()
 })
 

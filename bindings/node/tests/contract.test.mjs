@@ -183,9 +183,9 @@ slow('g10 waits are limited whatever the server does', { timeout: 60_000 }, asyn
     await assert.rejects(lock.acquire({ timeout: 0 }), fencelock.FencelockError)
     assert.ok(performance.now() - started < 2 * (700 + 50) + MAX_LATENESS)
     const again = performance.now()
-    await assert.rejects(lock.acquire({ timeout: 200 }), LockTimeoutError)
+    await assert.rejects(lock.acquire({ timeout: 200 }), UnavailableError)
     const took = performance.now() - again
-    assert.ok(took >= 200 && took < 200 + 50 + MAX_LATENESS, `${took}`)
+    assert.ok(took >= 700 && took < 700 + 50 + MAX_LATENESS, `${took}`)
   })
   await waitUntil(async () => (await client.inspect(lock.name)).state === 'free')
   await emptyQueue(client, lock.name)

@@ -107,15 +107,3 @@ slow(
     await holding
   },
 )
-
-slow('tasks that wait for each other get a deadlock report', async (t) => {
-  const client = await open(t)
-  const lockBoth = (first, second) =>
-    client.lock(first).using(async () => {
-      await until(async () => (await client.inspect(second)).state === 'held')
-      await client.lock(second).using(() => {}, { timeout: 1500 })
-    })
-  const [one, other] = await Promise.allSettled([lockBoth('a', 'b'), lockBoth('b', 'a')])
-  const error = one.reason ?? other.reason
-  assert.match(error.message, /; possible deadlock: .* waits for "[ab]", which/)
-})

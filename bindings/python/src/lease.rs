@@ -67,9 +67,9 @@ impl Lease {
         Ok(Call::new(self.0.renew(convert::maybe_seconds(ttl, "ttl", duration::TTL_RANGE)?)))
     }
 
-    fn release(&self) -> Result<Call, CallError> {
+    fn release(&self, ends_block: bool) -> Result<Call, CallError> {
         self.0.check_process()?;
-        Ok(Call::new(self.0.release()))
+        Ok(Call::new(self.0.release(ends_block)))
     }
 
     /// Releases the lease in the background. Does nothing in a forked child.

@@ -154,10 +154,18 @@ def test_leaving_does_not_raise_unavailable(
     client.close()
 
 
-def test_an_explicit_release_raises_unavailable(own_redis: RedisServer, name: str) -> None:
+@pytest.mark.slow
+def test_an_explicit_release_retries_while_the_lease_lasts(
+    own_redis: RedisServer, name: str
+) -> None:
     client = fencelock.connect(own_redis.url, request_timeout=0.7)
     lease = client.lock(name, ttl=30).acquire()
+    own_redis.freeze()
+    threading.Timer(1.5, own_redis.thaw).start()
+    lease.release()
+    lease = client.lock(name, ttl=2).acquire()
     with own_redis.frozen(), pytest.raises(fencelock.Unavailable):
         lease.release()
-    lease.release()
+    with pytest.raises(fencelock.LockLost):
+        lease.release()  # asks the backend again
     client.close()

@@ -183,9 +183,9 @@ def test_g10_waits_are_limited_whatever_the_server_does(own_redis: RedisServer, 
                 lock.acquire(timeout=0)
             assert time.monotonic() - start < 2 * (0.7 + 0.05) + MAX_LATENESS
             start = time.monotonic()
-            with pytest.raises(fencelock.LockTimeout):
+            with pytest.raises(fencelock.Unavailable):
                 lock.acquire(timeout=0.2)
-            assert 0.2 <= time.monotonic() - start < 0.2 + 0.05 + MAX_LATENESS
+            assert 0.7 <= time.monotonic() - start < 0.7 + 0.05 + MAX_LATENESS
         # The server receives late requests now. Their waiters must withdraw.
         wait_until(lambda: (client.inspect(name).state, client.inspect(name).queue) == ("free", ()))
 

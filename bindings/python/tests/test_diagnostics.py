@@ -1,7 +1,9 @@
 """Tests the errors, stats and traces of a lock."""
 
+import sys
 import threading
 import time
+import types
 
 import pytest
 import redis
@@ -122,3 +124,12 @@ def test_guarantees_describe_the_deployment() -> None:
     with fencelock.connect("memory:") as client:
         (reach,) = client.guarantees()
         assert (reach.subject, reach.safety, reach.remedy) == ("reach", "safe", None)
+
+
+@pytest.mark.parametrize("module", ["opentelemetry.trace", "gevent", "gevent.monkey"])
+def test_a_module_that_another_thread_still_imports_fails_no_acquire(
+    module: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, module, types.ModuleType(module))
+    with fencelock.connect("memory:") as client, client.lock(name) as lease:
+        assert lease.held

@@ -80,7 +80,12 @@ impl Lease {
 
     /// Releases the lock. The release continues if the host cancels this call.
     pub async fn release(&self) -> Result<(), FencelockError> {
-        run_detached(self.lease.release()).await
+        run_detached(self.lease.release(false)).await
+    }
+
+    /// Releases the lock like `release`, but doesn't wait for the end of an outage.
+    pub async fn release_after_block(&self) -> Result<(), FencelockError> {
+        run_detached(self.lease.release(true)).await
     }
 
     /// Makes the drop of this object release the lease in the background.

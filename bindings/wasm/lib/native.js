@@ -214,8 +214,8 @@ class Lease extends Handle {
     return this.begin('renew')
   }
 
-  release(_, isBlocking) {
-    const id = this.begin('release')
+  release(_, isBlocking, endsBlock) {
+    const id = this.begin(endsBlock ? 'releaseAfterBlock' : 'release')
     // The call continues anyway, so that the lock doesn't stay held.
     rejectBlocking(isBlocking, 'await lease.release()')
     return id

@@ -53,6 +53,7 @@ pub(crate) enum Call {
     Check((Handle,)),
     Renew(CallId, Handle),
     Release(CallId, Handle),
+    ReleaseAfterBlock(CallId, Handle),
     SkipMinHold((Handle,)),
     Ended(CallId, Handle),
 
@@ -139,6 +140,9 @@ pub(crate) fn make(call: Call) -> Result<Value> {
         Call::Check((of,)) => lease(of).check()?.into(),
         Call::Renew(id, of) => begin_on(id, of, async |it: &Lease| it.renew().await),
         Call::Release(id, of) => begin_on(id, of, async |it: &Lease| it.release().await),
+        Call::ReleaseAfterBlock(id, of) => {
+            begin_on(id, of, async |it: &Lease| it.release_after_block().await)
+        }
         Call::SkipMinHold((of,)) => {
             lease(of).skip_min_hold();
             Value::Null

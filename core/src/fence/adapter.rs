@@ -212,7 +212,7 @@ impl<A: Adapter> Fenced<A> {
 ///
 /// An error is only logged, because the caller might otherwise repeat a committed transaction.
 pub(crate) async fn release(lease: &Lease) {
-    if let Err(error) = lease.release().await {
+    if let Err(error) = lease.release_after_block().await {
         tracing::warn!(%error, "the release after a transaction failed");
     }
 }

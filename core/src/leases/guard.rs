@@ -101,9 +101,9 @@ impl LeaseGuard {
         Ok(())
     }
 
-    pub(crate) async fn release(&self) -> Result<()> {
+    pub(crate) async fn release(&self, timeout: Duration) -> Result<()> {
         self.client.check_not_forked()?;
-        match self.client.call(self.release_with_timeout(RETRY_TIME)).await? {
+        match self.client.call(self.release_with_timeout(timeout)).await? {
             ReleaseReply::Released => Ok(()),
             ReleaseReply::Lost => Err(self.lost_error()),
             ReleaseReply::Unknown => Err(self.error(

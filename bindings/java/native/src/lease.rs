@@ -7,7 +7,7 @@ use fencelock_shared::panic;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray};
-use jni::sys::jlong;
+use jni::sys::{jboolean, jlong};
 
 use crate::call::{begin, cancellable, get, run_sync};
 
@@ -119,9 +119,10 @@ extern "system" fn Java_dev_fencelock_Native_release<'l>(
     _: JClass<'l>,
     call_id: jlong,
     handle: jlong,
+    ends_block: jboolean,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
-    begin(&mut env, &out, call_id, |_, _| Ok(get::<Lease>(handle)?.release()))
+    begin(&mut env, &out, call_id, |_, _| Ok(get::<Lease>(handle)?.release(ends_block)))
 }
 
 /// Waits for the end of the lease. The call succeeds if the lease was lost, and is cancelled if it

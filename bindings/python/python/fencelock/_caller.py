@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from contextlib import suppress
 from typing import Any, TypeAlias
 
 from . import _native
@@ -22,8 +23,9 @@ def _task_id() -> int | None:
     if loop is not None:
         task = asyncio.current_task(loop)
         return None if task is None else id(task)
-    gevent: Any = sys.modules.get("gevent")
-    return 0 if gevent is None else id(gevent.getcurrent())
+    # Another thread may still be importing the module.
+    getcurrent = getattr(sys.modules.get("gevent"), "getcurrent", None)
+    return 0 if getcurrent is None else id(getcurrent())
 
 
 def _trace() -> str | None:
@@ -31,10 +33,11 @@ def _trace() -> str | None:
     trace: Any = sys.modules.get("opentelemetry.trace")
     if trace is None:
         return None
-    span = trace.get_current_span().get_span_context()
-    if not span.is_valid:
-        return None
-    return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"
+    with suppress(Exception):  # tracing never fails an acquire
+        span = trace.get_current_span().get_span_context()
+        if span.is_valid:
+            return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"
+    return None
 
 
 def link(lease: _native.Lease) -> None:
@@ -43,6 +46,7 @@ def link(lease: _native.Lease) -> None:
     held_in = None if trace is None else lease.waited_for
     if held_in is None:
         return
-    _, trace_id, span_id, flags = (int(part, 16) for part in held_in.split("-"))
-    context = trace.SpanContext(trace_id, span_id, True, trace.TraceFlags(flags))
-    trace.get_current_span().add_link(context)
+    with suppress(Exception):
+        _, trace_id, span_id, flags = (int(part, 16) for part in held_in.split("-"))
+        context = trace.SpanContext(trace_id, span_id, True, trace.TraceFlags(flags))
+        trace.get_current_span().add_link(context)

@@ -144,8 +144,8 @@ class Lease(Transactional):
         ``ttl`` in seconds, None = the lock's own. A lease that already lasts longer is not
         shortened.
 
-        Raises LockLost when the lock is no longer yours. Raises Unavailable when the backend
-        doesn't reply; the lease then lasts until its deadline. Raises Closed, Forked.
+        Raises LockLost when the lock is no longer yours. Raises Unavailable after an outage of
+        30 s; the lease then lasts until its deadline. Raises Closed, Forked.
         """
         wait(self._native.renew(ttl))
 
@@ -163,21 +163,27 @@ class Lease(Transactional):
         after an error it asks the backend again.
 
         Raises LockLost when the lease had ended before; at once, without I/O, when fencelock knows
-        that. Raises Unavailable when the backend doesn't reply; the release then continues in the
-        background until the deadline. Raises Forked.
+        that. Raises Unavailable when an outage outlasts the lease, or lasts for 30 s. The release
+        then continues in the background until the deadline. Raises Forked.
         """
-        call = self._release()
-        if call is not None:
-            wait(call)
+        self._release(ends_block=False)
 
     def release_async(self) -> Coroutine[Any, Any, None]:
         """``release`` for asyncio. If it is cancelled, it continues in the background."""
-        call = self._release()
+        return self._release_async(ends_block=False)
+
+    def _release(self, ends_block: bool) -> None:
+        call = self._release_call(ends_block)
+        if call is not None:
+            wait(call)
+
+    def _release_async(self, ends_block: bool) -> Coroutine[Any, Any, None]:
+        call = self._release_call(ends_block)
         return no_op() if call is None else run_uncancellable(call)
 
-    def _release(self) -> _native.Call | None:
+    def _release_call(self, ends_block: bool) -> _native.Call | None:
         """Returns the call that releases this lease, or None if nothing is left to do."""
-        return self._native.release()
+        return self._native.release(ends_block)
 
     def _abandon(self) -> None:
         """Releases the lease in the background, without an error for the caller."""
@@ -206,7 +212,7 @@ class Lease(Transactional):
         traceback: TracebackType | None,
     ) -> None:
         try:
-            self.release()
+            self._release(ends_block=True)
         except FencelockError as error:
             _handle_release_error(error, exc)
 
@@ -233,7 +239,7 @@ class Lease(Transactional):
             # The release runs in the client, so a cancellation of this task can't end it.
             # `_check_lost` reports a known loss without a round trip through the runtime.
             self._check_lost()
-            await self.release_async()
+            await self._release_async(ends_block=True)
         except FencelockError as error:
             if cancelled and isinstance(exc, asyncio.CancelledError):
                 raise error from exc

@@ -48,11 +48,12 @@ class Lock(Block, Transactional):
         """Waits for the lock, without the GIL. Ctrl-C works.
 
         ``timeout`` in seconds: 0 = one attempt, None = wait forever, default = the lock's own. The
-        call returns within ``timeout`` + 50 ms, even if the server doesn't reply.
+        first attempt always gets its reply, within the request timeout. Apart from that, the call
+        returns within ``timeout`` + 50 ms.
 
         Raises LockTimeout, AuthFailed, Conflict, Unsupported, Closed, InvalidArgument. Raises
-        Unavailable when the backend never replied within the connect timeout. Once the call is
-        queued, it tolerates 30 s without a reply. A failed acquire leaves nothing behind.
+        Unavailable when an outage lasts until the timeout, or for 30 s without one. A failed
+        acquire leaves nothing behind.
 
         In a coroutine, this blocks the event loop, so use ``async with`` there. It never waits for
         a task of the same loop, but raises InvalidArgument at once.
@@ -99,7 +100,7 @@ class Lock(Block, Transactional):
     def try_acquire(self) -> Lease | None:
         """Acquires the lock if it is free and has no waiters, else returns None.
 
-        It never queues or retries. Raises the errors of ``acquire``, except LockTimeout.
+        It never queues. Raises the errors of ``acquire``, except LockTimeout.
         """
         return wait_for_lease(self._try_acquire_call(), wrap_optional(Lease))
 

@@ -118,9 +118,9 @@ class Hold(Lease):
             raise LockLost(f"lock {self.name}: this hold was released")
         super().check()
 
-    def _release(self) -> _native.Call | None:
+    def _release_call(self, ends_block: bool) -> _native.Call | None:
         if not self._is_released:
-            release = self._native.release()  # first, because it raises in a forked child
+            release = self._native.release(ends_block)  # first, because it raises in a forked child
             self._last = self._owned_leases.remove_hold(
                 self.name, self._lock_owner, self._owned, self
             )
@@ -129,10 +129,10 @@ class Hold(Lease):
                 self._native.check()
                 return None
             return release
-        return self._native.release() if self._last else None
+        return self._native.release(ends_block) if self._last else None
 
     def _abandon(self) -> None:
-        if self._release() is not None:
+        if self._release_call(ends_block=True) is not None:
             self._native.abandon()
 
 

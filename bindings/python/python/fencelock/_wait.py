@@ -10,8 +10,8 @@ from . import _native
 
 def wait(call: _native.Call) -> Any:
     """Makes the call and waits for its result. An exception during the wait ends the call."""
-    monkey: Any = sys.modules.get("gevent.monkey")
-    if monkey is None or not monkey.is_module_patched("threading"):
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    if is_patched is None or not is_patched("threading"):
         return call.wait()
     hub = importlib.import_module("gevent").get_hub()
     bridge = vars(hub).get("_fencelock")

@@ -210,16 +210,22 @@ impl Lease {
         }
     }
 
-    /// Releases the lock.
-    pub fn release(&self) -> impl Future<Output = Result<()>> + Send + use<> {
+    /// Releases the lock. The call doesn't wait for the end of an outage if it `ends_block`.
+    pub fn release(&self, ends_block: bool) -> impl Future<Output = Result<()>> + Send + use<> {
         let lease = self.clone().delivered();
-        async move { fencelock::Lease::release(&lease).await }
+        async move {
+            if ends_block {
+                lease.release_after_block().await
+            } else {
+                fencelock::Lease::release(&lease).await
+            }
+        }
     }
 
     /// Releases the lock in the background. Does nothing in a forked child.
     pub fn abandon(&self) {
         if self.check_process().is_ok() {
-            drop(start(self.release(), |_| ()));
+            drop(start(self.release(true), |_| ()));
         }
     }
 
@@ -466,6 +472,6 @@ mod tests {
             wait(lock.acquire(Caller::here(), CallTimeout::NotGiven, cancel.cancelled())).map(drop);
         assert_eq!(error.unwrap_err().kind(), ErrorKind::Cancelled, "cancelled before it started");
         assert_eq!(queue_len(), 0);
-        wait(lease.release()).unwrap();
+        wait(lease.release(false)).unwrap();
     }
 }

@@ -410,7 +410,10 @@ class Block:
         """Only logs errors, because an error would make the caller repeat a valid commit."""
         for lease in self._acquired:
             try:
-                await lease.release_async() if self.target.is_async else lease.release()
+                if self.target.is_async:
+                    await lease._release_async(ends_block=True)
+                else:
+                    lease._release(ends_block=True)
             except (Closed, Forked):
                 pass
             except FencelockError as error:

@@ -117,10 +117,10 @@ final class HoldRegistry {
          * Releases the hold. The last hold also releases the lease. After a success, another call does
          * nothing. After an error, it tries again.
          */
-        void release() {
+        void release(boolean endsBlock) {
             boolean firstRelease = markReleased();
             if (wasLast) {
-                owned.lease.release();
+                owned.lease.release(endsBlock);
             } else if (firstRelease && owned.lease.isLost()) {
                 // Reports only a loss. If the lease has ended otherwise, another hold has released
                 // it just now, or the client was closed.

@@ -37,9 +37,12 @@ import javax.sql.DataSource;
  * <p>A fixed lock ({@link LockOptions#renew renew(false)}) ends after its ttl. Its thread can then
  * acquire it anew, even without {@link #unlock}.
  *
+ * <p>The first attempt always gets its reply, within the request timeout. So a short timeout never
+ * fails on a free lock. Apart from that, a wait ends within 50 ms of its timeout.
+ *
  * <p>All methods that acquire the lock can also throw these exceptions, and then leave nothing
- * behind: {@link UnavailableException} if the backend never replied within the connect timeout, or
- * for 30 s while you waited in the queue; {@link AuthFailedException}, {@link ConflictException}
+ * behind: {@link UnavailableException} if an outage lasts until the timeout, or
+ * for 30 s without one; {@link AuthFailedException}, {@link ConflictException}
  * and {@link UnsupportedException} if the backend says so; {@link ClosedException} if the client is
  * closed.
  */
@@ -119,7 +122,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Waits for the lock, for up to {@code timeout} + 50 ms.
+     * Waits for the lock, for up to {@code timeout}.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
      * @return one hold, which its {@link RustLock#close} releases
@@ -160,7 +163,7 @@ public final class NamedLock implements Lock, TransactionRunner {
 
     /**
      * Acquires the lock if it is free and has no queue, or if this thread holds it. It never
-     * queues or retries.
+     * queues.
      *
      * @return one hold, which its {@link RustLock#close} releases; or nothing
      * @throws CancelledException if the thread is interrupted
@@ -221,7 +224,7 @@ public final class NamedLock implements Lock, TransactionRunner {
 
     /**
      * Acquires the lock if it is free and has no queue, or if this thread holds it. It never
-     * queues or retries.
+     * queues.
      *
      * @return true if this thread holds the lock now
      * @throws LockLostException if this thread holds the lock already, and has lost it
@@ -239,7 +242,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Waits for the lock, for up to {@code time} + 50 ms.
+     * Waits for the lock, for up to {@code time}.
      *
      * @param time the longest wait; zero or less makes one attempt, which can succeed
      * @param unit the unit of {@code time}
@@ -292,7 +295,7 @@ public final class NamedLock implements Lock, TransactionRunner {
         if (hold == null) {
             throw notHeld();
         }
-        hold.release();
+        hold.release(false);
     }
 
     /**
@@ -397,7 +400,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     /**
-     * Does the same as {@link #acquireAsync()}, for up to {@code timeout} + 50 ms.
+     * Does the same as {@link #acquireAsync()}, for up to {@code timeout}.
      *
      * @param timeout 0 to 10 years; zero makes one attempt, which can succeed
      * @return a future that fails with {@link LockTimeoutException} if the timeout expires; cancelling

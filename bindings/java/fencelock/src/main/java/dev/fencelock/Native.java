@@ -146,7 +146,7 @@ final class Native {
 
     static native byte[] renew(long callId, long lease, long[] out);
 
-    static native byte[] release(long callId, long lease, long[] out);
+    static native byte[] release(long callId, long lease, boolean endsBlock, long[] out);
 
     static native byte[] watch(long callId, long lease, long[] out);
 

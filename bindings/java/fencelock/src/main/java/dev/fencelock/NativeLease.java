@@ -157,14 +157,14 @@ final class NativeLease {
 
     /**
      * Releases the lease. After a success, another call does nothing. After an error, it tries
-     * again.
+     * again. The end of a block doesn't wait for the end of an outage.
      */
-    void release() {
+    void release(boolean endsBlock) {
         if (cleanup.released) {
             return;
         }
         try {
-            Call.await((callId, out) -> Native.release(callId, handle, out));
+            Call.await((callId, out) -> Native.release(callId, handle, endsBlock, out));
         } catch (InvalidArgumentException freed) {
             if (!cleanup.released) {
                 throw freed;
@@ -185,7 +185,7 @@ final class NativeLease {
         // The callback keeps this object reachable until the release has ended. Otherwise a warning
         // could call the lease forgotten.
         return Call.async(
-                (callId, out) -> Native.release(callId, handle, out),
+                (callId, out) -> Native.release(callId, handle, false, out),
                 reply -> {
                     abandon();
                     return null;

@@ -144,7 +144,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * renew(false)}.
      *
      * @throws LockLostException if the lock was lost or released
-     * @throws UnavailableException if the backend does not reply; you then hold the lock until its
+     * @throws UnavailableException after an outage of 30 s; you then hold the lock until its
      *     deadline
      * @throws CancelledException if the thread is interrupted; the lock may have been extended
      */
@@ -181,11 +181,11 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * After an error, it tries again. An interrupt does not stop the release.
      *
      * @throws LockLostException if the lock was lost before
-     * @throws UnavailableException if the backend does not reply; the release continues in the
-     *     background until the deadline
+     * @throws UnavailableException if an outage outlasts the lease, or lasts for 30 s; the release
+     *     continues in the background until the deadline
      */
     public void release() {
-        hold.release();
+        hold.release(false);
         cleanable.clean();
     }
 
@@ -213,7 +213,8 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
             return;
         }
         try {
-            release();
+            hold.release(true);
+            cleanable.clean();
         } catch (ClosedException e) {
             // It was released when the client was closed.
         } catch (UnavailableException e) {

@@ -82,7 +82,7 @@ class ClientTest {
                 () -> Call.await((callId, out) -> Native.acquire(callId, 12345, 1, null, 0, -1, out)));
         assertThrows(
                 FencelockException.class,
-                () -> Call.await((callId, out) -> Native.release(callId, -1, out)));
+                () -> Call.await((callId, out) -> Native.release(callId, -1, false, out)));
         Native.freeLease(77);
         Native.cancel(Long.MIN_VALUE);
         assertFalse(Native.isHeld(0));
@@ -262,13 +262,11 @@ class ClientTest {
 
     @Test
     @Tag("slow")
-    void g10AnUnresponsiveServerDoesNotBlockTryLock() throws Exception {
+    void g10TryLockEndsInTimeAndTellsABusyLockFromAnOutage() throws Exception {
         try (RedisServer server = new RedisServer();
                 Fencelock client = Fencelock.connect(server.url)) {
             NamedLock lock = client.lock("a");
-            lock.lock();
-            lock.unlock();
-            server.freeze();
+            RustLock holder = lock.acquireAsync().get();
             Duration best = Duration.ofHours(1);
             // This takes the best of many attempts, because a busy machine may pause this process
             // for that long.
@@ -279,7 +277,12 @@ class ClientTest {
                 best = took.compareTo(best) < 0 ? took : best;
             }
             assertTrue(best.toMillis() >= 50 && best.toMillis() < 100, best.toString());
+            holder.release();
+            server.freeze();
             long start = System.nanoTime();
+            assertThrows(UnavailableException.class, () -> lock.tryLock(50, TimeUnit.MILLISECONDS));
+            Support.assertWithin(Duration.ofMillis(2050), Support.since(start));
+            start = System.nanoTime();
             assertThrows(UnavailableException.class, lock::tryLock);
             Support.assertWithin(Duration.ofMillis(2050), Support.since(start));
             server.thaw();

@@ -81,7 +81,7 @@ public class Lease internal constructor(
      * Extends the lease to a full ttl from now. You only need this with `renew = false`.
      *
      * @throws LockLostException if the lock was lost or released
-     * @throws UnavailableException if the backend doesn't reply; you then hold the lock until its
+     * @throws UnavailableException after an outage of 30 s; you then hold the lock until its
      *   deadline
      */
     public suspend fun renew(): Unit = translateErrors { lease.renew() }
@@ -92,8 +92,8 @@ public class Lease internal constructor(
      * coroutine also completes the release.
      *
      * @throws LockLostException if the lock was lost before
-     * @throws UnavailableException if the backend doesn't reply; the release continues in the
-     *   background until the deadline
+     * @throws UnavailableException if an outage outlasts the lease, or lasts for 30 s; the release
+     *   continues in the background until the deadline
      */
     public suspend fun release() {
         lease.releaseOnDrop()
@@ -112,7 +112,8 @@ public class Lease internal constructor(
     /** Releases the lock at the end of a block. Only a loss is an error. */
     private suspend fun releaseAfterBlock() {
         try {
-            release()
+            lease.releaseOnDrop()
+            withContext(NonCancellable) { translateErrors { lease.releaseAfterBlock() } }
         } catch (_: ClosedException) {
             // It was released when the client was closed.
         } catch (error: UnavailableException) {

@@ -27,8 +27,7 @@ public class Lock internal constructor(
      *   lock's own timeout, which is forever by default
      * @throws LockTimeoutException if the timeout expires
      * @throws InvalidArgumentException if the timeout is negative or longer than 10 years
-     * @throws UnavailableException if the backend never replied within the connect timeout, or for
-     *   30 s while you waited in the queue
+     * @throws UnavailableException if an outage lasts until the timeout, or for 30 s without one
      */
     public suspend fun acquire(timeout: Duration? = null): Lease =
         checkNotNull(awaitLease(translateErrors { lock.acquire(timeout?.seconds()) }))

@@ -382,7 +382,7 @@ class LockTest {
     fun withLockNeverFailsForASilentServer() = test {
         RedisServer().use { server ->
             val client = Fencelock.connect(server.url, requestTimeout = 700.milliseconds)
-            val released = client.lock("released").acquire()
+            val released = client.lock("released", ttl = 8_000.milliseconds).acquire()
             val closed = client.lock("closed").acquire()
             val lost = client.lock("lost", ttl = 600.milliseconds)
             val result = client.lock("a").withLock {
