@@ -201,22 +201,14 @@ impl LockRecordContext for MemoryContext {
     }
 
     fn next_token(&mut self) -> Token {
-        self.last_token = self.min_token();
+        self.last_token = unix_micros().max(self.last_token + 1);
         Token::new_clamped(self.last_token)
-    }
-
-    fn min_token(&self) -> u64 {
-        unix_micros().max(self.last_token + 1)
     }
 
     /// Always returns true, so that a dropped client's leases last until they expire, as they would
     /// on a server.
     fn is_alive(&mut self, _client: ClientId) -> bool {
         true
-    }
-
-    fn on_granted(&mut self, to: &Owner, token: Token) {
-        self.notify(to.client, |events| events.on_granted(to.id, token.get()));
     }
 
     fn on_lock_changed(&mut self, to: &Owner) {

@@ -63,6 +63,9 @@ pub(crate) enum AcquireReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
     /// The remaining ttl of the lease that blocks this waiter. `None` if that lease has no expiry.
+    ///
+    /// After a recent grant, a backend may report the rest of that grant's claim window instead.
+    /// The waiter's poll then finds any later reservation before it expires.
     pub(crate) remaining: Option<Duration>,
     /// A lower bound for the token of any grant made after this reply.
     pub(crate) min_token: u64,

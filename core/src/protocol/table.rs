@@ -3,7 +3,7 @@
 //! The `memory:` and `file:` backends use them. Tests also use them as the reference for the Redis
 //! scripts.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
@@ -34,6 +34,8 @@ pub(crate) struct Owner {
     pub(crate) ttl: Duration,
     pub(crate) limit: u32,
     pub(crate) metadata: OwnerMetadata,
+    /// See [`LockRequest::missed_claim`].
+    pub(crate) missed_claim: bool,
 }
 
 /// A lock's entry for one lease. After a release, it may remain as a `min_hold` cooldown.
@@ -42,6 +44,8 @@ pub(crate) struct Holder {
     pub(crate) token: Token,
     pub(crate) since: Instant,
     pub(crate) until: Instant,
+    /// True until the waiter claims the lease.
+    pub(crate) is_reserved: bool,
 }
 
 /// A waiter in the queue.
@@ -58,13 +62,9 @@ pub(crate) trait LockRecordContext {
     fn now(&self) -> Instant;
     /// Issues a token that is greater than every token issued before.
     fn next_token(&mut self) -> Token;
-    /// Returns a lower bound for all tokens that will be issued from now on.
-    fn min_token(&self) -> u64;
     /// Returns false if the client's process has ended. Its leases and queue entries then end at
     /// once.
     fn is_alive(&mut self, client: ClientId) -> bool;
-    /// Notifies a waiter of a handover.
-    fn on_granted(&mut self, to: &Owner, token: Token);
     /// Tells a waiter to poll.
     fn on_lock_changed(&mut self, to: &Owner);
     /// Notifies a holder of a forced release.
@@ -79,6 +79,7 @@ impl Owner {
             ttl: waiter.ttl,
             limit: waiter.limit,
             metadata: waiter.metadata.clone(),
+            missed_claim: waiter.missed_claim,
         }
     }
 }
@@ -109,12 +110,13 @@ impl LockRecord {
     ) -> AcquireReply {
         let now = env.now();
         let alive_until = now.plus(PollSchedule::FAST.waiter_ttl(requester.ttl));
-        self.remove_expired(env);
+        self.remove_expired(Some(requester.client), env);
         if let Some(holder) = self.holders.iter_mut().find(|h| h.owner.id == requester.id) {
             if holder.is_in_cooldown() {
                 return AcquireReply::Gone;
             }
             holder.until = holder.until.max(now.plus(requester.ttl));
+            holder.is_reserved = false;
             return AcquireReply::Granted(holder.token, Validity::FullTtl);
         }
         match self.queue.iter_mut().find(|entry| entry.owner.id == requester.id) {
@@ -122,18 +124,20 @@ impl LockRecord {
             None if mode == AcquireMode::Poll => return AcquireReply::Gone,
             None => {}
         }
+        let was_quiet = self.claim_window_end(now).is_none();
         // Waiters in the queue go first, even if the limit would admit a new request.
-        if let Some(token) = self.grant_to_waiters(Some(requester.id), env) {
+        if let Some(token) = self.grant_to_waiters(Some(requester.id), was_quiet, env) {
             return AcquireReply::Granted(token, Validity::FullTtl);
         }
         if self.queue.is_empty() && self.has_capacity(requester.limit) {
-            let token = self.grant(requester.clone(), requester.ttl, env);
+            let token = self.grant(requester, false, env);
             return AcquireReply::Granted(token, Validity::FullTtl);
         }
         if mode == AcquireMode::Try {
             return AcquireReply::Busy;
         }
-        let remaining = self.earliest_grant_time(requester.limit).map(|at| now.until(at));
+        let times = [self.earliest_grant_time(requester.limit), self.claim_window_end(now)];
+        let remaining = times.into_iter().flatten().min().map(|at| now.until(at));
         let position = match self.queue.iter().position(|entry| entry.owner.id == requester.id) {
             Some(position) => position,
             None => {
@@ -141,8 +145,12 @@ impl LockRecord {
                 self.queue.len() - 1
             }
         };
-        let min_token = env.min_token();
-        AcquireReply::Queued(Queued { remaining, min_token, first: position == 0, foreign: false })
+        AcquireReply::Queued(Queued {
+            remaining,
+            min_token: 0,
+            first: position == 0,
+            foreign: false,
+        })
     }
 
     /// Releases a lease or withdraws a waiter. After a release, the lock can't be acquired until
@@ -167,10 +175,12 @@ impl LockRecord {
                 reply = ReleaseReply::Released;
             }
             held.owner.ttl = Duration::ZERO;
+            held.is_reserved = false;
             held.until = if is_valid { now.plus(cooldown) } else { now };
         }
-        self.remove_expired(env);
-        self.grant_to_waiters(None, env);
+        let was_quiet = self.claim_window_end(now).is_none();
+        self.remove_expired(None, env);
+        self.grant_to_waiters(None, was_quiet, env);
         reply
     }
 
@@ -194,12 +204,12 @@ impl LockRecord {
 
     /// Ends all leases. Returns false if there were none.
     pub(crate) fn force_release(&mut self, env: &mut impl LockRecordContext) -> bool {
-        self.remove_expired(env);
+        self.remove_expired(None, env);
         let revoked = std::mem::take(&mut self.holders);
         for holder in &revoked {
             env.on_revoked(&holder.owner);
         }
-        self.grant_to_waiters(None, env);
+        self.grant_to_waiters(None, true, env);
         !revoked.is_empty()
     }
 
@@ -236,8 +246,33 @@ impl LockRecord {
         LockInfo::new(name.as_str(), holders, queue)
     }
 
-    fn remove_expired(&mut self, env: &mut impl LockRecordContext) {
-        self.holders.retain(|holder| holder.is_active(env));
+    /// Removes the leases that have ended. A client that has missed a claim loses its queue entries
+    /// too, unless it is the `caller`. So a frozen process costs only one claim window.
+    fn remove_expired(&mut self, caller: Option<ClientId>, env: &mut impl LockRecordContext) {
+        let mut silent_clients = HashSet::new();
+        self.holders.retain(|holder| {
+            let is_active = holder.is_active(env);
+            if !is_active && holder.is_reserved && Some(holder.owner.client) != caller {
+                silent_clients.insert(holder.owner.client);
+            }
+            is_active
+        });
+        if silent_clients.is_empty() {
+            return;
+        }
+        self.queue.retain(|QueueEntry { owner, .. }| {
+            let stays = owner.missed_claim || !silent_clients.contains(&owner.client);
+            if !stays {
+                env.on_lock_changed(owner);
+            }
+            stays
+        });
+    }
+
+    /// Returns the end of the newest grant's claim window, if that is still to come.
+    fn claim_window_end(&self, now: Instant) -> Option<Instant> {
+        let end = self.holders.last()?.since.plus(claim_window(Duration::MAX));
+        (now < end).then_some(end)
     }
 
     /// Returns the smallest of `limit` and the current holders' limits.
@@ -262,19 +297,21 @@ impl LockRecord {
     /// `requester` is the waiter that sent the current request, so it is known to be alive. If it
     /// gets the lock, it gets a full ttl and its token is returned.
     ///
-    /// Other waiters get only the claim window, so that a dead one doesn't block the lock for a
-    /// whole ttl.
+    /// Other waiters get only a reservation, and a live waiter must poll when that expires. While
+    /// the lock keeps changing hands, all waiters poll at the end of the newest claim window. If it
+    /// `was_quiet`, they sleep for longer, so a grant wakes the last waiter of each client.
     ///
     /// No operation runs when a cooldown ends, so the first waiter must know when to poll. During a
     /// cooldown, this wakes that waiter after each release, and if the waiter is new in that place.
     fn grant_to_waiters(
         &mut self,
         requester: Option<OwnerId>,
+        was_quiet: bool,
         env: &mut impl LockRecordContext,
     ) -> Option<Token> {
         let mut requester_token = None;
         let has_cooldown = self.holders.iter().any(Holder::is_in_cooldown);
-        let queue_length = self.queue.len();
+        let (queue_length, holder_count) = (self.queue.len(), self.holders.len());
         while (has_cooldown || self.has_capacity(NO_LIMIT))
             && let Some(head) = self.queue.front()
         {
@@ -290,20 +327,36 @@ impl LockRecord {
             }
             let Some(QueueEntry { owner, .. }) = self.queue.pop_front() else { break };
             if is_requester {
-                let ttl = owner.ttl;
-                requester_token = Some(self.grant(owner, ttl, env));
+                requester_token = Some(self.grant(owner, false, env));
             } else if is_alive {
-                let token = self.grant(owner.clone(), claim_window(owner.ttl), env);
-                env.on_granted(&owner, token);
+                env.on_lock_changed(&owner);
+                self.grant(owner, true, env);
+            }
+        }
+        if was_quiet && self.holders.len() > holder_count {
+            let mut awake_clients = HashSet::new();
+            for QueueEntry { owner, .. } in self.queue.iter().rev() {
+                if awake_clients.insert(owner.client) && Some(owner.id) != requester {
+                    env.on_lock_changed(owner);
+                }
             }
         }
         requester_token
     }
 
-    fn grant(&mut self, owner: Owner, period: Duration, env: &mut impl LockRecordContext) -> Token {
-        let token = env.next_token();
-        let since = env.now();
-        self.holders.push(Holder { owner, token, since, until: since.plus(period) });
+    fn grant(
+        &mut self,
+        owner: Owner,
+        is_reserved: bool,
+        env: &mut impl LockRecordContext,
+    ) -> Token {
+        let period = match (is_reserved, owner.missed_claim) {
+            (false, _) => owner.ttl,
+            (true, false) => claim_window(owner.ttl),
+            (true, true) => PollSchedule::FAST.waiter_ttl(owner.ttl),
+        };
+        let (token, since) = (env.next_token(), env.now());
+        self.holders.push(Holder { owner, token, since, until: since.plus(period), is_reserved });
         token
     }
 }
@@ -313,27 +366,24 @@ mod tests {
     use super::*;
     use crate::backend::testing::{expect_granted, expect_queued, ms};
 
-    /// An environment whose clock stands still, and whose clients die only on request.
+    /// An environment whose clock moves and whose clients die only on request.
     #[derive(Default)]
     struct FrozenEnv {
+        now: Instant,
         dead: Vec<ClientId>,
         woken: Vec<OwnerId>,
     }
 
     impl LockRecordContext for FrozenEnv {
         fn now(&self) -> Instant {
-            Instant::default()
+            self.now
         }
         fn next_token(&mut self) -> Token {
             Token::new_clamped(1)
         }
-        fn min_token(&self) -> u64 {
-            1
-        }
         fn is_alive(&mut self, client: ClientId) -> bool {
             !self.dead.contains(&client)
         }
-        fn on_granted(&mut self, _: &Owner, _: Token) {}
         fn on_lock_changed(&mut self, to: &Owner) {
             self.woken.push(to.id);
         }
@@ -342,7 +392,7 @@ mod tests {
 
     fn owner(limit: u32) -> Owner {
         let (id, client) = (OwnerId::random(), ClientId::random());
-        Owner { id, client, ttl: ms(100), limit, metadata: "".into() }
+        Owner { id, client, ttl: ms(100), limit, metadata: "".into(), missed_claim: false }
     }
 
     #[test]
@@ -366,6 +416,48 @@ mod tests {
             let reply = expect_queued(record.acquire(third, AcquireMode::Poll, env));
             assert_eq!((reply.first, reply.remaining), (true, Some(ms(50))));
         }
+    }
+
+    #[test]
+    fn g4_each_silent_client_costs_one_claim_window() {
+        for limit in [1, NO_LIMIT] {
+            let (mut record, env) = (LockRecord::default(), &mut FrozenEnv::default());
+            let [holder, first, second, live] =
+                [1, limit, 1, 1].map(|limit| Owner { ttl: ms(30_000), ..owner(limit) });
+            let [third, fourth] =
+                [&first, &second].map(|owner| Owner { id: OwnerId::random(), ..owner.clone() });
+            for owner in [&holder, &first, &second, &third, &fourth, &live] {
+                record.acquire(owner.clone(), AcquireMode::Enqueue, env);
+            }
+            env.now = env.now.plus(ms(1_500));
+            record.release(holder.id, None, Duration::ZERO, env);
+            assert_eq!(env.woken, [first.id, live.id, fourth.id, third.id]);
+            for _ in 0..2 {
+                let reply = expect_queued(record.acquire(live.clone(), AcquireMode::Poll, env));
+                assert_eq!(reply.remaining, Some(ms(1_000)));
+                env.now = env.now.plus(ms(1_000));
+            }
+            expect_granted(record.acquire(live, AcquireMode::Poll, env));
+            assert_eq!(record.acquire(first, AcquireMode::Poll, env), AcquireReply::Gone);
+        }
+    }
+
+    #[test]
+    fn g5_a_waiter_that_missed_a_claim_keeps_its_entry_and_gets_the_waiter_ttl() {
+        let (mut record, env) = (LockRecord::default(), &mut FrozenEnv::default());
+        let [holder, first, rival] = [1; 3].map(|limit| Owner { ttl: ms(30_000), ..owner(limit) });
+        let slow = Owner { id: OwnerId::random(), missed_claim: true, ..first.clone() };
+        for owner in [&holder, &first, &slow, &rival] {
+            record.acquire(owner.clone(), AcquireMode::Enqueue, env);
+        }
+        record.release(holder.id, None, Duration::ZERO, env);
+        assert_eq!(env.woken, [first.id], "a busy lock wakes only one waiter");
+        for pause in [1_000, 5_999] {
+            env.now = env.now.plus(ms(pause));
+            expect_queued(record.acquire(rival.clone(), AcquireMode::Poll, env));
+        }
+        expect_granted(record.acquire(slow, AcquireMode::Poll, env));
+        assert_eq!(record.holders[0].until, env.now.plus(ms(30_000)));
     }
 
     #[test]

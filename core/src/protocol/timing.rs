@@ -25,12 +25,11 @@ pub(crate) fn deadline(sent: Instant, period: Duration) -> Instant {
     sent.plus(period.saturating_sub(drift_margin(period)))
 }
 
-/// Returns the claim window: the time that a waiter has to renew a lease that was handed over to
-/// it.
+/// Returns the claim window: the time that a waiter has to claim a lock that is reserved for it.
 ///
-/// It is at most 5 s, so that a dead waiter doesn't block the lock for a whole ttl.
+/// It is short, because a dead waiter blocks the lock for this long.
 pub(crate) fn claim_window(ttl: Duration) -> Duration {
-    ttl.min(Duration::from_secs(5))
+    ttl.min(Duration::from_secs(1))
 }
 
 /// Returns the end of a timeout in which a waiter may give way to others: the second half, but at
@@ -123,9 +122,9 @@ mod tests {
     #[test]
     fn g4_claim_windows_and_poll_intervals_stay_within_their_bounds() {
         for (ttl, window, poll_interval, waiter_ttl) in [
-            (ms(30_000), ms(5_000), ms(2_000), ms(6_000)),
-            (ms(6_000), ms(5_000), ms(2_000), ms(6_000)),
-            (ms(3_000), ms(3_000), ms(1_000), ms(3_000)),
+            (ms(30_000), ms(1_000), ms(2_000), ms(6_000)),
+            (ms(6_000), ms(1_000), ms(2_000), ms(6_000)),
+            (ms(600), ms(600), ms(200), ms(600)),
         ] {
             assert_eq!(claim_window(ttl), window);
             assert_eq!(PollSchedule::FAST.poll_interval(ttl), poll_interval);

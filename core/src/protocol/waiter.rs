@@ -22,8 +22,8 @@ const MIN_FOREIGN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL_BEHIND_OTHER_LIBRARY: Duration = Duration::from_millis(200);
 /// A lease with less time left may belong to a crashed holder.
 const EXPIRES_SOON: Duration = Duration::from_secs(2);
-/// The delay between the expiry of such a lease and the polls of all waiters but the first.
-const BACKUP_POLL_DELAY: Duration = Duration::from_millis(700);
+/// The least delay between the expiry of such a lease and the polls of all waiters but the first.
+const BACKUP_POLL_DELAY: Duration = Duration::from_millis(50);
 /// The limits of the delay before a waiter tries again to join a full queue.
 const MIN_FULL_QUEUE_DELAY: Duration = Duration::from_millis(200);
 const MAX_FULL_QUEUE_DELAY: Duration = Duration::from_secs(2);
@@ -432,8 +432,10 @@ impl WaitMachine {
             // The server removes only a limited number of dead waiters per request. Poll again soon
             // to remove the rest.
             Some(Duration::ZERO) => MIN_FOREIGN_POLL_INTERVAL.min(interval),
-            // The first waiter may give up before that poll, so the others follow a little later.
-            Some(left) if left < EXPIRES_SOON => interval.min(left + BACKUP_POLL_DELAY) + jitter,
+            // The first waiter may be dead or give up, so the others follow a little later.
+            Some(left) if left < EXPIRES_SOON => {
+                (left + BACKUP_POLL_DELAY.mul_f64(1.0 + self.owner.jitter)).min(interval + jitter)
+            }
             _ => interval + jitter,
         }
     }

@@ -220,7 +220,28 @@ async fn g6_a_frozen_holder_cannot_renew_after_another_client_held_the_lock_slow
     assert_eq!(other.inspect("a").await.unwrap().state, LockState::Free);
 }
 
-/// Another program publishes an old grant again. Its token is below the last reply's min_token.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_each_frozen_process_delays_a_sleeping_waiter_by_about_a_second_slow() {
+    let server = RedisServer::start();
+    let client = client(&server).await;
+    let lock = lock(&client, "a", ms(30_000));
+    for count in [1, 3] {
+        let holder = lock.acquire().await.unwrap();
+        let mut others = Vec::from_iter((0..count).map(|_| OtherProcess::start(&server.url())));
+        others.iter_mut().for_each(|other| other.enqueue("a", ms(30_000)));
+        // Behind a lease of this age, a new waiter sleeps for 2 s.
+        tokio::time::sleep(ms(1_100)).await;
+        let waiting = spawn_waiter(&client, &lock).await;
+        others.iter_mut().for_each(|other| other.freeze());
+        let start = Instant::now();
+        holder.release().await.unwrap();
+        let lease = expect_soon("the handover", waiting).await.unwrap();
+        assert!(start.elapsed() < ms(count * 1_100 + 600), "{count}: {:?}", start.elapsed());
+        lease.release().await.unwrap();
+    }
+}
+
+/// Another program publishes messages to a waiter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_stale_notification_grants_nothing() {
     let server = RedisServer::start();
@@ -238,8 +259,8 @@ async fn g1_a_stale_notification_grants_nothing() {
     let mut connection = server.blocking_connection();
     for message in [
         format!("{} {}", value[0], holder.token()),
-        format!("{} 1", value[0]),
-        format!("{} 0", value[0]),
+        format!("{} {}", value[0], holder.token().get() + 60_000_000),
+        format!("poll {}", value[0]),
         format!("{} x", value[0]),
         "nonsense".to_owned(),
         String::new(),
@@ -315,7 +336,7 @@ async fn conflicts_are_reported_and_missing_scripts_are_reloaded_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cycle_takes_two_commands_with_or_without_contention_slow() {
+async fn a_cycle_takes_two_commands_and_a_handover_one_more_slow() {
     let server = RedisServer::start();
     let client = client(&server).await;
     let free = lock(&client, "a", ms(30_000));
@@ -341,7 +362,7 @@ async fn a_cycle_takes_two_commands_with_or_without_contention_slow() {
     }
     // The first wait of a client subscribes. After that, all its waiters poll once.
     let calls = script_calls(&server) - before;
-    assert!(calls <= 2 * 320 + 40, "{calls} calls for 320 contended cycles");
+    assert!(calls <= 3 * 320 + 40, "{calls} calls for 320 contended cycles");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -360,8 +381,8 @@ async fn the_idle_waiters_of_a_client_send_one_command_a_second_slow() {
         client.inspect("a").await.unwrap().queue.len() as u64 == WAITERS
     })
     .await;
-    // By then, the polls after the subscription are over.
-    tokio::time::sleep(ms(500)).await;
+    // By then, the polls after the subscription and after the holder's grant are over.
+    tokio::time::sleep(ms(1_500)).await;
     let before = script_calls(&server);
     let start = Instant::now();
     tokio::time::sleep(ms(6_000)).await;

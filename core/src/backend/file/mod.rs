@@ -298,20 +298,12 @@ impl LockRecordContext for FileContext<'_> {
     }
 
     fn next_token(&mut self) -> Token {
-        self.last_token = self.min_token();
+        self.last_token = unix_micros().max(self.last_token + 1);
         Token::new_clamped(self.last_token)
-    }
-
-    fn min_token(&self) -> u64 {
-        unix_micros().max(self.last_token + 1)
     }
 
     fn is_alive(&mut self, client: ClientId) -> bool {
         client::is_alive(self.files, client)
-    }
-
-    fn on_granted(&mut self, to: &Owner, token: Token) {
-        self.notifications.push((to.client, notifications::grant(to.id, token)));
     }
 
     fn on_lock_changed(&mut self, to: &Owner) {

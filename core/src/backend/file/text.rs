@@ -2,6 +2,7 @@
 //!
 //! The line begins with `fencelock 1 <name>`. Eight fields follow for each holder and each
 //! waiter: token (0 for a waiter), since, until, owner id, client id, ttl, limit, metadata.
+//! A `?` follows the token of a reservation, and a `+` the ttl of a waiter that has missed a claim.
 //!
 //! If the lock has a cooldown, the line ends with a [`Timestamp`]:
 //! `<boot id>/<uptime>/<microseconds since 1970>`.
@@ -32,15 +33,20 @@ pub(super) enum FileContent {
 }
 
 pub(super) fn format_line(name: &str, record: &LockRecord, now: Timestamp) -> String {
-    let holders = record.holders.iter().map(|h| (&h.owner, h.token.get(), h.since, h.until));
-    let queue = record.queue.iter().map(|w| (&w.owner, 0, w.since, w.alive_until));
+    let holders = record.holders.iter().map(|h| {
+        let mark = if h.is_reserved { "?" } else { "" };
+        (&h.owner, format!("{}{mark}", h.token), h.since, h.until)
+    });
+    let queue = record.queue.iter().map(|w| (&w.owner, "0".to_owned(), w.since, w.alive_until));
     let mut line =
         format!("fencelock {LAYOUT_VERSION} {}", utf8_percent_encode(name, ESCAPED_BYTES));
-    for (Owner { id, client, ttl, limit, metadata }, token, since, until) in holders.chain(queue) {
+    for (owner, token, since, until) in holders.chain(queue) {
+        let Owner { id, client, ttl, limit, metadata, missed_claim } = owner;
+        let mark = if *missed_claim { "+" } else { "" };
         let (since, until, ttl) = (since.as_nanos(), until.as_nanos(), ttl.as_nanos());
         let metadata = metadata.to_string();
         let metadata = utf8_percent_encode(&metadata, ESCAPED_BYTES);
-        line += &format!(" {token} {since} {until} {id} {client} {ttl} {limit} {metadata}");
+        line += &format!(" {token} {since} {until} {id} {client} {ttl}{mark} {limit} {metadata}");
     }
     if record.holders.iter().any(Holder::is_in_cooldown) {
         line += &format!(" {}/{}/{}", now.boot, now.uptime.as_nanos(), now.unix_micros);
@@ -70,14 +76,16 @@ fn parse_record(fields: &[&str], now: Timestamp) -> Option<LockRecord> {
         let owner = Owner {
             id: id.parse().ok()?,
             client: client.parse().ok()?,
-            ttl: Duration::from_nanos(ttl.parse().ok()?),
+            ttl: Duration::from_nanos(ttl.trim_end_matches('+').parse().ok()?),
             limit: limit.parse().ok()?,
             metadata: unescape(metadata)?.as_str().into(),
+            missed_claim: ttl.ends_with('+'),
         };
         let since = Instant::from_nanos(since.parse().ok()?);
         let until = Instant::from_nanos(until.parse().ok()?);
-        match Token::new(token.parse().ok()?) {
-            Some(token) => record.holders.push(Holder { owner, token, since, until }),
+        let is_reserved = token.ends_with('?');
+        match Token::new(token.trim_end_matches('?').parse().ok()?) {
+            Some(token) => record.holders.push(Holder { owner, token, since, until, is_reserved }),
             None => record.queue.push_back(QueueEntry { owner, since, alive_until: until }),
         }
     }

@@ -132,6 +132,10 @@ impl RedisInner {
                 "doesn't let scripts call all commands that locks need ({missing}); allow them, or use another server"
             )));
         }
+        if needed.is_empty() {
+            // The server accepts writes, so it can only become a replica through a failover.
+            self.observe_token(1);
+        }
         // Only PUBLISH has no key, so it fails alone if the reason is its own.
         if let [error] = publish[..]
             && (needed.is_empty()

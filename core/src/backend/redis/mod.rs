@@ -2,7 +2,7 @@
 //!
 //! The lock is a plain string key. So it works together with every client that uses `SET NX PX` and
 //! compares before it deletes. Waiters queue in a sorted set next to the lock. The release script
-//! hands the lock over to the next waiter, and notifies that waiter's client. `lua/common.lua`
+//! reserves the lock for the next waiter, and wakes that waiter to claim it. `lua/common.lua`
 //! describes the stored data, and `keys.rs` the key names.
 //!
 //! Each call is one request. fencelock retries it only if the server rejected it before the script
@@ -26,7 +26,7 @@ use self::topology::sentinel::Sentinels;
 use self::transport::connector::Connector;
 use self::transport::manager::ConnectionManager;
 use self::transport::script_runner::{ReplicaWait, ScriptReply, ScriptRunner};
-use self::transport::subscription::{PushMode, Subscription, WaiterNotifier};
+use self::transport::subscription::Subscription;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -155,11 +155,9 @@ impl Redis {
             DeploymentKind::Quorum => unreachable!("a quorum is a backend of its own"),
         };
         let client = ClientId::random();
-        let push_mode = if settings.replicas > 0 { PushMode::Hint } else { PushMode::Grant };
         let channel = prefix.channel(client);
-        let notifier = Arc::new(WaiterNotifier::new(events, push_mode));
         let subscription =
-            Subscription::new(subscription_endpoint, connector, server.clone(), channel, notifier);
+            Subscription::new(subscription_endpoint, connector, server.clone(), channel, events);
         let channel_prefix = prefix.channel_prefix();
         let (replicas, request_timeout) = (settings.replicas, settings.request_timeout);
         let inner = RedisInner {
@@ -290,20 +288,22 @@ impl RedisInner {
         }
         match reply {
             replies::AcquireScriptReply::Reply(reply) => {
-                match &reply {
+                match reply {
                     AcquireReply::Granted(token, _) => self.observe_token(token.get()),
-                    AcquireReply::Queued(queued) => {
-                        self.observe_token(queued.min_token.saturating_sub(1));
-                        self.subscription.start();
-                    }
-                    AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {}
+                    AcquireReply::Gone => self.subscription.check_if_silent(),
+                    _ => {}
                 }
                 Ok(reply)
+            }
+            replies::AcquireScriptReply::Queued(queued, last_token) => {
+                self.observe_token(last_token);
+                self.subscription.start(mode);
+                Ok(AcquireReply::Queued(queued))
             }
             replies::AcquireScriptReply::AlreadyGranted(token) => {
                 self.observe_token(token.get());
                 if mode == AcquireMode::Poll {
-                    self.subscription.check_connection_if_message_lost();
+                    self.subscription.check_if_silent();
                 }
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
@@ -326,6 +326,7 @@ impl RedisInner {
             call.arg(whole_millis(cooldown).max(1));
         }
         let reply = self.run(&scripts::RELEASE, &call, slot).await?;
+        replies::unreached_waiters(&reply).for_each(|owner| self.subscription.wake(owner));
         replies::parse_release_reply(&reply)
             .ok_or_else(|| self.server.unexpected_reply_error("a release"))
     }
@@ -354,7 +355,7 @@ impl RedisInner {
         let renewed = |reply: Result<Value, RequestError>| match reply {
             Ok(value) => replies::parse_renew_reply(&value)
                 .ok_or_else(|| self.server.unexpected_reply_error("a renewal")),
-            Err(error) => Err(self.server.translate_error(&error)),
+            Err(error) => Err(self.translate_write_error(&error)),
         };
         replies.into_iter().map(renewed).collect()
     }
@@ -450,17 +451,17 @@ impl RedisInner {
             // Boxed, so that the futures for a single server stay small.
             Route::Cluster(cluster) => Box::pin(cluster.run(slot, runner, call)).await,
         };
-        reply.map_err(|error| {
-            // If this client has ever received a token, the server was once a primary. If it is a
-            // replica now, the cause is a failover, not a wrong URL.
-            let demoted =
-                error.is_rejected_by_replica() && self.highest_token.load(Ordering::Relaxed) > 0;
-            if demoted {
-                self.server.primary_demoted_error()
-            } else {
-                self.server.translate_error(&error)
-            }
-        })
+        reply.map_err(|error| self.translate_write_error(&error))
+    }
+
+    fn translate_write_error(&self, error: &RequestError) -> Error {
+        // A token shows that the server was once a primary. If it is a replica now, the cause is a
+        // failover, not a wrong URL.
+        if error.is_rejected_by_replica() && self.highest_token.load(Ordering::Relaxed) > 0 {
+            self.server.primary_demoted_error()
+        } else {
+            self.server.translate_error(error)
+        }
     }
 
     fn new_batch(&self, size: usize) -> Batch {

@@ -1,6 +1,8 @@
 //! Owner values, which identify a waiter in the queue and a holder in the lock key.
 //!
-//! `fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[:metadata]`
+//! `fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[+][:metadata]`
+//!
+//! The plus marks a waiter that has missed a claim before.
 //!
 //! A limit other than 1 comes before the metadata, followed by a tab. The handover script reads the
 //! channel, the claim window and the limit from this value. So a waiter needs no other stored data.
@@ -24,8 +26,9 @@ const GROUP_PREFIX: &[u8] = b"fl1:limit:";
 pub(super) fn owner_value(waiter: &LockRequest, client: ClientId) -> String {
     let mut value =
         String::with_capacity(MAX_HEADER_BYTES + waiter.metadata.text.len() + TASK_METADATA_BYTES);
+    let mark = if waiter.missed_claim { "+" } else { "" };
     // Writing to a string never fails.
-    let _ = write!(value, "fl1:{}:{client}:{}:", waiter.owner, waiter.ttl.as_millis());
+    let _ = write!(value, "fl1:{}:{client}:{}{mark}:", waiter.owner, waiter.ttl.as_millis());
     if waiter.limit > 1 {
         let _ = write!(value, "{}\t", waiter.limit);
     }
@@ -85,6 +88,7 @@ impl<'a> LockValue<'a> {
         if client.len() != 16 || !hex(client) {
             return None;
         }
+        let ttl = ttl.strip_suffix('+').unwrap_or(ttl);
         if !ttl.bytes().all(|b| b.is_ascii_digit()) {
             return None;
         }
@@ -107,7 +111,7 @@ mod tests {
             ttl: Duration::from_millis(86_400_000),
             limit,
             metadata: metadata.into(),
-            missed_claim: false,
+            missed_claim: limit == 3,
         }
     }
 

@@ -6,6 +6,7 @@ use redis::Value;
 
 use crate::error::{Error, ErrorKind};
 use crate::protocol::messages::{AcquireReply, Queued, ReleaseReply, RenewReply};
+use crate::protocol::owner::OwnerId;
 use crate::protocol::timing::Validity;
 use crate::token::Token;
 
@@ -13,7 +14,9 @@ use crate::token::Token;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AcquireScriptReply {
     Reply(AcquireReply),
-    /// The waiter already held the lock, through a handover or a request whose reply was lost.
+    /// The waiter is queued, and all later tokens of the lock are above this number.
+    Queued(Queued, u64),
+    /// The waiter has claimed its reservation, or repeated a request whose reply was lost.
     AlreadyGranted(Token),
     NewerLayout,
 }
@@ -31,12 +34,15 @@ pub(super) fn parse_acquire_reply(reply: &Value) -> Option<AcquireScriptReply> {
         (b"granted", [token]) => {
             return Some(AcquireScriptReply::AlreadyGranted(Token::new(parse_unsigned(token)?)?));
         }
-        (b"queued", [remaining, min_token, first, foreign]) => AcquireReply::Queued(Queued {
-            remaining: parse_pttl(remaining)?,
-            min_token: parse_unsigned(min_token)?,
-            first: parse_flag(first)?,
-            foreign: parse_flag(foreign)?,
-        }),
+        (b"queued", [remaining, last_token, first, foreign]) => {
+            let queued = Queued {
+                remaining: parse_pttl(remaining)?,
+                min_token: 0,
+                first: parse_flag(first)?,
+                foreign: parse_flag(foreign)?,
+            };
+            return Some(AcquireScriptReply::Queued(queued, parse_unsigned(last_token)?));
+        }
         (b"busy", []) => AcquireReply::Busy,
         (b"gone", []) => AcquireReply::Gone,
         (b"newer", []) => return Some(AcquireScriptReply::NewerLayout),
@@ -46,12 +52,18 @@ pub(super) fn parse_acquire_reply(reply: &Value) -> Option<AcquireScriptReply> {
 }
 
 pub(super) fn parse_release_reply(reply: &Value) -> Option<ReleaseReply> {
-    match bytes(reply)? {
+    match bytes(reply)?.split(|byte| *byte == b' ').next()? {
         b"released" => Some(ReleaseReply::Released),
         b"lost" => Some(ReleaseReply::Lost),
         b"unknown" => Some(ReleaseReply::Unknown),
         _ => None,
     }
+}
+
+/// Returns the client's own waiters that a release couldn't wake with a message.
+pub(super) fn unreached_waiters(reply: &Value) -> impl Iterator<Item = OwnerId> {
+    let words = bytes(reply).unwrap_or_default().split(|byte| *byte == b' ');
+    words.skip(1).filter_map(|id| std::str::from_utf8(id).ok()?.parse().ok())
 }
 
 pub(super) fn parse_renew_reply(reply: &Value) -> Option<RenewReply> {
@@ -144,7 +156,7 @@ mod tests {
     #[test]
     fn g4_a_key_without_expiry_differs_from_an_expired_key() {
         let queued = |pttl| match parse_acquire_reply(&reply("queued", &[pttl, 9, 1, 0])) {
-            Some(AcquireScriptReply::Reply(AcquireReply::Queued(queued))) => queued.remaining,
+            Some(AcquireScriptReply::Queued(queued, _)) => queued.remaining,
             other => panic!("{other:?}"),
         };
         assert_eq!(queued(-1), None);

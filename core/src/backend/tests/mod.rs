@@ -20,7 +20,7 @@ use crate::protocol::messages::AcquireMode::{self, Enqueue, Poll, Try};
 use crate::protocol::messages::ReleaseReply::{Lost, Released, Unknown};
 use crate::protocol::messages::{AcquireReply, LockRequest, NO_LIMIT, RenewReply, Renewal};
 use crate::protocol::owner::{ClientId, OwnerId};
-use crate::protocol::table::{Holder, LockRecord, LockRecordContext, Owner};
+use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
 use crate::token::Token;
 
 mod store;
@@ -31,8 +31,10 @@ const TTL: Duration = ms(30_000);
 /// The table's clock stands still, but real leases expire. So a difference proves nothing once a
 /// sequence has run for this long.
 const MAX_SEQUENCE_TIME: Duration = ms(20_000);
-/// The same limit while there are queue entries or unclaimed handovers, which expire sooner.
+/// The same limit while there are queue entries or reservations, which expire sooner.
 const MAX_WAITING_TIME: Duration = ms(4_500);
+/// The same limit while there is a reservation with the short claim window.
+const MAX_RESERVED_TIME: Duration = ms(900);
 
 /// All the ways in which a backend may differ from the table.
 struct Differences {
@@ -41,8 +43,8 @@ struct Differences {
     /// Requests can be repeated or late, so the server keeps tombstones and remembers releases. It
     /// only remembers the newest loss, so the outcome for an older lease can be unknown.
     expects_late_requests: bool,
-    /// A client that misses a handover loses its other waiters too.
-    evicts_silent_clients: bool,
+    /// The backend has its own rules for the waiters of a client that has missed a claim.
+    has_own_claim_rules: bool,
     /// A queue of this length may turn a new waiter away, depending on the time of its last change.
     /// Expired entries count too, because they stay until a grant passes them.
     long_queue: usize,
@@ -56,7 +58,7 @@ impl Differences {
         Differences {
             notices_dead_clients: matches!(kind, File | ZooKeeper),
             expects_late_requests: matches!(kind, Redis | MongoDb),
-            evicts_silent_clients: kind == MongoDb,
+            has_own_claim_rules: kind == MongoDb,
             long_queue: if kind == MongoDb { 8 } else { usize::MAX },
             uses_sessions: kind.uses_sessions(),
         }
@@ -78,13 +80,9 @@ impl LockRecordContext for Context {
         self.last_token += 1;
         Token::new_clamped(self.last_token)
     }
-    fn min_token(&self) -> u64 {
-        self.last_token + 1
-    }
     fn is_alive(&mut self, client: ClientId) -> bool {
         !self.dead_clients.contains(&client)
     }
-    fn on_granted(&mut self, _: &Owner, _: Token) {}
     fn on_revoked(&mut self, _: &Owner) {}
     fn on_lock_changed(&mut self, _: &Owner) {}
 }
@@ -96,6 +94,8 @@ struct Lock {
     /// The backend's token for each of the table's tokens.
     tokens: BTreeMap<Token, Token>,
     released: BTreeSet<Token>,
+    /// The reservations that have expired. They don't count as lost leases.
+    unclaimed: BTreeSet<Token>,
     /// The number of queue entries that have expired. The backend may still store them.
     expired_entries: usize,
 }
@@ -108,8 +108,6 @@ struct Waiter {
     mode: AcquireMode,
     /// The table's token for the waiter's last lease.
     token: Option<Token>,
-    /// The backend's promise for the token of the next grant.
-    min_token: u64,
     /// The release or withdrawal that the waiter has sent.
     release: Option<Release>,
 }
@@ -178,12 +176,11 @@ impl Run<'_> {
             ttl: TTL,
             limit: *limit,
             metadata: "m".into(),
-            missed_claim: false,
+            missed_claim: !self.differences.has_own_claim_rules && self.rng.u8(..4) == 0,
         };
         let (request, client) = (Arc::new(request), self.rng.usize(..self.clients.len()));
         let mode = if self.rng.u8(..4) == 0 { Try } else { Enqueue };
-        let waiter =
-            Waiter { request, lock, client, mode, token: None, min_token: 0, release: None };
+        let waiter = Waiter { request, lock, client, mode, token: None, release: None };
         self.waiters.insert(owner, waiter);
         self.acquire(owner, mode).await
     }
@@ -232,10 +229,7 @@ impl Run<'_> {
             (AcquireReply::Granted(token, _), Ok(AcquireReply::Granted(real, _))) => {
                 self.record_grant(waiter.lock, owner, token, real)
             }
-            (AcquireReply::Queued(_), Ok(AcquireReply::Queued(queued))) => {
-                self.waiters.get_mut(&owner).unwrap().min_token = queued.min_token;
-                Ok(())
-            }
+            (AcquireReply::Queued(_), Ok(AcquireReply::Queued(_))) => Ok(()),
             (expected, reply) => compare(&[expected], reply),
         }
     }
@@ -284,8 +278,8 @@ impl Run<'_> {
     async fn renew(&mut self, owner: OwnerId) -> Outcome {
         let waiter = self.waiters[&owner].clone();
         let Some(token) = waiter.token else { return Ok(()) };
-        if self.differences.uses_sessions && self.is_held(waiter.lock, token) {
-            // Only a client that has learned of its lease renews it.
+        if self.is_held(waiter.lock, token) {
+            // Only a client that has claimed its lease renews it.
             self.acquire(owner, Poll).await?;
         }
         let ttl = if self.rng.bool() { TTL } else { TTL * 10 };
@@ -302,15 +296,18 @@ impl Run<'_> {
         let waiter = self.waiters[&owner].clone();
         let (record, now) = (&mut self.locks[waiter.lock].record, self.context.now());
         let client = self.clients[waiter.client].0;
-        let may_evict = self.differences.evicts_silent_clients
+        let may_evict = self.differences.has_own_claim_rules
             && record.queue.iter().any(|entry| entry.owner.client == client);
         if self.differences.uses_sessions {
             return Ok(());
         } else if let Some(holder) = record.holders.iter_mut().find(|h| h.owner.id == owner) {
-            if may_evict && now.until(holder.until) < TTL {
+            if may_evict && holder.is_reserved {
                 return Ok(());
             }
             holder.until = now;
+            let is_forgotten = holder.is_reserved && !self.differences.has_own_claim_rules;
+            let token = is_forgotten.then_some(holder.token);
+            self.locks[waiter.lock].unclaimed.extend(token);
         } else if let Some(entry) = record.queue.iter_mut().find(|entry| entry.owner.id == owner) {
             entry.alive_until = now;
             self.locks[waiter.lock].expired_entries += 1;
@@ -386,7 +383,7 @@ impl Run<'_> {
         let holders = info.holders.iter().map(|holder| {
             // Round the time up to the claim window, the ttl or the longer renewal.
             let left = holder.ttl_left.filter(|_| !self.differences.uses_sessions);
-            let left = left.map(|left| [5, 30, 300].into_iter().find(|s| left.as_secs() <= *s));
+            let left = left.map(|left| [6, 30, 300].into_iter().find(|s| left.as_secs() <= *s));
             let (owner, state, limit) = (&holder.owner[..2], holder.state, holder.limit);
             format!("{owner} {state:?}, limit {limit:?}, seconds {:?}", left.flatten())
         });
@@ -400,20 +397,21 @@ impl Run<'_> {
             (&mut self.locks[lock].tokens, self.waiters.get_mut(&owner).unwrap());
         waiter.token = Some(token);
         let known = *tokens.entry(token).or_insert(real);
-        if known != real
-            || real.get() < waiter.min_token
-            || !tokens.values().is_sorted_by(|a, b| a < b)
-        {
-            return Err(format!("got token {real}, min_token {}, {tokens:?}", waiter.min_token));
+        if known != real || !tokens.values().is_sorted_by(|a, b| a < b) {
+            return Err(format!("got token {real}, {tokens:?}"));
         }
         Ok(())
     }
 
-    /// Returns true if a lock has a queue entry or an unclaimed handover.
+    /// Returns true if a lock has a queue entry or a reservation.
     fn has_waiters(&self) -> bool {
-        let is_unclaimed = |holder: &Holder| self.context.now().until(holder.until) < TTL;
         let mut records = self.locks.iter().map(|lock| &lock.record);
-        records.any(|record| !record.queue.is_empty() || record.holders.iter().any(is_unclaimed))
+        records.any(|r| !r.queue.is_empty() || r.holders.iter().any(|holder| holder.is_reserved))
+    }
+
+    fn has_short_reservation(&self) -> bool {
+        let mut holders = self.locks.iter().flat_map(|lock| &lock.record.holders);
+        holders.any(|holder| holder.is_reserved && !holder.owner.missed_claim)
     }
 
     fn is_held(&self, lock: usize, token: Token) -> bool {
@@ -423,8 +421,9 @@ impl Run<'_> {
 
     /// Returns true if a lease that was granted after this one has ended without a release.
     fn has_newer_loss(&self, lock: usize, token: Token) -> bool {
-        let Lock { tokens, released, .. } = &self.locks[lock];
-        tokens.keys().any(|t| *t > token && !released.contains(t) && !self.is_held(lock, *t))
+        let Lock { tokens, released, unclaimed, .. } = &self.locks[lock];
+        let mut newer = tokens.keys().filter(|t| **t > token && !unclaimed.contains(t));
+        newer.any(|t| !released.contains(t) && !self.is_held(lock, *t))
     }
 
     /// Gives a client with a session time to learn of a change. Returns false if waiting is useless.
@@ -481,6 +480,7 @@ async fn compare_with_the_table(store: Store) {
             record: LockRecord::default(),
             tokens: BTreeMap::new(),
             released: BTreeSet::new(),
+            unclaimed: BTreeSet::new(),
             expired_entries: 0,
         });
         let mut run = Run {
@@ -495,15 +495,21 @@ async fn compare_with_the_table(store: Store) {
             calls: Vec::new(),
         };
         let start = std::time::Instant::now();
-        let mut waiting_since = start;
+        let (mut waiting_since, mut reserved_since, mut is_late) = (start, start, false);
         while run.calls.len() < CALLS_PER_SEED {
             if !run.has_waiters() {
                 waiting_since = std::time::Instant::now();
             }
-            let Err(difference) = expect_soon(&format!("SEED={seed}"), run.step()).await else {
-                continue;
-            };
-            let is_late =
+            let had_reservation = run.has_short_reservation();
+            if !had_reservation {
+                reserved_since = std::time::Instant::now();
+            }
+            let outcome = expect_soon(&format!("SEED={seed}"), run.step()).await;
+            // A reservation that expires early can change the reply to a much later call.
+            is_late |= (had_reservation || run.has_short_reservation())
+                && reserved_since.elapsed() > MAX_RESERVED_TIME;
+            let Err(difference) = outcome else { continue };
+            is_late |=
                 start.elapsed() > MAX_SEQUENCE_TIME || waiting_since.elapsed() > MAX_WAITING_TIME;
             let (is_excused, calls) =
                 (is_late && !run.differences.uses_sessions, run.calls.join("\n"));

@@ -27,7 +27,7 @@ for _, key in ipairs(redis.call('KEYS', ARGV[1])) do
         redis.call('ZREM', key, value, ARGV[2])
         redis.call('ZADD', key, order, (string.gsub(value, '^(fl1:%x+:%x+):%d+', '%1:0')))
       else
-        redis.call('ZADD', key, 1, value)
+        redis.call('ZADD', key, 1 + redis.call('ZSCORE', key, value) % 1, value)
         is_group_over = redis.call('ZCOUNT', key, 2, '1e15') == 0
       end
     end

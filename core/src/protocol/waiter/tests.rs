@@ -133,7 +133,7 @@ fn g4_the_first_waiter_also_polls_when_the_holders_lease_expires() {
 
 #[test]
 fn g4_later_waiters_poll_within_a_second_after_the_holders_lease_expires() {
-    for (left, next) in [(400, 1_101), (1_900, 2_001), (9_000, 2_001)] {
+    for (left, next) in [(400, 451), (1_990, 2_001), (9_000, 2_001)] {
         let queued =
             Queued { remaining: Some(ms(left)), min_token: 1, first: false, foreign: false };
         let action = waiting().handle(Event::Reply(Ok(AcquireReply::Queued(queued))), at(1));

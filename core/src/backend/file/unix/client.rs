@@ -159,14 +159,13 @@ mod tests {
     use crate::leases::registry::Registry;
     use crate::protocol::owner::OwnerId;
     use crate::protocol::waiter::Notification;
-    use crate::token::Token;
 
     #[tokio::test]
     async fn g4_waiters_poll_after_a_full_pipe_has_dropped_notifications() {
         let (sender, receiver) = pipe::pipe().unwrap();
         let mut sender = File::from(sender.into_nonblocking_fd().unwrap());
-        let grant = notifications::grant(OwnerId::random(), Token::new_clamped(1));
-        while sender.write_all(grant.as_bytes()).is_ok() {}
+        let line = notifications::poll(OwnerId::random());
+        while sender.write_all(line.as_bytes()).is_ok() {}
         let registry = Arc::<Registry>::default();
         let inbox = registry.add_waiter(OwnerId::random());
         tokio::spawn(read_notifications(receiver, registry));

@@ -22,7 +22,6 @@ mod last_token;
 /// The largest write that is atomic, even if the process is killed in the middle.
 const MAX_ATOMIC_WRITE_BYTES: usize = 4096;
 const PRIVATE_FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
-pub(super) const IS_INBOX_PRIVATE: bool = true;
 pub(super) const URL_FORM: &str = "file:///absolute/directory";
 
 /// Gives access to the files of an open directory.

@@ -18,7 +18,6 @@ use crate::error::{Error, Result};
 
 pub(super) mod client;
 
-pub(super) const IS_INBOX_PRIVATE: bool = false;
 pub(super) const URL_FORM: &str = "file:///C:/absolute/directory";
 const LAST_TOKEN: &str = "last-token";
 /// The attempts to open a file that is being deleted. They are a millisecond apart.

@@ -2,17 +2,17 @@
 -- ARGV: 1 owner value, 2 channel prefix, 3 ttl ms, 4 mode: enqueue | poll | try,
 --   5 highest token that this client has seen, 16 digits, 6 limit, if it isn't 1
 -- Returns the token as text if this call granted the lock. Otherwise, it returns
---   {'granted', token} if an earlier call granted it, {'gone'}, {'busy'}, {'newer'}, or
---   {'queued', ms until there may be room, smallest token of a later grant, 1 if first in the
+--   {'granted', token} if an earlier call granted or reserved it, {'gone'}, {'busy'}, {'newer'}, or
+--   {'queued', ms until there may be room, a number below all later tokens, 1 if first in the
 --    queue, 1 if the holder is foreign}
--- Redis calls: free 5, queued 9, poll 8, granted by a handover 4.
+-- Redis calls: free 5, queued 9, poll 8, claim 5.
 local caller, ttl, mode, limit = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[6] or 1)
 local id = string.sub(caller, 5, 36)
 highest_seen = tonumber(ARGV[5])
 
 local holder = redis.call('GET', LOCK)
 if holder == caller then
-  -- The caller already holds the lock, through a handover or a request whose reply was lost. This
+  -- The caller claims its reservation, or repeats a request whose reply was lost. This
   -- request may have been delayed past a renewal, so it must not shorten the expiry.
   read_record()
   ttl = math.max(ttl, redis.call('PTTL', LOCK))
@@ -20,6 +20,8 @@ if holder == caller then
   if not token then
     token, flag, lost_token = now(), 'H', now() - 1
     write_record(ttl)
+  elseif flag == 'W' then
+    redis.call('SETRANGE', RECORD, '17', 'H')
   end
   return {'granted', token}
 end
@@ -31,11 +33,11 @@ if layout and layout ~= '1' then
 end
 if min_limit and limit > 1 then
   local expiry = redis.call('ZSCORE', LEASES, caller)
-  if expiry and tonumber(expiry) * 1000 > now() then
-    -- This waiter already holds a shared lease, from a handover or a previous request.
+  if expiry and math.ceil(expiry) * 1000 > now() then
+    -- The same for a shared lease.
     read_record()
     redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
-    redis.call('ZADD', LEASES, math.max(tonumber(expiry), math.floor(now() / 1000) + ttl), caller)
+    redis.call('ZADD', LEASES, math.max(math.ceil(expiry), math.floor(now() / 1000) + ttl), caller)
     load_group(min_limit)
     group.save(true)
     return {'granted', tonumber(redis.call('ZSCORE', LEASES, id))}
@@ -59,6 +61,8 @@ local stop_reason
 if not holder or min_limit then
   if min_limit then
     load_group(min_limit)
+  else
+    end_reservations()
   end
   -- Queued waiters get the lock before a new caller does, even if there is room for the caller.
   local caller_token
@@ -83,6 +87,9 @@ elseif is_cooldown(holder) then
 end
 
 local remaining = group and select(2, group.blocker(limit)) or redis.call('PTTL', LOCK)
+if remaining > 0 and not foreign then
+  remaining = math.min(remaining, claim_window_left() or remaining)
+end
 local first
 if not rank then
   local last = redis.call('ZREVRANGEBYSCORE', QUEUE, '1e16', '0', 'WITHSCORES', 'LIMIT', '0', '1')
@@ -100,11 +107,8 @@ if rank then
   redis.call('ZADD', QUEUE, ID_SCORE_BASE + now() + math.min(ttl, MAX_WAITER_TTL) * 1000, id)
   first = rank == 0
 end
-if stop_reason == 'more' then
-  -- The handover stopped at MAX_HANDOVER_STEPS. Tell the waiter to poll at once, so that its next
-  -- call continues the handover.
+if stop_reason == 'more' and not has_granted then
+  -- The handover found only dead waiters. Tell the caller to poll at once, and so to continue it.
   first, remaining = true, 0
 end
-return {
-  'queued', remaining, math.max((token or 0) + 1, now()), first and 1 or 0, foreign and 1 or 0
-}
+return {'queued', remaining, math.max(token or 0, now() - 1), first and 1 or 0, foreign and 1 or 0}

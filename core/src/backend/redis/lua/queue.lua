@@ -6,7 +6,8 @@
 --                   lease. Any other client takes it for a foreign holder
 -- leases            sorted set with two entries for each lease: owner value -> server ms at which
 --                   it ends, and owner id -> token. All times come before all tokens. If the lock
---                   has no fl1:limit:, all leases here have ended
+--                   has no fl1:limit:, all leases here have ended. The time of a reservation is half
+--                   a millisecond short, which tells it from a claimed lease
 local LEASES, NO_LIMIT = KEYS[4], 4294967295
 
 -- The highest token that the calling client has seen. After a failover, it may be higher than the
@@ -20,6 +21,55 @@ local group
 
 local function is_cooldown(value)
   return string.find(value, '^fl1:%x+:%x+:0') ~= nil
+end
+
+local function has_missed_claim(owner)
+  return string.find(owner, '^fl1:%x+:%x+:%d+%+') ~= nil
+end
+
+local function waiters_from_last()
+  return ipairs(redis.call('ZREVRANGEBYSCORE', QUEUE, '1e16', '0'))
+end
+
+-- Returns the ms until the claim window of the newest grant ends, or nil if it has ended.
+local function claim_window_left()
+  local left = token and math.ceil((token - now()) / 1000) + CLAIM_WINDOW
+  return left and left > 0 and math.min(left, CLAIM_WINDOW) or nil
+end
+
+-- Ends a reservation that has expired. Its client loses its other queue entries too, so that a dead
+-- process costs only one claim window. The calling client is alive, and keeps its entries.
+local is_checked = {[string.sub(ARGV[1], 38, 53)] = true}
+local function end_reservation(client, reserved_token)
+  -- A failover may have undone the claim. That holder's release must report the loss.
+  add_tombstone(string.format('-%.0f', reserved_token))
+  if not is_checked[client] then
+    is_checked[client] = true
+    for _, owner in waiters_from_last() do
+      if parse_owner(owner) == client and not has_missed_claim(owner) then
+        dequeue(owner)
+        wake(owner)
+      end
+    end
+  end
+end
+
+-- Ends the reservations of a lock whose key has expired. Call read_record first.
+local has_no_leases = false
+local function end_reservations()
+  local members = redis.call('ZRANGE', LEASES, 0, -1, 'WITHSCORES')
+  has_no_leases = not members[1]
+  for index = 1, #members, 2 do
+    local owner, id = members[index], string.sub(members[index], 5, 36)
+    if members[index + 1] % 1 > 0 then
+      end_reservation(parse_owner(owner), redis.call('ZSCORE', LEASES, id))
+      redis.call('ZREM', LEASES, owner, id)
+    end
+  end
+  if flag == 'W' then
+    end_reservation(reserved_for, token)
+    flag = 'R'
+  end
 end
 
 -- Creates `group`, and removes the expired leases. `min_limit` comes from the lock's value, or is
@@ -47,7 +97,9 @@ local function load_group(min_limit)
         break
       end
       local id = string.sub(owner, 5, 36)
-      if not is_cooldown(owner) then
+      if expiry % 1 > 0 then
+        end_reservation(parse_owner(owner), redis.call('ZSCORE', LEASES, id))
+      elseif not is_cooldown(owner) then
         record_loss(tonumber(redis.call('ZSCORE', LEASES, id)))
       end
       redis.call('ZREM', LEASES, owner, id)
@@ -65,7 +117,7 @@ local function load_group(min_limit)
     min_limit = NO_LIMIT
     -- The lock key is gone, so the leases that are still stored were lost, unless they were
     -- released with a cooldown.
-    local members = redis.call('ZRANGE', LEASES, 0, -1)
+    local members = has_no_leases and {} or redis.call('ZRANGE', LEASES, 0, -1)
     for _, owner in ipairs(members) do
       if owner ~= cooldown_value(owner) then
         record_loss(tonumber(redis.call('ZSCORE', LEASES, string.sub(owner, 5, 36))))
@@ -77,8 +129,7 @@ local function load_group(min_limit)
     end
   end
 
-  -- Grants are announced after the save. A missing permission can stop the script before that.
-  group = {messages = {}}
+  group = {}
 
   -- Returns true if the group can admit another lease with this limit.
   function group.has_room(limit)
@@ -102,29 +153,28 @@ local function load_group(min_limit)
   function group.blocker(limit)
     local index = math.max(0, count - math.min(min_limit, limit))
     local owner, expiry = unpack(redis.call('ZRANGE', LEASES, index, index, 'WITHSCORES'))
-    return owner, expiry - ms
+    return owner, math.ceil(expiry) - ms
   end
 
   -- Sets the expiry of the lock, the leases key and the token record to cover the longest lease.
   function group.save(force)
     if has_changed or force then
-      local left = redis.call('ZRANGE', LEASES, count - 1, count - 1, 'WITHSCORES')[2] - ms
+      local longest = redis.call('ZRANGE', LEASES, count - 1, count - 1, 'WITHSCORES')
+      local left = math.ceil(longest[2]) - ms
       redis.call('PEXPIRE', LEASES, RECORD_TTL + left)
       redis.call('SET', LOCK, string.format('fl1:limit:%.0f', min_limit), 'PX', left)
       write_record(left)
     end
-    for _, message in ipairs(group.messages) do
-      publish(unpack(message))
-    end
   end
 end
 
--- Grants the lock for ttl ms. The caller must first check for room and call read_record.
-local function grant(owner, ttl, limit)
+-- Grants the lock for ttl ms, or only reserves it for `window` ms. The caller must first check for
+-- room and call read_record.
+local function grant(owner, ttl, limit, window)
   if limit > 1 and not group then
     load_group()
   end
-  if flag == 'H' then
+  if flag == 'H' or flag == 'W' then
     lost_token = token
   end
   token = math.max((token or 0) + 1, highest_seen + 1, now())
@@ -136,10 +186,10 @@ local function grant(owner, ttl, limit)
     -- The token record's H (held) flag tracks only exclusive leases. A shared lease is tracked by
     -- its entry in LEASES.
     flag = 'R'
-    group.add(owner, ttl, limit)
+    group.add(owner, window and window - 0.5 or ttl, limit)
   else
-    flag = 'H'
-    redis.call('SET', LOCK, owner, 'PX', ttl, 'NX')
+    flag, reserved_for = window and 'W' or 'H', string.sub(owner, 38, 53)
+    redis.call('SET', LOCK, owner, 'PX', window or ttl, 'NX')
     write_record(ttl)
   end
   return token
@@ -149,10 +199,10 @@ end
 -- must be free, held by `group`, or `in_cooldown` after an exclusive lease. This also removes the
 -- dead waiters before them, at most 100 in one call.
 -- `caller` counts as alive because it is asking right now. It gets `caller_ttl` and no message. All
--- other waiters get only a claim window, so a dead one can't block the lock for longer.
+-- other waiters get only a reservation, so a dead one blocks the lock for just a claim window.
 -- Returns the token of `caller`, if it got the lock, and why the handover stopped: nil if the queue
 -- is empty, 'no room', or 'more' if the next call must continue.
-local function hand_over(caller, caller_ttl, in_cooldown)
+local function serve_queue(caller, caller_ttl, in_cooldown)
   local caller_token
   for step = 1, MAX_HANDOVER_STEPS do
     local owner, order = first_waiter()
@@ -178,13 +228,9 @@ local function hand_over(caller, caller_ttl, in_cooldown)
     if owner == caller then
       caller_token = grant(caller, caller_ttl, limit)
     elseif alive then
-      grant(owner, math.min(ttl, CLAIM_WINDOW), limit)
-      local message = {client, owner .. string.format(' %.0f', token)}
-      if limit > 1 then
-        table.insert(group.messages, message)
-      else
-        publish(unpack(message))
-      end
+      local window = has_missed_claim(owner) and MAX_WAITER_TTL or CLAIM_WINDOW
+      grant(owner, ttl, limit, math.min(ttl, window))
+      wake(owner)
     end
     if alive and limit == 1 then
       return caller_token, 'no room'
@@ -193,4 +239,23 @@ local function hand_over(caller, caller_ttl, in_cooldown)
   -- The next waiter's poll continues the handover.
   wake(first_waiter())
   return caller_token, 'more'
+end
+
+-- Calls serve_queue, and makes sure that a live waiter polls when a reservation expires.
+-- While the lock keeps changing hands, each waiter polls at the end of the newest claim window.
+-- After a quiet time, the waiters sleep for longer, so this wakes the last one of each client.
+local function hand_over(caller, caller_ttl, in_cooldown)
+  local was_quiet = not claim_window_left()
+  local caller_token, stop_reason = serve_queue(caller, caller_ttl, in_cooldown)
+  if was_quiet and has_granted and stop_reason then
+    local is_awake = {}
+    for _, owner in waiters_from_last() do
+      local client = string.sub(owner, 38, 53)
+      if not is_awake[client] and owner ~= caller then
+        wake(owner)
+      end
+      is_awake[client] = true
+    end
+  end
+  return caller_token, stop_reason
 end

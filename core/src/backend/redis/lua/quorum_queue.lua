@@ -139,7 +139,7 @@ local function hand_over(caller, caller_ttl, min_token)
   else
     local client, ttl = parse_owner(owner)
     grant(owner, math.min(ttl, CLAIM_WINDOW))
-    publish(client, string.format('%s %.0f', owner, token))
+    wake(owner)
   end
   return owner
 end

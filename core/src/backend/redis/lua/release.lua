@@ -5,6 +5,7 @@
 --   5 cooldown in ms, if any
 -- Returns 'released', 'lost' or 'unknown'. The result depends on the token, not the owner id,
 -- because a delayed acquire request may have granted the lock to the same owner id again.
+-- The ids of the client's own waiters follow, if the client must wake them itself.
 -- Redis calls: no queue 4, with a handover 10.
 local caller, caller_token, cooldown = ARGV[1], tonumber(ARGV[3]), tonumber(ARGV[5] or 0)
 local id = string.sub(caller, 5, 36)
@@ -18,7 +19,7 @@ local lease_token, is_live
 if not is_holder and select(3, parse_owner(caller)) > 1 then
   lease_token = tonumber(redis.call('ZSCORE', LEASES, id) or nil)
   is_live = lease_token and min_limit
-    and tonumber(redis.call('ZSCORE', LEASES, caller) or 0) * 1000 > now()
+    and math.ceil(redis.call('ZSCORE', LEASES, caller) or 0) * 1000 > now()
 end
 if is_holder and cooldown > 0 then
   redis.call('PEXPIRE', LOCK, cooldown)
@@ -44,7 +45,8 @@ elseif lease_token and caller_token == lease_token then
   reply = redis.call('ZSCORE', LEASES, cooldown_value(caller)) and 'released' or 'lost'
 elseif not token or caller_token > token then
   reply = 'unknown'
-elseif caller_token == lost_token then
+elseif caller_token == lost_token
+  or caller_token > 0 and redis.call('ZSCORE', QUEUE, '-' .. ARGV[3]) then
   reply = 'lost'
 elseif caller_token == token then
   reply = flag == 'R' and 'released' or 'lost'
@@ -64,6 +66,8 @@ if is_holder then
 end
 if min_limit then
   load_group(min_limit)
+elseif not holder then
+  end_reservations()
 end
 if min_limit or not holder or is_holder and cooldown == 0 then
   hand_over()
@@ -83,4 +87,4 @@ end
 if ARGV[4] == '1' then
   add_tombstone(id)
 end
-return reply
+return reply .. unreached

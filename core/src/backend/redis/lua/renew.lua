@@ -15,7 +15,7 @@ elseif KEYS[3] and holder and string.find(holder, '^fl1:limit:') then
     return 0
   end
   -- The lock lasts as long as the longest lease.
-  expiry, flag = math.max(tonumber(expiry), ms + left), 'R'
+  expiry, flag = math.max(math.ceil(expiry), ms + left), 'R'
   left = math.max(expiry - ms, redis.call('PTTL', KEYS[1]))
   redis.call('PEXPIRE', KEYS[1], left)
   redis.call('PEXPIRE', KEYS[3], 600000 + left)

@@ -101,7 +101,9 @@ impl BallotTask {
         };
         if matches!(reply, NodeReply::Queued(_)) {
             // A server publishes when it gives a vote or wants one back.
-            quorum.nodes.iter().for_each(|node| node.redis.subscription.start());
+            quorum.nodes.iter().for_each(|node| {
+                node.redis.subscription.start(crate::protocol::messages::AcquireMode::Poll)
+            });
         }
         self.lock().errors[node] = error;
         self.update(quorum, |ballot, now| ballot.on_reply(node, reply, now));

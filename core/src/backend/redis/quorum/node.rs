@@ -12,10 +12,10 @@ use super::clock::Micros;
 use crate::backend::redis::owner_value::owner_value;
 use crate::backend::redis::replies::{bytes, newer_layout_error, parse_pttl, parse_unsigned};
 use crate::backend::redis::scripts::{self, Script};
-use crate::backend::redis::transport::subscription::{Listener, parse_owner_id};
 use crate::backend::redis::{RedisInner, whole_millis};
 use crate::error::{Error, Result};
 use crate::protocol::messages::{AcquireMode, LockRequest, Queued, Renewal};
+use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 use crate::token::Token;
 
@@ -216,33 +216,28 @@ pub(super) struct NodeListener {
     pub(super) node: usize,
 }
 
-impl Listener for NodeListener {
-    fn on_messages_missed(&self) {
+impl crate::backend::EventSink for NodeListener {
+    fn on_notifications_missed(&self) {
         if let Some(quorum) = self.quorum.upgrade() {
             quorum.update_all_ballots(|ballot, now| ballot.poll_node_now(self.node, now));
         }
     }
 
-    fn on_message(&self, message: &[u8]) {
+    fn on_lock_changed(&self, owner: OwnerId) {
         let Some(quorum) = self.quorum.upgrade() else { return };
-        if let Some(value) = message.strip_prefix(b"poll ") {
-            quorum.update_ballot(parse_owner_id(value), |ballot, now| {
-                ballot.poll_node_now(self.node, now)
-            });
-        } else if let Some(value) = message.strip_prefix(b"lost ") {
-            quorum.update_ballot(parse_owner_id(value), |ballot, now| {
-                ballot.on_revoked(self.node, now)
-            });
-        } else if let Some((value, token)) = parse_vote_message(message) {
-            quorum.update_ballot(parse_owner_id(value), |ballot, now| {
-                ballot.on_vote_pushed(self.node, token, now)
-            });
-        }
+        quorum.update_ballot(Some(owner), |ballot, now| ballot.poll_node_now(self.node, now));
     }
-}
 
-/// Parses `<owner value> <token>`.
-fn parse_vote_message(message: &[u8]) -> Option<(&[u8], u64)> {
-    let space = message.iter().rposition(|&b| b == b' ')?;
-    Some((&message[..space], std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?))
+    fn on_revoked(&self, owner: OwnerId) {
+        let Some(quorum) = self.quorum.upgrade() else { return };
+        quorum.update_ballot(Some(owner), |ballot, now| ballot.on_revoked(self.node, now));
+    }
+
+    fn on_granted(&self, _: OwnerId, _: u64) {}
+
+    fn on_lease_extended(&self, _: OwnerId, _: crate::protocol::instant::Instant) {}
+
+    fn is_waiting(&self, _: OwnerId) -> bool {
+        false
+    }
 }

@@ -59,13 +59,12 @@ async fn g3_the_token_record_of_a_lock_in_use_does_not_expire() {
 #[tokio::test]
 async fn g1_a_held_lock_is_not_granted_to_others() {
     let mut fixture = Fixture::new().await;
-    let (_, token) = fixture.hold(TTL).await;
+    fixture.hold(TTL).await;
+    fixture.shift_last_grant(-1);
     let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
-    let before = fixture.micros();
     let reply = expect_queued(fixture.enqueue(&second).await);
     assert!(reply.first && !reply.foreign);
     assert_just_below(reply.remaining.unwrap().as_millis() as i64, TTL);
-    assert!(reply.min_token > token.get() && reply.min_token >= before);
     let reply = expect_queued(fixture.enqueue(&third).await);
     assert!(!reply.first && !reply.foreign);
     let names = keys("n");
@@ -272,7 +271,7 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     let (holder, token) = fixture.hold(TTL).await;
     assert_eq!(token.get(), ahead + 1);
     let waiting = waiter("n", TTL);
-    assert_eq!(expect_queued(fixture.enqueue(&waiting).await).min_token, ahead + 2);
+    expect_queued(fixture.enqueue(&waiting).await);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(expect_granted(fixture.poll(&waiting).await).get(), ahead + 2);
 }

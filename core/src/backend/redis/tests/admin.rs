@@ -143,7 +143,7 @@ async fn force_release_ends_the_lease_notifies_its_client_and_hands_over() {
     let messages: Vec<String> =
         (0..2).map(|_| inbox.get_message().unwrap().get_payload().unwrap()).collect();
     assert_eq!(messages[0], format!("lost {}", owner_value(&holder, &fixture.redis)));
-    assert!(messages[1].starts_with(&owner_value(&waiting, &fixture.redis)));
+    assert_eq!(messages[1], format!("poll {}", owner_value(&waiting, &fixture.redis)));
     // The old holder can neither renew nor release, and the next holder keeps the lock.
     let lease = Renewal::new(holder.clone(), token);
     let renewed = fixture.redis.renew(vec![lease]).await.unwrap().remove(0).unwrap();

@@ -107,7 +107,8 @@ async fn g10_a_server_that_runs_a_long_script_is_unavailable_for_a_while() {
     .await;
     let () = fixture.command(&["SCRIPT", "KILL"]);
     assert!(script.join().unwrap().is_err());
-    assert!(expect_queued(fixture.enqueue(&waiter).await).min_token > token.get());
+    expect_queued(fixture.enqueue(&waiter).await);
+    assert_eq!(fixture.record().unwrap().0, token.get());
 }
 
 #[tokio::test]
@@ -159,4 +160,17 @@ async fn g3_a_token_just_below_the_limit_leaves_other_names_room_to_rise() {
             last = token;
         }
     }
+}
+
+#[tokio::test]
+async fn g4_a_demoted_primary_is_an_outage_for_renewals_and_for_a_first_acquire() {
+    let mut fixture = Fixture::new().await;
+    let unused = fixture.client().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let () = fixture.command(&["REPLICAOF", "127.0.0.1", "1"]);
+    let error = unused.acquire(&waiter("other", TTL), AcquireMode::Try).await.unwrap_err();
+    assert!(error.is_transient(), "{error}");
+    let renewal = crate::protocol::messages::Renewal::new(holder, token);
+    let error = fixture.redis.renew(vec![renewal]).await.unwrap().remove(0).unwrap_err();
+    assert!(error.is_transient(), "{error}");
 }

@@ -15,7 +15,7 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
 
     let (holder, token) = fixture.hold(TTL).await;
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let min_token = expect_queued(fixture.enqueue(&first).await).min_token;
+    expect_queued(fixture.enqueue(&first).await);
     other.acquire(&second, AcquireMode::Enqueue).await.unwrap();
     let reply = fixture.redis.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(reply, ReleaseReply::Released);
@@ -23,32 +23,35 @@ async fn g5_a_release_hands_over_to_the_first_waiter_and_notifies_its_client() {
     let member = owner_value(&first, &fixture.redis);
     assert_eq!(fixture.get(&keys("n").lock), Some(member.clone()));
     let (next, flag, lost) = fixture.record().unwrap();
-    assert!(next >= min_token && next > token.get() && flag == "H" && lost == token.get() - 1);
+    assert!(next > token.get() && flag == "W" && lost == token.get() - 1);
     let message: String = inbox.get_message().unwrap().get_payload().unwrap();
-    assert_eq!(message, format!("{member} {next}"));
+    assert_eq!(message, format!("poll {member}"));
     assert_eq!(fixture.queue(), [owner_value(&second, &other)]);
 
     // Only the client of the next waiter gets a message.
     let next = Token::new(next).unwrap();
     fixture.redis.release(&first, Some(next), false).await.unwrap();
     let message: String = other_inbox.get_message().unwrap().get_payload().unwrap();
-    assert!(message.starts_with(&owner_value(&second, &other)));
+    assert_eq!(message, format!("poll {}", owner_value(&second, &other)));
     inbox.set_read_timeout(Some(ms(50))).unwrap();
     assert!(inbox.get_message().unwrap_err().is_timeout());
 }
 
 #[tokio::test]
 async fn g4_a_handover_grants_the_claim_window_and_not_the_ttl_slow() {
-    for (ttl, window) in [(TTL, ms(5_000)), (ms(2_000), ms(2_000))] {
+    for (ttl, missed_claim, window) in
+        [(ms(3_600_000), false, ms(1_000)), (TTL, true, ms(6_000)), (ms(2_000), true, ms(2_000))]
+    {
         let mut fixture = Fixture::new().await;
         let (holder, token) = fixture.hold(TTL).await;
-        let waiting = waiter("n", ttl);
+        let waiting =
+            Arc::new(LockRequest { missed_claim, ..Arc::into_inner(waiter("n", ttl)).unwrap() });
         fixture.enqueue(&waiting).await;
         fixture.redis.release(&holder, Some(token), false).await.unwrap();
         let names = keys("n");
         assert_just_below(fixture.pttl(&names.lock), window);
-        assert_just_below(fixture.pttl(&names.record), ms(600_000) + window);
-        // The waiter's next poll finds the lease, and renews it for a full ttl.
+        assert_just_below(fixture.pttl(&names.record), ms(600_000) + ttl);
+        // The waiter's next poll claims the lease for a full ttl.
         let token = expect_granted(fixture.poll(&waiting).await);
         assert_eq!(fixture.record().unwrap().0, token.get());
         assert_just_below(fixture.pttl(&names.lock), ttl);
@@ -102,12 +105,11 @@ async fn g5_a_newcomer_that_finds_the_lock_free_does_not_jump_the_queue_slow() {
     fixture.expire_lock();
     let reply = expect_queued(fixture.enqueue(&newcomer).await);
     assert!(reply.first && !reply.foreign);
-    assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(5_000));
+    assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(1_000));
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&waiting, &fixture.redis)));
     // The lease that ran out counts as lost.
-    let (handed, _, lost) = fixture.record().unwrap();
+    let (_, _, lost) = fixture.record().unwrap();
     assert_eq!(lost, token.get());
-    assert!(reply.min_token > handed);
     assert_eq!(fixture.queue(), [owner_value(&newcomer, &fixture.redis)]);
 }
 
@@ -169,7 +171,6 @@ async fn g4_any_poll_hands_a_free_lock_to_the_first_waiter() {
     let reply = expect_queued(fixture.poll(&third).await);
     assert!(!reply.first);
     assert_eq!(fixture.get(&keys("n").lock), Some(owner_value(&first, &fixture.redis)));
-    assert!(reply.min_token > fixture.record().unwrap().0);
     fixture.expire_lock();
     assert!(expect_queued(fixture.poll(&third).await).first, "the second has the lock by now");
     fixture.expire_lock();

@@ -248,11 +248,13 @@ async fn g1_a_released_lease_blocks_the_lock_until_its_cooldown_ends() {
             ReleaseReply::Released,
             "sent again"
         );
+        // Within a claim window of the grant, the reply would have the rest of that window.
+        tokio::time::sleep(ms(1_001)).await;
         let reply = expect_queued(fixture.poll(&waiting).await);
         assert!(reply.first && !reply.foreign, "it polls when the cooldown ends");
         assert_just_below(reply.remaining.unwrap().as_millis() as i64, ms(9_000));
         if limit == 2 {
-            let member = owner_value(&holder, &fixture.redis).replace(":30000:", ":0:");
+            let member = owner_value(&holder, &fixture.redis).replace(":30000+:", ":0+:");
             let () = fixture.command(&["ZADD", &keys("n").leases, "XX", "1", &member]);
         } else {
             fixture.expire_lock();
@@ -278,15 +280,9 @@ impl LockRecordContext for FrozenEnv {
         Token::new_clamped(self.last_token)
     }
 
-    fn min_token(&self) -> u64 {
-        self.last_token + 1
-    }
-
     fn is_alive(&mut self, _client: ClientId) -> bool {
         true
     }
-
-    fn on_granted(&mut self, _to: &Owner, _token: Token) {}
 
     fn on_lock_changed(&mut self, _to: &Owner) {}
 
@@ -437,13 +433,11 @@ async fn g1_a_release_that_may_not_store_its_cooldown_leaves_no_half_of_a_lease(
 }
 
 #[tokio::test]
-async fn g1_a_release_that_may_not_store_the_lock_announces_no_shared_lease() {
+async fn g1_a_release_that_may_not_store_the_lock_leaves_no_lease_to_claim() {
     let mut fixture = Fixture::new().await;
     let (writer, token) = fixture.hold_limited(1).await;
-    fixture.queue_limited(NO_LIMIT).await;
+    let reader = fixture.queue_limited(NO_LIMIT).await;
     let () = fixture.command(&["ACL", "SETUSER", "default", "-set"]);
-    let () = fixture.command(&["CONFIG", "RESETSTAT"]);
     fixture.redis.release(&writer, Some(token), false).await.unwrap_err();
-    let calls: String = fixture.command(&["INFO", "commandstats"]);
-    assert!(calls.contains("cmdstat_zadd") && !calls.contains("cmdstat_publish"), "{calls}");
+    assert_eq!(fixture.poll(&reader).await, AcquireReply::Gone);
 }

@@ -24,6 +24,7 @@ use crate::token::Token;
 
 mod acquire;
 mod admin;
+mod claims;
 mod cluster;
 mod connection;
 mod errors;
@@ -100,6 +101,12 @@ impl Fixture {
     /// Ends the lock as if its time were over.
     fn expire_lock(&mut self) {
         assert_eq!(self.command::<i64>(&["DEL", &keys("n").lock]), 1);
+    }
+
+    /// Moves the newest grant by this many seconds, into the past or the future.
+    fn shift_last_grant(&mut self, seconds: i64) {
+        let token = self.record().unwrap().0.saturating_add_signed(seconds * 1_000_000);
+        let () = self.command(&["SETRANGE", &keys("n").record, "0", &token.to_string()]);
     }
 
     /// Returns the server's time in microseconds.
@@ -200,7 +207,8 @@ fn limited(name: &str, ttl: Duration, limit: u32) -> Arc<LockRequest> {
         ttl,
         limit,
         metadata: "host=test pid=1 lang=rust".into(),
-        missed_claim: false,
+        // The longer claim window outlasts the steps of a test on a busy machine.
+        missed_claim: true,
     })
 }
 

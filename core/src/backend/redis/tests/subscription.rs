@@ -42,11 +42,9 @@ async fn g4_the_first_queued_reply_subscribes_and_then_all_waiters_poll() {
     assert_eq!(next_notification(&second_inbox).await, Notification::Changed);
     expect_queued(fixture.enqueue(&second).await);
     assert_eq!(listeners(&mut fixture), 1, "one per client");
+    fixture.shift_last_grant(3_600);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    let Notification::Granted(token) = next_notification(&first_inbox).await else {
-        panic!("no grant")
-    };
-    assert_eq!(fixture.record().unwrap().0, token);
+    assert_eq!(next_notification(&first_inbox).await, Notification::Changed);
     let no_more = timeout(ms(50), next_notification(&second_inbox)).await;
     assert!(no_more.is_err(), "{no_more:?}");
 }
@@ -100,9 +98,9 @@ async fn g4_malformed_messages_are_ignored() {
     for message in ["", "x", " 1", &member, &format!("{member} x"), &format!("lost {member}")] {
         let () = fixture.command(&["PUBLISH", &channel, message]);
     }
+    assert!(timeout(ms(50), next_notification(&inbox)).await.is_err());
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    let Notification::Granted(token) = next_notification(&inbox).await else { panic!("no grant") };
-    assert_eq!(fixture.record().unwrap().0, token);
+    assert_eq!(next_notification(&inbox).await, Notification::Changed);
 }
 
 /// A reader pauses after 64 KiB, and no new bytes arrive that would wake it again.
@@ -150,6 +148,6 @@ async fn g4_long_replies_arrive_and_huge_ones_only_cost_the_connection() {
         // The waiter's heartbeat may have expired by now.
         fixture.poll(&next).await;
         fixture.redis.release(&holder, Some(token), false).await.unwrap();
-        assert!(matches!(next_notification(&inbox).await, Notification::Granted(..)));
+        assert_eq!(next_notification(&inbox).await, Notification::Changed);
     }
 }

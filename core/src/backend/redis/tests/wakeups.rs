@@ -5,7 +5,7 @@ use crate::protocol::messages::NO_LIMIT;
 
 impl Fixture {
     /// Runs a step, and returns the owner ids that the step told to poll.
-    async fn woken_by(&self, step: impl Future) -> Vec<OwnerId> {
+    pub(super) async fn woken_by(&self, step: impl Future) -> Vec<OwnerId> {
         let channel = self.redis.inner.prefix.channel(self.redis.inner.client);
         let mut connection = raw(self.server.port());
         let mut inbox = connection.as_pubsub();
@@ -89,8 +89,9 @@ async fn g4_a_waiter_that_takes_a_permit_wakes_the_next_one_behind_a_cooldown() 
     let first = limited("n", ms(600_000), 2);
     expect_queued(fixture.enqueue(&first).await);
     let [second] = fixture.queue_live(2).await;
-    let ended = owner_value(&holders[0], &fixture.redis).replace(":600000:", ":0:");
+    let ended = owner_value(&holders[0], &fixture.redis).replace(":600000+:", ":0+:");
     let () = fixture.command(&["ZADD", &keys("n").leases, "XX", "1", &ended]);
+    fixture.shift_last_grant(3_600);
     assert_eq!(fixture.woken_by(fixture.poll(&first)).await, [second.owner]);
 }
 
@@ -103,6 +104,8 @@ async fn g4_each_script_that_admits_a_hundred_readers_wakes_the_next_one() {
         if matches!(script, "poll" | "try") {
             fixture.expire_lock();
         }
+        fixture.shift_last_grant(3_600);
+        let owners = readers.each_ref().map(|reader| reader.owner);
         let step = async {
             match script {
                 "release" => _ = fixture.redis.release(&writer, Some(token), false).await,
@@ -111,9 +114,13 @@ async fn g4_each_script_that_admits_a_hundred_readers_wakes_the_next_one() {
                 _ => _ = fixture.try_acquire(&waiter("n", TTL)).await,
             }
         };
-        assert_eq!(fixture.woken_by(step).await, [readers[100].owner], "{script}");
-        assert_eq!(fixture.woken_by(fixture.poll(&readers[100])).await, [readers[200].owner]);
-        assert_eq!(fixture.woken_by(fixture.poll(&readers[200])).await, []);
+        assert_eq!(
+            fixture.woken_by(step).await,
+            owners[usize::from(script == "poll")..=100],
+            "{script}"
+        );
+        assert_eq!(fixture.woken_by(fixture.poll(&readers[100])).await, owners[101..=200]);
+        assert_eq!(fixture.woken_by(fixture.poll(&readers[200])).await, owners[201..]);
         assert!(fixture.queue().is_empty());
     }
 }

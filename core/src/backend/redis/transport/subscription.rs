@@ -1,6 +1,6 @@
-//! The pub/sub subscription that notifies a client of grants and losses, for all of its locks.
+//! The pub/sub subscription that wakes a client's waiters and reports its losses, for all of its locks.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,23 +19,10 @@ use crate::backend::EventSink;
 use crate::backend::redis::error::{RequestError, ServerName};
 use crate::backend::redis::owner_value::LockValue;
 use crate::backend::redis::topology::endpoint::Endpoint;
+use crate::protocol::messages::AcquireMode;
 use crate::protocol::owner::OwnerId;
-use crate::runtime::clock::{sleep, timeout};
+use crate::runtime::clock::{Instant, sleep, timeout};
 use crate::runtime::task::OwnedTask;
-
-/// Receives the messages of a subscription.
-pub(crate) trait Listener: Send + Sync {
-    /// Makes the waiters poll, because the subscription has just started or can't be had.
-    fn on_messages_missed(&self);
-
-    fn on_message(&self, message: &[u8]);
-
-    /// Returns true if a handover message may have been lost. This is called when a waiter finds
-    /// out by polling that it already holds the lock.
-    fn may_have_lost_message(&self) -> bool {
-        true
-    }
-}
 
 /// The initial delay before resubscribing. It doubles after each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -44,6 +31,11 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF_AFTER_REJECTION: Duration = Duration::from_secs(10);
 /// The time between the polls of waiters that get no messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
+/// Many waiters poll less often, at this interval for each, but still twice in a claim window.
+const POLL_INTERVAL_PER_WAITER: Duration = Duration::from_micros(400);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The time for which a message proves that the connection is alive.
+const MAX_MESSAGE_AGE: Duration = Duration::from_millis(250);
 /// The timeout for the repeated SUBSCRIBE that tests a possibly dead connection.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -65,7 +57,11 @@ struct SubscriptionInner {
     connector: Connector,
     server: ServerName,
     channel: String,
-    listener: Arc<dyn Listener>,
+    events: Arc<dyn EventSink>,
+    /// The time of the last message, in nanoseconds of [`Instant`].
+    last_message: AtomicU64,
+    /// The number of polls in the current round of waiters that get no messages.
+    poll_count: AtomicU32,
     is_running: AtomicBool,
     is_closed: AtomicBool,
     check_requested: Notify,
@@ -74,30 +70,22 @@ struct SubscriptionInner {
     poll_requested: Notify,
 }
 
-/// Determines if a handover message grants the lock, or only prompts the waiter to poll.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PushMode {
-    /// The waiter holds the lock as soon as the message arrives.
-    Grant,
-    /// The message only makes the waiter poll the server. A release doesn't wait for replication,
-    /// so the waiter's own request must run WAIT before the grant is safe.
-    Hint,
-}
-
 impl Subscription {
     pub(crate) fn new(
         endpoint: Endpoint,
         connector: Connector,
         server: ServerName,
         channel: String,
-        listener: Arc<dyn Listener>,
+        events: Arc<dyn EventSink>,
     ) -> Self {
         let inner = SubscriptionInner {
             endpoint,
             connector,
             server,
             channel,
-            listener,
+            events,
+            last_message: AtomicU64::new(0),
+            poll_count: AtomicU32::new(0),
             is_running: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             check_requested: Notify::new(),
@@ -110,9 +98,10 @@ impl Subscription {
 
     /// Starts listening, unless the subscription is already running. Call this after each reply
     /// that leaves a waiter in the queue.
-    pub(crate) fn start(&self) {
+    pub(crate) fn start(&self, mode: AcquireMode) {
         let rejections = [&self.inner.is_subscribe_rejected, &self.inner.is_publish_rejected];
         if rejections.iter().any(|flag| flag.load(Ordering::Acquire)) {
+            self.inner.poll_count.fetch_add((mode == AcquireMode::Poll).into(), Ordering::Relaxed);
             self.inner.poll_requested.notify_one();
         }
         if self.inner.is_running.swap(true, Ordering::AcqRel) {
@@ -135,10 +124,16 @@ impl Subscription {
         }
     }
 
-    /// Tests the connection if a handover message may have been lost. Call this when a waiter finds
-    /// out by polling that it already holds the lock.
-    pub(crate) fn check_connection_if_message_lost(&self) {
-        if self.inner.listener.may_have_lost_message() {
+    /// Wakes a waiter of this client without a message.
+    pub(crate) fn wake(&self, owner: OwnerId) {
+        self.inner.events.on_lock_changed(owner);
+    }
+
+    /// Tests the connection, unless a message has just arrived. Call this when a waiter claims or
+    /// misses a reservation, which the server has announced.
+    pub(crate) fn check_if_silent(&self) {
+        let last_message = Instant::from_nanos(self.inner.last_message.load(Ordering::Relaxed));
+        if last_message.until(Instant::now()) > MAX_MESSAGE_AGE {
             self.inner.check_requested.notify_one();
         }
     }
@@ -184,7 +179,11 @@ impl SubscriptionInner {
         loop {
             self.poll_requested.notified().await;
             sleep(POLL_INTERVAL).await;
-            self.listener.on_messages_missed();
+            let interval = POLL_INTERVAL_PER_WAITER * self.poll_count.swap(0, Ordering::Relaxed);
+            if interval > POLL_INTERVAL {
+                sleep(interval.min(MAX_POLL_INTERVAL) - POLL_INTERVAL).await;
+            }
+            self.events.on_notifications_missed();
         }
     }
 
@@ -196,10 +195,8 @@ impl SubscriptionInner {
                 Ok(Ok((connection, address))) => {
                     backoff = MIN_BACKOFF;
                     self.is_subscribe_rejected.store(false, Ordering::Release);
-                    self.listener.on_messages_missed();
+                    self.events.on_notifications_missed();
                     tokio::select! {
-                        // Check for a failover first, so that no grant from the old primary is
-                        // delivered.
                         biased;
                         () = self.endpoint.wait_until_replaced(&address) => {}
                         _ = self.listen(connection) => {}
@@ -253,7 +250,12 @@ impl SubscriptionInner {
                 }
             };
             if let Some(message) = Msg::from_owned_value(value) {
-                self.listener.on_message(message.get_payload_bytes());
+                self.last_message.store(Instant::now().as_nanos(), Ordering::Relaxed);
+                match Message::parse(message.get_payload_bytes()) {
+                    Some(Message::Poll(owner)) => self.events.on_lock_changed(owner),
+                    Some(Message::Lost(owner)) => self.events.on_revoked(owner),
+                    None => {}
+                }
             }
         }
     }
@@ -304,56 +306,10 @@ impl Subscriber {
     }
 }
 
-/// Passes the messages of one server, or of a cluster, to the waiters of a client.
-pub(crate) struct WaiterNotifier {
-    events: Arc<dyn EventSink>,
-    push_mode: PushMode,
-    /// True if a handover message has arrived since the last call of `may_have_lost_message`.
-    has_received_grant: AtomicBool,
-}
-
-impl WaiterNotifier {
-    pub(crate) fn new(events: Arc<dyn EventSink>, push_mode: PushMode) -> Self {
-        WaiterNotifier { events, push_mode, has_received_grant: AtomicBool::new(false) }
-    }
-}
-
-impl Listener for WaiterNotifier {
-    fn on_messages_missed(&self) {
-        self.events.on_notifications_missed();
-    }
-
-    fn on_message(&self, message: &[u8]) {
-        match Message::parse(message) {
-            Some(Message::Granted(owner, token)) => match self.push_mode {
-                PushMode::Grant => self.events.on_granted(owner, token),
-                PushMode::Hint => {
-                    self.has_received_grant.store(true, Ordering::Release);
-                    self.events.on_lock_changed(owner);
-                }
-            },
-            Some(Message::Poll(owner)) => self.events.on_lock_changed(owner),
-            Some(Message::Lost(owner)) => self.events.on_revoked(owner),
-            // The handshake publishes this empty message to test its permissions.
-            None if message.is_empty() => {}
-            None => tracing::debug!("ignored a malformed message"),
-        }
-    }
-
-    /// With [`PushMode::Hint`], waiters always get the lock by polling, even if no message was
-    /// lost. In that mode, this returns true only if no handover message has arrived since the last
-    /// call.
-    fn may_have_lost_message(&self) -> bool {
-        self.push_mode == PushMode::Grant || !self.has_received_grant.swap(false, Ordering::AcqRel)
-    }
-}
-
 /// The messages that the scripts publish.
 #[derive(Debug, PartialEq, Eq)]
 enum Message {
-    /// `<owner value> <token>`: a handover.
-    Granted(OwnerId, u64),
-    /// `poll <owner value>`: the first waiter is behind a cooldown or an unfinished handover.
+    /// `poll <owner value>`: the lock is reserved for this waiter, or has changed otherwise.
     Poll(OwnerId),
     /// `lost <owner value>`: a forced release.
     Lost(OwnerId),
@@ -364,18 +320,12 @@ impl Message {
         if let Some(value) = message.strip_prefix(b"lost ") {
             return Some(Message::Lost(parse_owner_id(value)?));
         }
-        if let Some(value) = message.strip_prefix(b"poll ") {
-            return Some(Message::Poll(parse_owner_id(value)?));
-        }
-        // The text in an owner value may contain spaces, but the token doesn't.
-        let space = message.iter().rposition(|&b| b == b' ')?;
-        let token = std::str::from_utf8(&message[space + 1..]).ok()?.parse().ok()?;
-        Some(Message::Granted(parse_owner_id(&message[..space])?, token))
+        Some(Message::Poll(parse_owner_id(message.strip_prefix(b"poll ")?)?))
     }
 }
 
 /// Returns the owner id in an owner value.
-pub(crate) fn parse_owner_id(value: &[u8]) -> Option<OwnerId> {
+fn parse_owner_id(value: &[u8]) -> Option<OwnerId> {
     match LockValue::parse(value) {
         LockValue::Lease { owner, .. } => Some(owner),
         LockValue::Group | LockValue::Newer | LockValue::Foreign => None,
@@ -387,11 +337,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g4_only_grants_polls_and_losses_parse_as_messages() {
+    fn g4_only_polls_and_losses_parse_as_messages() {
         let id = OwnerId::random();
         let value = format!("fl1:{id}:0123456789abcdef:30000:a b 7");
         let parse = |text: &str| Message::parse(text.as_bytes());
-        assert_eq!(parse(&format!("{value} 12")), Some(Message::Granted(id, 12)));
+        assert_eq!(parse(&format!("{value} 12")), None);
         assert_eq!(parse(&format!("lost {value}")), Some(Message::Lost(id)));
         assert_eq!(parse(&format!("poll {value}")), Some(Message::Poll(id)));
         for malformed in

@@ -97,8 +97,9 @@ async fn check_contention(
     );
     let waits: Samples = records.iter().map(|r| (r.acquired - r.requested) as f64 / 1e6).collect();
     outcome.report("wait for one lease", waits.summary("ms"));
-    outcome.check(calls_per_lease <= 3.0, || {
-        format!("{calls_per_lease:.2} commands per handover, more than 3")
+    // A lease needs an enqueue, a claim and a release. The rest is for polls.
+    outcome.check(calls_per_lease <= 3.5, || {
+        format!("{calls_per_lease:.2} commands per handover, more than 3.5")
     });
     outcome.violations.extend(overlaps(&mut records));
     outcome.violations.extend(misordered_tokens(&mut records));
