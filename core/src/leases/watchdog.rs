@@ -112,6 +112,9 @@ fn send_renewals(
     due: Vec<(Renewal, RenewalId)>,
     timeout: Duration,
 ) -> PendingRequest {
+    // A timeout makes the backend replace a silent connection, which must happen before the deadline.
+    let longest_ttl = due.iter().map(|(renewal, _)| renewal.waiter.ttl).max();
+    let timeout = longest_ttl.map_or(timeout, |ttl| timeout.min(ttl / 2));
     let (renewals, renewal_ids) = due.into_iter().unzip();
     let sent = Instant::now();
     let request = backend.renew(renewals);

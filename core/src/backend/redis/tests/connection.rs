@@ -129,13 +129,13 @@ async fn g4_waiting_requests_share_one_attempt_to_connect_and_its_error_slow() {
         assert!(result.unwrap().unwrap_err().is_transient());
     }
     assert_eq!(attempts(), 1);
-    // The attempts come one after the other, with pauses of 20 ms, 40 ms, 80 ms …
+    // The attempts come one after the other, with pauses of 20 ms, 22 ms, 25 ms …
     let start = Instant::now();
     for _ in 0..4 {
         assert!(attempt(&redis, ms(5_000)).await.unwrap().is_err());
     }
     assert_eq!(attempts(), 5);
-    assert!(start.elapsed() >= ms(20 + 40 + 80 + 160 - 10), "{:?}", start.elapsed());
+    assert!(start.elapsed() >= ms(20 + 22 + 25 + 28 - 10), "{:?}", start.elapsed());
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use super::endpoint::Endpoint;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::transport::connector::Connector;
 use crate::backend::redis::transport::manager::ConnectionManager;
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::engine::Engine;
 
 /// The timeout for one sentinel's reply.
@@ -90,6 +90,17 @@ impl Sentinels {
             .subscribe()
             .wait_for(|last_primary| last_primary.as_ref() != Some(primary))
             .await;
+    }
+
+    /// Queries the sentinels until they name another server, and returns the error for that case.
+    pub(crate) async fn poll_until_replaced(&self, primary: &ConnectionAddr) -> RequestError {
+        loop {
+            sleep(PRIMARY_CACHE_TTL / 2).await;
+            if self.primary().await.is_ok_and(|named| named != *primary) {
+                let text = "the sentinels have just named a new primary".into();
+                return RequestError::Sentinel { is_auth_failure: false, text };
+            }
+        }
     }
 
     /// Closes the connections permanently.

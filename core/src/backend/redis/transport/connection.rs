@@ -14,7 +14,7 @@ use super::system::DirectDriver;
 use crate::backend::redis::error::RequestError;
 use crate::backend::redis::replies;
 use crate::backend::redis::topology::endpoint::Endpoint;
-use crate::backend::redis::topology::sentinel::Sentinels;
+use crate::backend::redis::topology::sentinel::{PRIMARY_CACHE_TTL, Sentinels};
 use crate::runtime::clock::{Instant, with_timeout};
 use crate::runtime::task::OwnedTask;
 
@@ -74,6 +74,21 @@ impl Connection {
         connector: &Connector,
     ) -> Result<Arc<Self>, RequestError> {
         let address = endpoint.address().await?;
+        let opening = Box::pin(Self::open_at(address.clone(), endpoint, connector));
+        let Endpoint::Primary(sentinels) = endpoint else { return opening.await };
+        // A silent old primary must not hide its successor for a whole connect timeout.
+        tokio::select! {
+            biased;
+            opened = opening => opened,
+            error = sentinels.poll_until_replaced(&address) => Err(error),
+        }
+    }
+
+    async fn open_at(
+        address: ConnectionAddr,
+        endpoint: &Endpoint,
+        connector: &Connector,
+    ) -> Result<Arc<Self>, RequestError> {
         let stream = connector.open(&address).await?;
         let (shared_socket, state) = (stream.shared_socket(), stream.state());
         let plain = stream.is_plain_tcp();
@@ -162,8 +177,8 @@ impl Connection {
     ///
     /// If the sentinels don't reply or disagree, this asks the server instead. It counts as the
     /// primary only if it still has all its replicas, because a failover would have promoted one of
-    /// them. If the server doesn't reply within `limit` either, this tries the sentinels again.
-    pub(crate) async fn is_primary(&self, sentinels: &Sentinels, limit: Duration) -> bool {
+    /// them. While the server doesn't reply either, this keeps asking the sentinels.
+    pub(crate) async fn is_primary(&self, sentinels: &Sentinels) -> bool {
         let needed = self.initial_replica_count.load(Ordering::Relaxed).max(1);
         let (mut role, deadline) =
             (pin!(self.check_role()), Instant::now().plus(SENTINEL_OUTAGE_TIMEOUT));
@@ -171,7 +186,7 @@ impl Connection {
             if let Ok(primary) = sentinels.confirm_primary().await {
                 return primary == self.address;
             }
-            if let Some(role) = with_timeout(limit, role.as_mut()).await {
+            if let Some(role) = with_timeout(PRIMARY_CACHE_TTL, role.as_mut()).await {
                 return role.is_ok_and(|replicas| replicas >= needed);
             }
         }

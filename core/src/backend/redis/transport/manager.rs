@@ -17,7 +17,8 @@ use crate::runtime::clock::{Instant, sleep, with_timeout};
 use crate::runtime::engine::Engine;
 use crate::runtime::task::spawn;
 
-/// The initial delay before reconnecting. It doubles after each failure.
+/// The initial delay before reconnecting. It grows by an eighth after each failure, so it stays
+/// small next to the outage. After an outage of half its ttl, a lease may only have a sixth left.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -66,7 +67,7 @@ impl Backoff {
     }
 
     fn after_failure(self) -> Self {
-        let delay = (self.delay * 2).min(MAX_BACKOFF);
+        let delay = (self.delay * 9 / 8).min(MAX_BACKOFF);
         Backoff { next_attempt_at: Instant::now().plus(self.delay), delay }
     }
 }
@@ -201,13 +202,12 @@ impl ConnectionSlot {
         &self,
         previous: ConnectionState,
     ) -> Result<OpenConnection, RequestError> {
-        let limit = self.connector.timeout();
         let mut confirmed_until = Instant::NEVER;
         if let Endpoint::Primary(sentinels) = &self.endpoint {
             confirmed_until = Instant::now().plus(PRIMARY_CACHE_TTL);
             if let ConnectionState::Connected(OpenConnection { connection, .. }) = previous
                 && connection.is_usable()
-                && connection.is_primary(sentinels, limit).await
+                && connection.is_primary(sentinels).await
             {
                 return Ok(OpenConnection { connection, confirmed_until });
             }
