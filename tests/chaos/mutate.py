@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from mutants import client, mongodb, quorum, redis, simulated, transaction, zookeeper
 
@@ -73,9 +74,16 @@ REDIS_SELECTIONS = [
 # The simulator must catch the mutants with this prefix, within this many seeds.
 SIMULATED = "simulated: "
 MAX_SEEDS = 20_000
+# The central ones must fail within the seeds of `make test`; see tests/sim/tests/seeds.rs.
+FIXED_SEEDS = 80
 # Other mutants get this many seeds if no test catches them, unless they have one of these prefixes.
 LAST_RESORT_SEEDS = 2_000
 UNSIMULATED = ("mongodb:", "zookeeper:", "transaction:")
+
+
+class SeedFailure(NamedTuple):
+    seed: int
+    message: str
 
 
 @dataclass
@@ -92,7 +100,8 @@ class Mutant:
     def seeds(self) -> int:
         """Returns the number of seeds to simulate after the selections have passed."""
         if self.name.startswith(SIMULATED):
-            return MAX_SEEDS
+            is_central = any(self.name == name for name, *_ in simulated.CENTRAL)
+            return FIXED_SEEDS if is_central else MAX_SEEDS
         return 0 if self.name.startswith(UNSIMULATED) else LAST_RESORT_SEEDS
 
     def mutated_files(self, root: Path) -> dict[Path, str]:
@@ -182,15 +191,30 @@ def first_failure(selection: list[str], timeout: float) -> str | None:
             timer.cancel()
 
 
-def first_failing_seed(seeds: int) -> str | None:
-    """Simulates the seeds from 0 until one fails, and returns its message."""
+def first_failing_seed(seeds: int, first: int = 0) -> SeedFailure | None:
+    """Simulates the seeds from `first` until one fails."""
     words = ["cargo", "run", "--profile", "simulation", "-p", "fencelock-sim"]
-    environment = ENVIRONMENT | {"SEED": "", "FROM": "0", "SEEDS": str(seeds)}
+    environment = ENVIRONMENT | {"SEED": "", "FROM": str(first), "SEEDS": str(seeds)}
     run = subprocess.run(words, cwd=COPY, env=environment, capture_output=True, text=True)
-    if failure := re.search(r"^SEED=.*", run.stdout, re.MULTILINE):
-        return failure[0]
+    if failures := re.findall(r"^SEED=(\d+) .*?: (.*)", run.stdout, re.MULTILINE):
+        return min(SeedFailure(int(seed), message) for seed, message in failures)
     run.check_returncode()
     return None
+
+
+def publish(failures: dict[str, SeedFailure]) -> None:
+    """Prints the table of planted bugs and writes it to the results, if it is complete."""
+    names = [name for name, *_ in simulated.MUTANTS]
+    if not all(name in failures for name in names):
+        return
+    rows = ["| Planted bug | First failing seed | Failed check |", "|---|--:|---|"]
+    for name in names:
+        seed, message = failures[name]
+        rows.append(f"| {name.removeprefix(SIMULATED)} | {seed} | {message.split(':')[0]} |")
+    table = "\n".join(rows)
+    print(table)
+    script = ROOT / "tests" / "scripts" / "publish.py"
+    subprocess.run([sys.executable, script, "planted bugs"], input=table, text=True, check=True)
 
 
 def for_each(mutants: list[Mutant], problem: Callable[[Mutant], str | None]) -> list[str]:
@@ -240,20 +264,25 @@ def check_caught(mutants: list[Mutant]) -> list[str]:
                 return [f"a test fails without any mutant: {failure}"]
             # This includes the time to build, so that the timeout also suits a busy machine.
             timeouts[tuple(selection)] = max(MIN_TIMEOUT, 2 * (time.monotonic() - start))
-    if any(m.seeds() for m in mutants) and (failure := first_failing_seed(LAST_RESORT_SEEDS)):
-        return [f"a seed fails without any mutant: {failure}"]
+    failures: dict[str, SeedFailure] = {}
 
     def survival(mutant: Mutant) -> str | None:
         for selection in mutant.selections():
             if failure := first_failure(selection, timeouts[tuple(selection)]):
                 print(f"    caught by {failure}", flush=True)
                 return None
-        if mutant.seeds() and (failure := first_failing_seed(mutant.seeds())):
-            print(f"    caught by {failure}", flush=True)
+        if mutant.seeds() and (found := first_failing_seed(mutant.seeds())):
+            print(f"    caught by SEED={found.seed}: {found.message}", flush=True)
+            failures[mutant.name] = found
             return None
         return "SURVIVED"
 
-    return for_each(mutants, survival)
+    problems = for_each(mutants, survival)
+    for seed in sorted({found.seed for found in failures.values()}):
+        if first_failing_seed(1, first=seed):
+            return [*problems, f"SEED={seed} fails without any mutant"]
+    publish(failures)
+    return problems
 
 
 def main() -> None:

@@ -137,6 +137,8 @@ impl History {
         };
         join(work, inject).await;
         liveness::check_outages(&world, &world.calls.borrow()[first_call..]);
+        world.is_calm.set(false);
+        scenarios::quiet_holder(&world).await;
         self.await_rest().await;
         world.is_calm.set(true);
         self.check_servers().await;

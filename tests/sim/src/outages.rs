@@ -64,7 +64,7 @@ impl Outage {
 }
 
 /// Lets an outage happen to one client or to all, and returns when the next one may begin.
-pub(crate) async fn inject(world: &Rc<World>) {
+pub(crate) async fn inject(world: &Rc<World>) -> Outage {
     use Kind::*;
     let plan = &world.plan;
     let has_failover = plan.topology == Topology::Sentinel && chance(0.3);
@@ -80,7 +80,8 @@ pub(crate) async fn inject(world: &Rc<World>) {
         _ => pick(&[longest, longest, up_to(longest), up_to(RETRY_LIMIT * 3 / 2)]),
     };
     let end = now() + duration;
-    world.outages.borrow_mut().push(Outage { kind, start: now(), end: end + reconnect });
+    let outage = Outage { kind, start: now(), end: end + reconnect };
+    world.outages.borrow_mut().push(outage);
     let clients = world.clients.borrow().clone();
     let clients = if chance(0.5) { vec![pick(&clients)] } else { clients };
     let (primary, share) = (world.servers().primary, pick(&[0.0, 0.5, 1.0]));
@@ -104,6 +105,7 @@ pub(crate) async fn inject(world: &Rc<World>) {
         Failover => fail_over(world, end).await,
     }
     sleep_until(end + plan.ttl + plan.prompt()).await;
+    outage
 }
 
 async fn fail_over(world: &Rc<World>, end: Time) {

@@ -10,7 +10,7 @@ use crate::executor::{Process, cancel_after, chance, now, pick, sleep, sleep_unt
 use crate::faults::{self, Fault};
 use crate::plan::Topology;
 use crate::world::{World, trace};
-use crate::{network, workload};
+use crate::{network, outages, workload};
 
 /// The longest time for which a release reserves the lock for a waiter.
 const CLAIM_WINDOW: Duration = Duration::from_secs(1);
@@ -23,6 +23,24 @@ pub(crate) async fn run(world: &Rc<World>) {
         (_, Topology::Quorum) => forgetful_majority(world).await,
         _ => slow_waiter(world).await,
     }
+}
+
+/// A lease survives an outage that begins just before its renewal. The client makes no other
+/// request that could reveal a dead connection.
+pub(crate) async fn quiet_holder(world: &Rc<World>) {
+    trace!(world, "SCENARIO a quiet holder");
+    let (shared, ttl) = (world.clone(), world.plan.ttl);
+    let holder = start(world, LockOptions::new().ttl(ttl), async move |lock| {
+        shared.clients.replace(vec![Process::current()]);
+        let lease = lock.acquire().await.expect("the lock is free");
+        sleep(lease.remaining() - ttl.mul_f64(0.7)).await;
+        let outage = outages::inject(&shared).await;
+        assert!(
+            lease.is_held() || outage.may_end_lease(ttl),
+            "lost lease: a quiet holder's ttl of {ttl:?} ended in {outage:?}"
+        );
+    });
+    holder.await;
 }
 
 /// A free lock is granted even if the timeout is shorter than a round trip.
