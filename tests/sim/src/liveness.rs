@@ -143,7 +143,13 @@ impl Phase<'_> {
             // A lost lease stays on the servers until it expires.
             let plan = &self.world.plan;
             let expiry = plan.longest_ttl() * outage.may_end_lease(plan.ttl).into();
-            occupations.push((outage.start, outage.end + expiry + AFTER_OUTAGE));
+            // A release that arrives late starts its cooldown late.
+            let is_hit = |other: &&Call| {
+                other.returned < outage.end && outage.start < other.ended + self.prompt
+            };
+            let cooldown = self.rivals(call).filter(is_hit).map(|other| other.min_hold).max();
+            let blocked = expiry.max(cooldown.unwrap_or_default());
+            occupations.push((outage.start, outage.end + blocked + AFTER_OUTAGE));
         }
         occupations.sort_unstable();
         let mut free_since = call.began;

@@ -79,8 +79,12 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
         Reset | CloseIdle => Duration::ZERO,
         _ => pick(&[longest, longest, up_to(longest), up_to(RETRY_LIMIT * 3 / 2)]),
     };
-    let end = now() + duration;
-    let outage = Outage { kind, start: now(), end: end + reconnect };
+    // With Sentinel, it takes over half a second to replace all dead connections. For a shorter
+    // lease, a cut lasts until TCP has recovered them.
+    let needs_old_connections =
+        (kind, plan.topology) == (Cut, Topology::Sentinel) && plan.ttl.as_secs() < 1;
+    let end = now() + if needs_old_connections { duration / 2 } else { duration };
+    let outage = Outage { kind, start: now(), end: now() + duration + reconnect };
     world.outages.borrow_mut().push(outage);
     let clients = world.clients.borrow().clone();
     let clients = if chance(0.5) { vec![pick(&clients)] } else { clients };

@@ -88,7 +88,7 @@ async fn dead_waiter(world: &Rc<World>) {
 /// A waiter gets a busy lock even if its round trip is longer than the claim window.
 async fn slow_waiter(world: &Rc<World>) {
     trace!(world, "SCENARIO a slow waiter");
-    let patience = Duration::from_secs(30);
+    let patience = Duration::from_secs(40);
     let (end, primary) = (now() + patience, world.servers().primary);
     let take_turns = async move |lock: Lock| {
         while now() < end {
@@ -98,8 +98,9 @@ async fn slow_waiter(world: &Rc<World>) {
     };
     let rivals = [(); 2].map(|()| start(world, LockOptions::new(), take_turns));
     let waiter = start(world, LockOptions::new(), async move |lock| {
-        // This acquire opens the connections while the link is still fast.
+        // This lease opens the connections and loads the scripts while the link is still fast.
         drop(lock.acquire().await);
+        sleep(CLAIM_WINDOW * 2).await;
         let delay = CLAIM_WINDOW.mul_f64(0.9);
         network::with_link(Process::current(), primary, |link| link.set_delay(delay));
         let result = cancel_after(end - now(), lock.acquire()).await;
