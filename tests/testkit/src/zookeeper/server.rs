@@ -97,7 +97,12 @@ impl ZooKeeperServer {
     }
 
     fn wait_until_serving(&mut self) -> Result<(), EarlyExit> {
-        self.process.wait_until(|| mode(self.port.number()).is_some())
+        self.process.wait_until(|| mode(self.port.number()).is_some())?;
+        // The TLS port only opens after the plain port has begun to serve.
+        let config = std::fs::read_to_string(self.process.dir().join("zoo.cfg")).unwrap();
+        let tls_port = config.lines().find_map(|line| line.strip_prefix("secureClientPort="));
+        let is_open = |port| TcpStream::connect(format!("127.0.0.1:{port}")).is_ok();
+        self.process.wait_until(|| tls_port.is_none_or(is_open))
     }
 
     /// Returns the port for clients.
