@@ -208,10 +208,14 @@ chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java inter
 	$(MAKE) simulate MINUTES=5
 	SEEDS=$(or $(SEEDS),300) $(CORE_SERVERS) cargo test $(CRATES) --lib -- --nocapture backend::tests
 	tests/chaos/run.sh
+	$(MAKE) outages BUILT=yes
 	FUZZ_SECONDS=20 $(CORE_SERVERS) cargo test $(CRATES) --test fuzz -- --nocapture --test-threads 1 $(if $(NO_JAVA),--skip zookeeper)
 	$(WITH_POSTGRESQL),mariadb $(VENV)/python tests/e2e/transactions/chaos.py
 	$(C_LIBRARY)
 	$(SERVERS) redis $(CTEST) valgrind -j 2
+
+outages: tools-redis tools-mongodb tools-zookeeper $(call needs,dev-python interop) ## the cost of outages, next to other locks; K selects rows
+	FENCELOCK_TEST_KIT=$(DEV_OUT)/testkit $(VENV)/python tests/chaos/outages/table.py $(if $(K),'$(K)')
 
 soak: $(call needs,dev-python dev-node dev-java interop) ## three languages sell together under faults for MINUTES=30
 	$(SERVERS) redis,postgresql $(VENV)/python tests/e2e/transactions/soak.py $(MINUTES)

@@ -128,6 +128,15 @@ impl Proxy {
         self.state.lock().unwrap().set_flow(Flow::Closed);
     }
 
+    /// Closes the connections that have carried no data for this time, like a load balancer.
+    pub fn close_idle_connections(&self, time: Duration) {
+        for connection in self.state.lock().unwrap().connections.iter().filter_map(Weak::upgrade) {
+            if connection.last_used.lock().unwrap().elapsed() >= time {
+                connection.set_flow(Flow::Closed);
+            }
+        }
+    }
+
     /// Holds all data on the existing connections, and neither end notices. New connections work.
     pub fn pause_connections(&self) {
         self.state.lock().unwrap().set_flow(Flow::Paused);
@@ -190,16 +199,19 @@ pub(crate) enum Flow {
 }
 
 /// A handle that pauses or closes one proxied connection.
-pub(crate) struct Connection(watch::Sender<Flow>);
+pub(crate) struct Connection {
+    flow: watch::Sender<Flow>,
+    last_used: Mutex<Instant>,
+}
 
 impl Connection {
     /// Changes the flow, unless the connection is closed.
     pub(crate) fn set_flow(&self, new: Flow) {
-        self.0.send_modify(|flow| *flow = if *flow == Flow::Closed { *flow } else { new });
+        self.flow.send_modify(|flow| *flow = if *flow == Flow::Closed { *flow } else { new });
     }
 
     async fn wait_for(&self, wanted: Flow) {
-        let _ = self.0.subscribe().wait_for(|flow| *flow == wanted).await;
+        let _ = self.flow.subscribe().wait_for(|flow| *flow == wanted).await;
     }
 }
 
@@ -212,7 +224,10 @@ async fn accept<F: Filter>(
     let listener = tokio::net::TcpListener::from_std(listener).unwrap();
     loop {
         let (client, _) = listener.accept().await.unwrap();
-        let connection = Arc::new(Connection(watch::Sender::new(Flow::Open)));
+        let connection = Arc::new(Connection {
+            flow: watch::Sender::new(Flow::Open),
+            last_used: Mutex::new(Instant::now()),
+        });
         let relay = Relay { filter: new_filter(&connection), connection, proxy: proxy.clone() };
         let mut state = proxy.lock().unwrap();
         state.accepted += 1;
@@ -305,6 +320,7 @@ impl<F: Filter> Relay<F> {
                 }
                 continue;
             };
+            *self.connection.last_used.lock().unwrap() = Instant::now();
             let mut frame: Vec<_> = buffer.drain(..len).collect();
             match self.filter.on_frame(direction, &mut frame) {
                 FilterAction::Pass => {}

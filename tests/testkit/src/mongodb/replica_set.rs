@@ -66,6 +66,11 @@ impl MongoReplicaSet {
         set
     }
 
+    /// Starts a set with the default election timeout of 10 s.
+    pub fn start_with_default_times(members: usize) -> Self {
+        Self::spawn(members, false).initiate_with(doc! {})
+    }
+
     fn spawn(members: usize, has_auth: bool) -> Self {
         let members = start_with_retries(|| {
             let spawn =
@@ -80,7 +85,10 @@ impl MongoReplicaSet {
 
     fn initiate(self) -> Self {
         // With the default timeout, each election would take ten seconds.
-        let settings = doc! { "electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 200 };
+        self.initiate_with(doc! { "electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 200 })
+    }
+
+    fn initiate_with(self, settings: Document) -> Self {
         let command = doc! { "replSetInitiate": self.config(settings) };
         // On a busy machine, the command fails if a member replies late.
         wait_for("an initiated replica set", || {

@@ -31,12 +31,17 @@ struct SentinelProcess {
 impl RedisSentinel {
     /// Starts a deployment, and waits until all sentinels know each other and the replicas.
     pub fn start(replicas: usize) -> Self {
+        Self::start_with(replicas, &fast_failover())
+    }
+
+    /// Starts a deployment whose sentinels wait for the default 30 s before a failover.
+    pub fn start_with_default_times(replicas: usize) -> Self {
         Self::start_with(replicas, "")
     }
 
     /// Starts a primary without replicas, and sentinels that require [`PASSWORD`].
     pub fn start_with_auth() -> Self {
-        Self::start_with(0, &format!("requirepass {PASSWORD}"))
+        Self::start_with(0, &format!("{}requirepass {PASSWORD}", fast_failover()))
     }
 
     fn start_with(replicas: usize, config: &str) -> Self {
@@ -76,6 +81,12 @@ impl RedisSentinel {
         port
     }
 
+    /// Changes an option of the service on all sentinels.
+    pub fn set_option(&self, option: &str, value: &str) {
+        let command = ["SENTINEL", "SET", SERVICE, option, value];
+        self.sentinels.iter().for_each(|s| query(s.port.number(), &command).unwrap());
+    }
+
     /// Sends SIGSTOP to all sentinels.
     pub fn freeze_sentinels(&self) {
         self.sentinels.iter().for_each(|sentinel| sentinel.process.freeze());
@@ -103,8 +114,7 @@ impl SentinelProcess {
         let (port, dir) = (Port::reserve(), DataDir::prefer_memory());
         let config = format!(
             "port {}\nbind 127.0.0.1\nsentinel monitor {SERVICE} 127.0.0.1 {primary_port} 2\n\
-             sentinel down-after-milliseconds {SERVICE} 700\n\
-             sentinel failover-timeout {SERVICE} 3000\n{extra_config}\n",
+             {extra_config}\n",
             port.number(),
         );
         std::fs::write(dir.path().join("sentinel.conf"), config).unwrap();
@@ -114,6 +124,13 @@ impl SentinelProcess {
         process.wait_until(|| TcpStream::connect(port.host()).is_ok())?;
         Ok(SentinelProcess { process, port })
     }
+}
+
+/// Returns the lines that make sentinels replace a primary within about a second.
+fn fast_failover() -> String {
+    format!(
+        "sentinel down-after-milliseconds {SERVICE} 700\nsentinel failover-timeout {SERVICE} 3000\n"
+    )
 }
 
 /// Sends a command to the server or sentinel on this port.

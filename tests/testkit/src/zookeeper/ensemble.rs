@@ -44,9 +44,26 @@ impl ZooKeeperEnsemble {
 
     /// Starts an ensemble that keeps its leader on a busy machine. Its members connect directly.
     pub fn start_stable(members: usize) -> Self {
+        Self::start_with(members, &["initLimit=100", "syncLimit=50"])
+    }
+
+    /// Starts an ensemble with the times of ZooKeeper's `zoo_sample.cfg`.
+    pub fn start_with_default_times(members: usize) -> Self {
+        let config = [
+            "tickTime=2000",
+            "initLimit=10",
+            "syncLimit=5",
+            "minSessionTimeout=4000",
+            "maxSessionTimeout=40000",
+            "fastleader.maxNotificationInterval=60000",
+        ];
+        Self::start_with(members, &config)
+    }
+
+    fn start_with(members: usize, config: &[&str]) -> Self {
         start_with_retries(|| {
             let ports = PeerPorts::reserve(members);
-            let mut config = vec!["initLimit=100".to_owned(), "syncLimit=50".to_owned()];
+            let mut config = vec![config.join("\n")];
             config.extend(ports.iter().enumerate().map(|(n, ports)| ports.config_line(n)));
             Self::try_start(vec![config; members], Network::new(), ports)
         })

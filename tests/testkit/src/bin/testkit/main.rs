@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic prints its message and ends the servers")]
 
 mod commands;
+mod deployments;
 mod mysql;
 mod postgresql;
 mod services;
@@ -22,6 +23,7 @@ const USAGE: &str = "\
 usage: testkit run SERVICE[,SERVICE...] COMMAND [ARGUMENT...]
        testkit serve redis
        testkit serve proxy PORT
+       testkit serve single|replicated redis|mongodb|zookeeper
 
 run    Runs a command with its own servers, and ends them however the command ends.
        The services are redis, mongodb, zookeeper, postgresql, postgresql_replica, pgbouncer,
@@ -32,7 +34,10 @@ run    Runs a command with its own servers, and ends them however the command en
 serve  Starts a server for one test, and prints its URL. Each input line is a request, and
        the reply is `ok`. The server ends when the input closes.
        Redis takes `freeze` and `thaw`. The proxy stands in front of the Redis at this port, and
-       takes `delay MILLISECONDS`, `cut` and `heal`.";
+       takes `delay MILLISECONDS`, `cut` and `heal`.
+       A single server takes `freeze`, `thaw`, and `close SECONDS` for connections that idle so long.
+       Replicated servers have their default election times. `kill` ends the leader, and waits for
+       the next one. ZooKeeper's leader can also `freeze`, and Sentinel takes `set OPTION VALUE`.";
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
@@ -46,6 +51,12 @@ fn main() -> ExitCode {
         [verb, service] if verb == "serve" && service == "redis" => serve_redis(),
         [verb, service, port] if verb == "serve" && service == "proxy" => {
             serve_proxy(port.to_string_lossy().parse().expect("PORT must be a number"))
+        }
+        [verb, size, backend] if verb == "serve" && size == "single" => {
+            deployments::serve_single(&backend.to_string_lossy())
+        }
+        [verb, size, backend] if verb == "serve" && size == "replicated" => {
+            deployments::serve_replicated(&backend.to_string_lossy())
         }
         _ => {
             eprintln!("{USAGE}");
@@ -97,7 +108,7 @@ fn serve_proxy(server_port: u16) -> ExitCode {
 }
 
 /// Prints the URL, and then passes the words of each input line to `handle`.
-fn serve(url: &str, handle: impl Fn(&[&str])) -> ExitCode {
+fn serve(url: &str, mut handle: impl FnMut(&[&str])) -> ExitCode {
     println!("{url}");
     for line in std::io::stdin().lines() {
         handle(&line.unwrap().split_whitespace().collect::<Vec<_>>());

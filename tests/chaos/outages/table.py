@@ -1,0 +1,274 @@
+"""Puts fencelock and another lock through the same outage, and fails if fencelock does worse.
+
+usage: make outages [K=TEXT]
+
+TEXT selects the rows that contain it. Without it, the run rewrites a table of core/docs/results.md.
+"""
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from history import Cost, Event, count
+from worker import TTL
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+PEERS = {"Redis": "redis-py", "MongoDB": "findAndModify", "ZooKeeper": "Curator"}
+WORKERS = 3
+NAMES = ["a", "b", "c", "d"]
+SLOW_NAMES = NAMES[:2]
+HANG_TIMEOUT = 120
+PARALLEL_ROWS = 2
+HEADER = """\
+| Fault | Outage | Lock | Overlapping blocks | Lost leases | Failed calls | Longest standstill |
+|---|--:|---|--:|--:|--:|--:|"""
+
+
+class Program:
+    """A process that takes requests as lines, and ends with its input."""
+
+    def __init__(self, *command: str | Path) -> None:
+        pipe = subprocess.PIPE
+        self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
+        assert self.process.stdin
+        assert self.process.stdout
+        self.input, self.output = self.process.stdin, self.process.stdout
+
+    def send(self, request: str) -> None:
+        print(request, file=self.input, flush=True)
+
+    def close(self) -> None:
+        self.input.close()
+        try:
+            assert self.process.wait(HANG_TIMEOUT) == 0, f"{self.process.args!r} failed"
+        finally:
+            self.process.kill()
+
+
+class Servers(Program):
+    """A deployment of the test kit."""
+
+    def __init__(self, size: str, backend: str) -> None:
+        super().__init__(os.environ["FENCELOCK_TEST_KIT"], "serve", size, backend.lower())
+        self.url = self.output.readline().strip()
+        assert self.url, f"can't start {backend}"
+
+    def request(self, request: str) -> None:
+        self.send(request)
+        assert self.output.readline() == "ok\n", f"the request {request!r} failed"
+
+
+class Worker(Program):
+    """A connected worker, which adds its events to a list. See worker.py."""
+
+    def __init__(self, library: str, url: str, events: list[Event]) -> None:
+        if library == "Curator":
+            built = ROOT / "target/interop"
+            classpath = f"{built}/classes:{(built / 'classpath').read_text().strip()}"
+            options = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classpath]
+            super().__init__("java", *options, "CuratorWorker", urlsplit(url).netloc)
+        else:
+            super().__init__(sys.executable, HERE / "worker.py", library, url)
+        self.pid, self.events = self.process.pid, events
+        self.reader = threading.Thread(target=self.read, daemon=True)
+        self.reader.start()
+
+    def read(self) -> None:
+        for line in self.output:
+            microseconds, kind, name, error = line.rstrip("\n").split(" ", 3)
+            self.events.append(Event(int(microseconds) / 1e6, kind, name, self.pid, error))
+
+    def start(self, request: str, name: str) -> None:
+        self.events.append(Event(time.time(), request, name, self.pid))
+        self.send(f"{request} {name}")
+
+    def has_reported(self, name: str, *kinds: str) -> bool:
+        return any(e.pid == self.pid and e.name == name and e.kind in kinds for e in self.events)
+
+    def close(self) -> None:
+        super().close()
+        self.reader.join()
+
+
+def wait_until(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + HANG_TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.1)
+
+
+class Run:
+    """The servers and the workers of one row. Each library has its own keys on those servers."""
+
+    def __init__(self, size: str, backend: str, stack: ExitStack) -> None:
+        self.stack = stack
+        self.servers = stack.enter_context(closing(Servers(size, backend)))
+        self.events: dict[str, list[Event]] = {"fencelock": [], PEERS[backend]: []}
+        self.workers = [worker for _ in range(WORKERS) for worker in self.start_pair()]
+        self.fault_start = self.outage = 0.0
+        self.take_free_locks("acquire", "first")
+
+    def start_pair(self) -> list[Worker]:
+        """Starts one worker of each library."""
+        pair = [Worker(name, self.servers.url, events) for name, events in self.events.items()]
+        return [self.stack.enter_context(closing(worker)) for worker in pair]
+
+    def take_free_locks(self, request: str, prefix: str) -> None:
+        for worker in self.workers:
+            worker.start(request, f"{prefix}-{worker.pid}")
+        for worker in self.workers:
+            name = f"{prefix}-{worker.pid}"
+            wait_until(name, partial(worker.has_reported, name, "released", "lost", "failed"))
+
+    def contend(self, workers: list[Worker]) -> None:
+        for worker in workers:
+            for name in NAMES:
+                worker.start("loop", name)
+
+    def wait_for_turns(self) -> None:
+        """Waits until each busy lock has had enough new holders to go through its queue twice."""
+        start = time.time()
+
+        def has_turns(events: list[Event]) -> bool:
+            turns = Counter(e.name for e in events if e.kind == "enter" and e.time > start)
+            return all(turns[name] >= 2 * WORKERS for name in NAMES)
+
+        for library, events in self.events.items():
+            wait_until(f"new holders of {library}", partial(has_turns, events))
+
+    def interrupt(self, outage: Callable[[], None]) -> None:
+        """Runs an outage while all locks are busy, and some of their blocks take long."""
+        self.contend(self.workers)
+        self.wait_for_turns()
+        for worker in self.workers:
+            for name in SLOW_NAMES:
+                worker.send(f"slow {name}")
+        self.fault_start = time.time()
+        outage()
+        self.outage = time.time() - self.fault_start
+        self.wait_for_turns()
+
+
+def stall(run: Run) -> None:
+    def outage() -> None:
+        run.servers.request("freeze")
+        time.sleep(7)
+        run.servers.request("thaw")
+
+    run.interrupt(outage)
+
+
+def kill_leader(run: Run) -> None:
+    run.interrupt(partial(run.servers.request, "kill"))
+
+
+def freeze_leader(run: Run) -> None:
+    run.interrupt(partial(run.servers.request, "freeze"))
+
+
+def kill_with_quick_sentinels(run: Run) -> None:
+    run.servers.request("set down-after-milliseconds 5000")
+    kill_leader(run)
+
+
+def close_idle_connections(run: Run) -> None:
+    run.fault_start = time.time()
+    # MongoDB's drivers hear from the server every 10 s, so their monitor survives the first round.
+    for number, (seconds, request) in enumerate([(11, "try"), (0, "try"), (0, "acquire")]):
+        time.sleep(seconds + 0.5)
+        run.servers.request(f"close {seconds}")
+        time.sleep(1)
+        run.take_free_locks(request, f"idle-{number}")
+
+
+def restart_workers(run: Run) -> None:
+    run.contend(run.workers)
+    run.wait_for_turns()
+    run.fault_start = time.time()
+    for pair in zip(run.workers[::2], run.workers[1::2], strict=True):
+        for worker in pair:
+            worker.close()
+        run.contend(run.start_pair())
+        time.sleep(4)
+    run.wait_for_turns()
+
+
+class Row(NamedTuple):
+    """A fault on one deployment."""
+
+    backend: str
+    title: str
+    size: str
+    fault: Callable[[Run], None]
+
+    def __str__(self) -> str:
+        return f"{self.backend}: {self.title}"
+
+
+ROWS = [
+    *(Row(backend, "a stall of 7 s", "single", stall) for backend in PEERS),
+    Row("Redis", "a Sentinel failover after the default 30 s", "replicated", kill_leader),
+    Row("Redis", "a Sentinel failover after 5 s", "replicated", kill_with_quick_sentinels),
+    Row("MongoDB", "an election, the primary is killed", "replicated", kill_leader),
+    Row("ZooKeeper", "an election, the leader is killed", "replicated", kill_leader),
+    Row("ZooKeeper", "an election, the leader freezes", "replicated", freeze_leader),
+    *(Row(name, "closed idle connections", "single", close_idle_connections) for name in PEERS),
+    *(Row(name, "a rolling restart of the workers", "single", restart_workers) for name in PEERS),
+]
+
+
+def is_worse(cost: Cost, peer: Cost, outage: float) -> bool:
+    # An outage of a whole ttl ends every lease, so that count only shows how many locks were held.
+    loses_more = cost.lost > peer.lost and outage < TTL
+    return cost.overlaps > peer.overlaps or loses_more or cost.failed > peer.failed
+
+
+def measure(row: Row) -> tuple[str, bool]:
+    """Returns the row's lines, and whether fencelock did worse than its peer."""
+    with ExitStack() as stack:
+        run = Run(row.size, row.backend, stack)
+        row.fault(run)
+    outage = f"{run.outage:.1f} s" if run.outage else "none"
+    if run.outage >= TTL / 2:
+        outage += ", longer than the promise covers"
+    lines, costs = [], []
+    for library, events in run.events.items():
+        cost = count(events, run.fault_start, run.outage)
+        heading = "| | |" if lines else f"| {row} | {outage} |"
+        counts = f"{cost.overlaps} | {cost.lost} | {cost.failed}"
+        lines.append(f"{heading} {library} | {counts} | {cost.standstill:.1f} s |")
+        costs.append(cost)
+        for error, times in Counter(e.error for e in events if e.error).most_common(3):
+            print(f"{row}: {library} raised {times} of {error}", file=sys.stderr)
+    print("\n".join(lines), flush=True)
+    return "\n".join(lines), is_worse(costs[0], costs[1], run.outage)
+
+
+def main(text: str = "") -> None:
+    rows = [row for row in ROWS if text.lower() in str(row).lower()]
+    if not rows:
+        sys.exit("\n".join([f"no row contains {text!r}; the rows are:", *map(str, ROWS)]))
+    print(HEADER, flush=True)
+    with ThreadPoolExecutor(PARALLEL_ROWS) as pool:
+        results = list(pool.map(measure, rows))
+    if not text:
+        table = "\n".join([HEADER, *(lines for lines, _ in results)])
+        publish = [str(ROOT / "tests/scripts/publish.py"), "outages"]
+        subprocess.run(publish, input=table, text=True, check=True)
+    if worse := [str(row) for row, (_, failed) in zip(rows, results, strict=True) if failed]:
+        sys.exit("\n".join(["fencelock did worse than its peer in these rows:", *worse]))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

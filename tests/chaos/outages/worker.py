@@ -1,0 +1,160 @@
+"""A worker of the table of outages. CuratorWorker.java does the same with Curator.
+
+usage: worker.py LIBRARY URL
+
+Each input line is a request:
+  loop NAME      a new thread takes the lock again and again
+  acquire NAME   a new thread takes the lock once
+  try NAME       the same without waiting; the name is free, so "busy" is a failure
+  slow NAME      a block that is running now takes 10 s longer
+
+Each output line is an event: MICROSECONDS enter|exit|released|lost|failed NAME [ERROR].
+At the end of its input, the worker finishes its running blocks. It then dies with its waiters.
+"""
+
+import logging
+import os
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from urllib.parse import urlsplit
+
+import fencelock
+import pymongo
+import redis
+
+TTL = 30
+WORK = 0.3
+SLOW_WORK = 10
+PAUSE = 0.05
+PAUSE_AFTER_ERROR = 1
+POLL_INTERVAL = 0.1
+
+Release = Callable[[], object]
+# Takes a name and whether to wait. Returns None if the lock is busy.
+Acquire = Callable[[str, bool], Release | None]
+
+
+class DocumentLostError(Exception):
+    """The lock's document no longer names its holder."""
+
+
+def connect_fencelock(url: str) -> Acquire:
+    logging.getLogger("fencelock").setLevel(logging.ERROR)
+    client = fencelock.connect(url)
+
+    def acquire(name: str, waits: bool) -> Release | None:
+        lease = client.lock(name).acquire() if waits else client.lock(name).try_acquire()
+        return None if lease is None else lease.release
+
+    return acquire
+
+
+def connect_redis_py(url: str) -> Acquire:
+    parts = urlsplit(url)
+    hosts = [("127.0.0.1", int(host.split(":")[1])) for host in parts.netloc.split(",")]
+    if parts.scheme == "redis":
+        client = redis.Redis(*hosts[0])
+    else:
+        client = redis.Sentinel(hosts).master_for(parts.path[1:])  # type: ignore[no-untyped-call]
+
+    def acquire(name: str, waits: bool) -> Release | None:
+        lock = client.lock(name, timeout=TTL)
+        return lock.release if lock.acquire(blocking=waits) else None
+
+    return acquire
+
+
+def connect_pymongo(url: str) -> Acquire:
+    locks = pymongo.MongoClient[dict[str, Any]](url, w="majority").shop.locks
+
+    def acquire(name: str, waits: bool) -> Release | None:
+        owner = uuid.uuid4().hex
+
+        def release() -> None:
+            if not locks.delete_one({"_id": name, "owner": owner}).deleted_count:
+                raise DocumentLostError
+
+        while True:
+            now = datetime.now(UTC)
+            take = {"$set": {"owner": owner, "until": now + timedelta(seconds=TTL)}}
+            try:
+                locks.find_one_and_update({"_id": name, "until": {"$lt": now}}, take, upsert=True)
+            except pymongo.errors.DuplicateKeyError:
+                if not waits:
+                    return None
+                time.sleep(POLL_INTERVAL)
+            else:
+                return release
+
+    return acquire
+
+
+LIBRARIES = {
+    "fencelock": connect_fencelock,
+    "redis-py": connect_redis_py,
+    "findAndModify": connect_pymongo,
+}
+
+
+def report(kind: str, name: str, error: str = "") -> None:
+    os.write(1, f"{time.time_ns() // 1000} {kind} {name} {error:.300}\n".encode())
+
+
+class Worker:
+    """Runs blocks under the locks of one client."""
+
+    def __init__(self, acquire: Acquire) -> None:
+        self.acquire = acquire
+        self.held: set[str] = set()
+        self.slow: set[str] = set()
+        self.is_stopping = False
+
+    def run(self) -> None:
+        for line in sys.stdin:
+            request, name = line.split()
+            if request == "slow":
+                self.slow.add(name)
+            else:
+                threading.Thread(target=self.take_turns, args=(request, name)).start()
+        self.is_stopping = True
+        while self.held:
+            time.sleep(0.001)
+        os._exit(0)
+
+    def take_turns(self, request: str, name: str) -> None:
+        while not self.is_stopping:
+            try:
+                self.take_turn(name, waits=request != "try")
+            # redis-py's LockNotOwnedError proves no loss, because a repeated release raises it too.
+            except (fencelock.LockLost, DocumentLostError) as error:
+                report("lost", name, repr(error))
+            except Exception as error:
+                report("failed", name, repr(error))
+                time.sleep(PAUSE_AFTER_ERROR)
+            self.held.discard(name)
+            if request != "loop":
+                return
+            time.sleep(PAUSE)
+
+    def take_turn(self, name: str, waits: bool) -> None:
+        release = self.acquire(name, waits)
+        if release is None:
+            raise RuntimeError("a free lock was busy")
+        self.held.add(name)
+        self.slow.discard(name)
+        report("enter", name)
+        time.sleep(WORK)
+        if name in self.slow:
+            time.sleep(SLOW_WORK)
+        report("exit", name)
+        release()
+        report("released", name)
+
+
+if __name__ == "__main__":
+    Worker(LIBRARIES[sys.argv[1]](sys.argv[2])).run()

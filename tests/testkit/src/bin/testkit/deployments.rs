@@ -1,0 +1,90 @@
+//! The deployments of `testkit serve`, which keep their default election times.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use fencelock_testkit::mongodb::MongoReplicaSet;
+use fencelock_testkit::process::wait_for;
+use fencelock_testkit::proxy::Proxy;
+use fencelock_testkit::redis::{RedisSentinel, RedisServer};
+use fencelock_testkit::zookeeper::ZooKeeperEnsemble;
+
+use crate::serve;
+
+/// Serves one server behind a proxy.
+pub(crate) fn serve_single(backend: &str) -> ExitCode {
+    let serve_behind_proxy = |port, options, freeze: &dyn Fn(), thaw: &dyn Fn()| {
+        let proxy = Proxy::to(port);
+        serve(&format!("{backend}://{}/{options}", proxy.host()), |request| match request {
+            ["freeze"] => freeze(),
+            ["thaw"] => thaw(),
+            ["close", seconds] => {
+                proxy.close_idle_connections(Duration::from_secs(seconds.parse().unwrap()))
+            }
+            other => panic!("unknown request {other:?}; expected freeze, thaw or close SECONDS"),
+        })
+    };
+    match backend {
+        "redis" => {
+            let server = RedisServer::start();
+            serve_behind_proxy(server.port(), "", &|| server.freeze(), &|| server.thaw())
+        }
+        "mongodb" => {
+            let set = MongoReplicaSet::start_with_default_times(1);
+            let (server, options) = (&set.members[0], "?directConnection=true");
+            serve_behind_proxy(server.port(), options, &|| server.freeze(), &|| server.thaw())
+        }
+        "zookeeper" => {
+            let ensemble = ZooKeeperEnsemble::start_with_default_times(1);
+            let server = &ensemble.members[0];
+            serve_behind_proxy(server.port(), "", &|| server.freeze(), &|| server.thaw())
+        }
+        other => panic!("unknown backend {other:?}; expected redis, mongodb or zookeeper"),
+    }
+}
+
+/// Serves three servers that elect a leader.
+pub(crate) fn serve_replicated(backend: &str) -> ExitCode {
+    match backend {
+        "redis" => serve_sentinel(),
+        "mongodb" => serve_replica_set(),
+        "zookeeper" => serve_ensemble(),
+        other => panic!("unknown backend {other:?}; expected redis, mongodb or zookeeper"),
+    }
+}
+
+fn serve_sentinel() -> ExitCode {
+    let mut deployment = RedisSentinel::start_with_default_times(2);
+    serve(&deployment.url(), |request| match request {
+        ["set", option, value] => deployment.set_option(option, value),
+        ["kill"] => {
+            let old = deployment.primary();
+            deployment.servers.iter_mut().find(|server| server.port() == old).unwrap().kill();
+            wait_for("a new primary", || (deployment.primary() != old).then_some(()));
+        }
+        other => panic!("unknown request {other:?}; expected kill or set OPTION VALUE"),
+    })
+}
+
+fn serve_replica_set() -> ExitCode {
+    let mut set = MongoReplicaSet::start_with_default_times(3);
+    serve(&set.url(), |request| {
+        assert_eq!(request, ["kill"], "unknown request");
+        let old = set.primary();
+        set.members[old].kill();
+        set.primary_after(old);
+    })
+}
+
+fn serve_ensemble() -> ExitCode {
+    let mut ensemble = ZooKeeperEnsemble::start_with_default_times(3);
+    serve(&ensemble.url(), |request| {
+        let old = ensemble.leader();
+        match request {
+            ["kill"] => ensemble.members[old].kill(),
+            ["freeze"] => ensemble.members[old].freeze(),
+            other => panic!("unknown request {other:?}; expected kill or freeze"),
+        }
+        ensemble.leader_after(old);
+    })
+}
