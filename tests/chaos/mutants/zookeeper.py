@@ -5,10 +5,10 @@ ZOOKEEPER = "core/src/backend/zookeeper/"
 MUTANTS = [
     # Session deadlines.
     ("zookeeper: the deadline is renewed by reads", ZOOKEEPER + "session.rs",
-           "        self.client.list_children(path).map(|result| Ok(result?)).boxed()",
-           "        let sent = Instant::now();\n"
-           "        self.client.list_children(path).map(move |result| {\n"
-           "            *READ.lock().map_err(|_| RequestError::SessionEnded)? = Some(sent);\n            Ok(result?)\n        }).boxed()",
+           "self.connection().client.list_children(path).await",
+           "let sent = Instant::now();\n"
+           "let reply = self.connection().client.list_children(path).await;\n"
+           "*lock_mutex(&READ) = Some(sent);\nreply",
            ZOOKEEPER + "session.rs", "const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);\n",
            "const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);\n"
            "pub(super) static READ: std::sync::Mutex<Option<Instant>> = std::sync::Mutex::new(None);\n",
@@ -17,10 +17,10 @@ MUTANTS = [
            "        if let Some(read) = *lock_mutex(&super::session::READ) {\n            tracker.record_write(read);\n        }\n"
            "        tracker.deadline()\n"),
     ("zookeeper: the deadline is renewed by sync", ZOOKEEPER + "session.rs",
-           "        self.client.sync(path).map(|result| Ok(result?)).boxed()",
-           "        let sent = Instant::now();\n"
-           "        self.client.sync(path).map(move |result| {\n"
-           "            *SYNCED.lock().map_err(|_| RequestError::SessionEnded)? = Some(sent);\n            Ok(result?)\n        }).boxed()",
+           "self.connection().client.sync(path).await",
+           "let sent = Instant::now();\n"
+           "let reply = self.connection().client.sync(path).await;\n"
+           "*lock_mutex(&SYNCED) = Some(sent);\nreply",
            ZOOKEEPER + "session.rs", "const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);\n",
            "const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);\n"
            "pub(super) static SYNCED: std::sync::Mutex<Option<Instant>> = std::sync::Mutex::new(None);\n",
@@ -41,8 +41,8 @@ MUTANTS = [
            "deadline(self.timeout_start, self.timeout).min(deadline(self.last_write, self.ttl))",
            "deadline(self.timeout_start, self.timeout)"),
     ("zookeeper: a session counts from its reply", ZOOKEEPER + "session.rs",
-           "let session = Session { client, requested_at, acls };",
-           "let _ = requested_at;\n        let session = Session { client, requested_at: Instant::now(), acls };"),
+           "let session = Session { connection, state, requested_at, acls };",
+           "let _ = requested_at;\n        let session = Session { connection, state, requested_at: Instant::now(), acls };"),
     ("zookeeper: a write counts from its reply", ZOOKEEPER + "heartbeat.rs",
            "lock_mutex(&self.tracker).record_write(sent);",
            "let _ = sent;\n        lock_mutex(&self.tracker).record_write(Instant::now());"),
@@ -50,7 +50,7 @@ MUTANTS = [
            "matches!(self, RequestError::NoNode | RequestError::NodeExists | RequestError::NoAuth)",
            "matches!(self, RequestError::NoNode | RequestError::NodeExists | RequestError::NoAuth | RequestError::ReplyLost)"),
     ("zookeeper: granted without checking the deadline", ZOOKEEPER + "heartbeat.rs",
-           "if Instant::now().until(deadline) >= interval {", "if interval >= Duration::ZERO {"),
+           "if Instant::now().until(deadline) >= needed {", "if needed >= Duration::ZERO {"),
     ("zookeeper: no heartbeats", ZOOKEEPER + "heartbeat.rs",
            "() = tokio::time::sleep(wait), if is_up => true,",
            "() = tokio::time::sleep(wait * 1_000), if is_up => true,"),
@@ -68,9 +68,8 @@ MUTANTS = [
            "Some(stat) if stat.ephemeral_owner != 0 =>"),
     ("zookeeper: a created node's session is not checked", ZOOKEEPER + "create.rs",
            "if stat.ephemeral_owner != session.id() {", "if stat.ephemeral_owner == 0 {"),
-    ("zookeeper: another session after a reconnect is accepted", ZOOKEEPER + "heartbeat.rs",
-           "if present.is_empty() && !missing.is_empty() {", "if present.is_empty() && missing.len() > 9_999 {",
-           ZOOKEEPER + "heartbeat.rs", "        missing.into_iter().for_each(|node| self.revoke_lease_of_deleted_node(node));\n", ""),
+    ("zookeeper: another session after a reconnect is accepted", ZOOKEEPER + "connection.rs",
+           "connection.client.session_id() != id =>", "connection.client.session_id() != id && id.0 == 0 =>"),
     ("zookeeper: the list is sent before the create", ZOOKEEPER + "create.rs",
            "            let created = session.create(&prefix, &data);\n"
            "            let (created, listed) = join(created, session.list(self.directory)).await;\n",
@@ -113,10 +112,8 @@ MUTANTS = [
            "Err(RequestError::ReplyLost) => match Some(NodeSearchResult::NotFound).map_or(self.find_created_node(&name).await?, |f| f) {"),
     ("zookeeper: a lost create ends the wait", ZOOKEEPER + "create.rs",
            "                    NodeSearchResult::NotFound => {}\n", "                    NodeSearchResult::NotFound => return Ok(None),\n"),
-    ("zookeeper: a lost create is searched for without a sync", ZOOKEEPER + "create.rs",
-           "            let synced = session.sync(self.directory);\n"
-           "            let (synced, listed) = join(synced, session.list(self.directory)).await;\n",
-           "            let (synced, listed) = (Ok(()), session.list(self.directory).await);\n"),
+    ("zookeeper: a lost create is searched for without a sync", ZOOKEEPER + "connection.rs",
+           'drop(connection.client.sync("/"));', ""),
     ("zookeeper: a release is not repeated after a lost reply", ZOOKEEPER + "node.rs",
            "Err(RequestError::ReplyLost) => self.wait_before_retry().await,\n                Err(RequestError::SessionEnded)",
            "Err(RequestError::ReplyLost) => return Ok(ReleaseReply::Released),\n                Err(RequestError::SessionEnded)"),
@@ -127,8 +124,10 @@ MUTANTS = [
     # Wake-ups.
     ("zookeeper: a predecessor that is already gone is waited for", ZOOKEEPER + "node.rs",
            "                Ok((false, _)) => return Ok(()),\n", "                Ok((false, watch)) => watch,\n"),
-    ("zookeeper: no new watch on the predecessor after a reconnect", ZOOKEEPER + "node.rs",
-           "_ = reconnects.changed() => false,", "_ = reconnects.changed(), if path.is_empty() => false,"),
+    ("zookeeper: no new watch on the predecessor after a reconnect", ZOOKEEPER + "connection.rs",
+           "None => Poll::Ready(false),", "None => Poll::Pending,"),
+    ("zookeeper: heartbeats are too rare for an outage of half the ttl", ZOOKEEPER + "deadline.rs",
+           "self.timeout.min(self.ttl) / 11", "self.timeout.min(self.ttl) / 4"),
     ("zookeeper: a grant is not reported", ZOOKEEPER + "node.rs",
            "        if should_wake {\n            events.on_lock_changed(self.owner());\n        }\n", "        let _ = (should_wake, events);\n"),
     ("zookeeper: the end of the session is not reported to the holder", ZOOKEEPER + "node.rs",

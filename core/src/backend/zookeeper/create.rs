@@ -148,28 +148,18 @@ impl NodeTask<'_> {
 
     /// Searches for the waiter's node after the reply to the create request was lost.
     ///
-    /// Syncs first, because the connected server may lag behind the leader. A node that is missing
-    /// after the sync can't appear later, because the leader rejects requests from the session's
-    /// old connection.
+    /// Each new connection begins with a sync. A node that is missing after the sync can't appear
+    /// later, because the leader rejects requests from the session's old connection.
     async fn find_created_node(&self, name: &str) -> Result<NodeSearchResult, RequestError> {
         let session = self.session();
         loop {
             self.wait_until_connected().await;
-            let synced = session.sync(self.directory);
-            let (synced, listed) = join(synced, session.list(self.directory)).await;
-            let children = match (synced, listed) {
-                (_, Err(RequestError::NoNode)) => return Ok(NodeSearchResult::NotFound),
-                (Ok(()), Ok(children)) => children,
-                (Err(error), _) | (_, Err(error)) => match error {
-                    RequestError::ReplyLost => {
-                        self.wait_before_retry().await;
-                        continue;
-                    }
-                    RequestError::SessionEnded => return pending().await,
-                    error => return Err(error),
-                },
+            let found = match session.list(self.directory).await {
+                Ok(children) => self.find_own_node_in_children(name, children).await,
+                Err(RequestError::NoNode) => Ok(NodeSearchResult::NotFound),
+                Err(error) => Err(error),
             };
-            match self.find_own_node_in_children(name, children).await {
+            match found {
                 Err(RequestError::ReplyLost) => self.wait_before_retry().await,
                 Err(RequestError::SessionEnded) => return pending().await,
                 found => return found,

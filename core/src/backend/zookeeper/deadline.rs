@@ -80,8 +80,17 @@ impl DeadlineTracker {
     }
 
     /// Returns the time between two heartbeats.
+    ///
+    /// Three intervals are just longer than `min_write_gap`, so the deadline counts from at most
+    /// four intervals ago. The other seven cover an outage of half the timeout, and the reconnect.
     pub(super) fn heartbeat_interval(&self) -> Duration {
-        self.timeout.min(self.ttl) / 4
+        self.timeout.min(self.ttl) / 11
+    }
+
+    /// Returns the time that a new lease needs. After an outage, the deadline may stand still for
+    /// three heartbeat intervals.
+    pub(super) fn min_time_for_grant(&self) -> Duration {
+        self.timeout.min(self.ttl) / 3
     }
 }
 
@@ -164,7 +173,7 @@ mod tests {
         assert_eq!(tracker.deadline(), at(988));
         tracker.record_write(at(250));
         assert_eq!(tracker.deadline(), at(1_238));
-        assert_eq!(tracker.heartbeat_interval(), ms(250));
+        assert_eq!(tracker.heartbeat_interval(), ms(1_000) / 11);
     }
 
     #[test]
@@ -172,7 +181,20 @@ mod tests {
         let mut tracker = tracker(ms(30_000));
         tracker.record_write(at(1_000));
         assert_eq!(tracker.deadline(), deadline_from(0));
-        assert_eq!(tracker.heartbeat_interval(), ms(1_000));
+        assert_eq!(tracker.heartbeat_interval(), TIMEOUT / 11);
+    }
+
+    #[test]
+    fn g2_the_deadline_outlasts_half_the_timeout_and_a_reconnect_at_each_phase() {
+        for start in 0..4_000 {
+            let mut tracker = tracker(TIMEOUT);
+            let interval = tracker.heartbeat_interval().as_millis() as usize;
+            let after_outage = (start + 2_000 + 400..12_000).step_by(interval);
+            for now in (0..start).step_by(interval).chain(after_outage) {
+                assert!(at(now) < tracker.deadline(), "an outage from {start} ms, at {now} ms");
+                tracker.record_write(at(now));
+            }
+        }
     }
 
     #[test]

@@ -1,19 +1,20 @@
 //! Keeps one session alive, and tracks how long its leases are guaranteed to last.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::address::Root;
+use super::connection::ConnectionState;
 use super::deadline::DeadlineTracker;
 use super::error::RequestError;
+use super::lock_mutex;
 use super::node::LockNode;
-use super::session::{ConnectionState, NodeStat, Session};
+use super::session::{NodeStat, Session};
 use crate::backend::EventSink;
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
@@ -34,10 +35,7 @@ pub(super) struct Heartbeat {
     nodes: Mutex<HashMap<OwnerId, Arc<LockNode>>>,
     beats: watch::Sender<HeartbeatCounts>,
     beat_requested: Notify,
-    reconnects: watch::Sender<u64>,
     stop_token: CancellationToken,
-    /// True for servers before 3.6. They disconnect after that request, so it's only sent once.
-    lacks_get_ephemerals: AtomicBool,
     /// The lock directories in which this client is known to have the DELETE permission.
     deletable_directories: Mutex<HashSet<String>>,
     /// A reading of the ZooKeeper leader's clock in Unix milliseconds, and the local instant at
@@ -68,9 +66,7 @@ impl Heartbeat {
             nodes: Mutex::default(),
             beats: watch::Sender::new(HeartbeatCounts::default()),
             beat_requested: Notify::new(),
-            reconnects: watch::Sender::new(0),
             stop_token: CancellationToken::new(),
-            lacks_get_ephemerals: AtomicBool::new(false),
             deletable_directories: Mutex::default(),
             leader_clock_sample: Mutex::default(),
         }
@@ -91,17 +87,17 @@ impl Heartbeat {
                     match connection_state {
                         ConnectionState::SessionEnded => return self.stop(),
                         ConnectionState::Disconnected => false,
-                        ConnectionState::Connected => {
-                            self.verify_nodes_after_reconnect().await;
-                            true
-                        }
+                        ConnectionState::Connected => true,
                     }
                 }
                 () = self.beat_requested.notified(), if is_up => true,
                 () = tokio::time::sleep(wait), if is_up => true,
             };
             if is_due {
-                next = Instant::now().plus(self.heartbeat_interval());
+                // An extra heartbeat doesn't move the schedule, on which the deadline depends.
+                if next <= Instant::now() {
+                    next = Instant::now().plus(self.heartbeat_interval());
+                }
                 tokio::select! {
                     () = self.stop_token.cancelled() => return,
                     () = self.send_heartbeat() => {}
@@ -131,11 +127,6 @@ impl Heartbeat {
         self.stop();
     }
 
-    /// Returns a receiver that is notified after each reconnect.
-    pub(super) fn subscribe_to_reconnects(&self) -> watch::Receiver<u64> {
-        self.reconnects.subscribe()
-    }
-
     /// Records that a write sent at `sent` was acknowledged.
     pub(super) fn record_write(&self, sent: Instant) {
         lock_mutex(&self.tracker).record_write(sent);
@@ -150,24 +141,23 @@ impl Heartbeat {
         lock_mutex(&self.tracker).deadline()
     }
 
-    /// Waits until the session's deadline is at least one heartbeat interval away, so that a new
-    /// lease can't expire before the next heartbeat. Returns the deadline, or fails if the session
-    /// ends first.
+    /// Waits until the session's deadline is so far away that heartbeats can move it in time.
+    /// Returns the deadline, or fails if the session ends first.
     pub(super) async fn wait_until_deadline_is_safe(&self) -> Result<Instant, RequestError> {
-        let interval = self.heartbeat_interval();
+        let needed = lock_mutex(&self.tracker).min_time_for_grant();
         loop {
             if self.stop_token.is_cancelled() {
                 return Err(RequestError::SessionEnded);
             }
             let deadline = self.deadline();
-            if Instant::now().until(deadline) >= interval {
+            if Instant::now().until(deadline) >= needed {
                 return Ok(deadline);
             }
             self.force_heartbeat().await?;
-            if Instant::now().until(self.deadline()) < interval {
+            if Instant::now().until(self.deadline()) < needed {
                 // Pause before the next heartbeat, because two writes extend the deadline only if
                 // they are at least a quarter of the session timeout apart.
-                tokio::time::sleep(interval / 4).await;
+                tokio::time::sleep(self.heartbeat_interval() / 4).await;
             }
         }
     }
@@ -267,46 +257,6 @@ impl Heartbeat {
         }
     }
 
-    /// After a reconnect, checks that the session still owns its nodes. Some ZooKeeper-compatible
-    /// servers start a new session instead of resuming the old one, and `zookeeper-client` doesn't
-    /// report that.
-    async fn verify_nodes_after_reconnect(&self) {
-        let nodes = self.filter_nodes(|node| !node.is_releasing());
-        // After an error, the connection is down again or the session has ended. `run` handles both.
-        let Ok(paths) = self.paths_owned_by_session(&nodes).await else { return };
-        let (present, missing): (Vec<_>, Vec<_>) =
-            nodes.iter().partition(|node| node.path().is_none_or(|path| paths.contains(path)));
-        if present.is_empty() && !missing.is_empty() {
-            for node in missing {
-                self.events.on_revoked(node.owner());
-            }
-            return self.abandon_session("it has none of this client's nodes after a reconnect");
-        }
-        missing.into_iter().for_each(|node| self.revoke_lease_of_deleted_node(node));
-        self.reconnects.send_modify(|count| *count += 1);
-    }
-
-    /// Returns the paths of those `nodes` that still exist and belong to this session.
-    async fn paths_owned_by_session(
-        &self,
-        nodes: &[Arc<LockNode>],
-    ) -> Result<HashSet<String>, RequestError> {
-        if !self.lacks_get_ephemerals.load(Ordering::Relaxed) {
-            match self.session.list_ephemerals(self.root.path()).await {
-                Ok(paths) => return Ok(paths.into_iter().collect()),
-                Err(RequestError::Unimplemented) => {
-                    self.lacks_get_ephemerals.store(true, Ordering::Relaxed);
-                }
-                Err(_) => {}
-            }
-        }
-        let paths: Vec<_> = nodes.iter().filter_map(|node| node.path()).collect();
-        let stats = try_join_all(paths.iter().map(|path| self.session.exists(path))).await?;
-        let is_own = |stat: NodeStat| stat.ephemeral_owner == self.session.id();
-        let owned = paths.into_iter().zip(stats).filter(|(_, stat)| stat.is_some_and(is_own));
-        Ok(owned.map(|(path, _)| path.to_owned()).collect())
-    }
-
     fn filter_nodes(&self, wanted: impl Fn(&LockNode) -> bool) -> Vec<Arc<LockNode>> {
         lock_mutex(&self.nodes).values().filter(|node| wanted(node)).cloned().collect()
     }
@@ -335,9 +285,4 @@ impl Heartbeat {
         let (millis, at) = (*lock_mutex(&self.leader_clock_sample))?;
         Some(millis + i64::try_from(at.until(Instant::now()).as_millis()).ok()?)
     }
-}
-
-fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these mutexes, so poisoning can be ignored.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

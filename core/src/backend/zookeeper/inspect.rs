@@ -153,6 +153,7 @@ impl ZooKeeperInner {
 /// Makes the connected server catch up with the leader. Otherwise, it may still show released
 /// locks.
 async fn sync_with_leader(heartbeat: &Heartbeat, path: &str) -> Result<(), RequestError> {
+    heartbeat.session.wait_until_connected().await?;
     heartbeat.session.sync(path).await
 }
 

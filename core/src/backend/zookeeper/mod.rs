@@ -3,11 +3,11 @@
 //! lock.
 //!
 //! All locks with the same ttl share a *session*, whose timeout is that ttl. A heartbeat keeps the
-//! session alive with a write every quarter of the timeout. `deadline.rs` calculates how long the
+//! session alive with periodic writes. `deadline.rs` calculates how long the
 //! session's leases are guaranteed to last.
 //!
 //! A task ([`node`]) owns each waiter's node from creation to deletion, so a cancelled call leaves
-//! nothing behind. Only `session.rs` sends requests through the `zookeeper-client` crate.
+//! nothing behind. Only `session.rs` and `connection.rs` send requests.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,6 +36,7 @@ use crate::protocol::timing::Validity;
 use crate::token::Token;
 
 mod address;
+mod connection;
 mod create;
 mod deadline;
 mod error;
@@ -240,7 +241,7 @@ impl ZooKeeperInner {
                     }
                     AcquireReply::Queued(Queued {
                         remaining: None,
-                        min_token: 1,
+                        min_token: 0,
                         first: false,
                         foreign: false,
                     })
@@ -311,8 +312,11 @@ impl ZooKeeperInner {
     }
 
     fn nodes(&self) -> MutexGuard<'_, HashMap<OwnerId, Arc<LockNode>>> {
-        // No user code runs while this mutex is held, so the map is consistent even if the mutex is
-        // poisoned.
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock_mutex(&self.nodes)
     }
+}
+
+fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these mutexes, so poisoning can be ignored.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -350,12 +350,10 @@ impl NodeTask<'_> {
     }
 
     /// Waits until the node at `path` is deleted. Sets a new watch after each reconnect, because a
-    /// watch is only reliable on the connection that set it.
+    /// watch ends with its connection.
     async fn wait_until_deleted(&self, path: String) -> Result<(), RequestError> {
-        let mut reconnects = self.heartbeat.subscribe_to_reconnects();
         loop {
             self.wait_until_connected().await;
-            reconnects.mark_unchanged();
             let watch = match self.session().watch(&path).await {
                 Ok((true, watch)) => watch,
                 Ok((false, _)) => return Ok(()),
@@ -366,14 +364,7 @@ impl NodeTask<'_> {
                 Err(RequestError::SessionEnded) => return pending().await,
                 Err(error) => return Err(error),
             };
-            // This consumes the watch, so that it is dropped before the next iteration sets a new
-            // one. Dropping it later would also remove the new watch from the server, because both
-            // have the same path.
-            let is_gone = tokio::select! {
-                is_gone = watch.wait_for_deletion() => is_gone,
-                _ = reconnects.changed() => false,
-            };
-            if is_gone {
+            if watch.wait_for_deletion().await {
                 return Ok(());
             }
         }

@@ -1,7 +1,7 @@
 //! A client's sessions, one for each ttl in use. Sessions open on demand and close when idle.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -159,7 +159,6 @@ impl SessionPool {
         }
         tokio::select! {
             () = heartbeat.run() => {}
-            () = self.config.reload_certificates(&heartbeat.session) => {}
             () = self.wait_until_idle(ttl, generation) => {}
         }
         self.remove_session(ttl, generation);
@@ -211,6 +210,6 @@ impl SessionPool {
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        super::lock_mutex(&self.state)
     }
 }

@@ -8,17 +8,14 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
-use zookeeper_client::{TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, TlsOptions};
+use zookeeper_client::{TlsCa, TlsCerts, TlsIdentity, TlsOptions};
 
 use crate::config::reloaded::{Reloaded, read_file};
 use crate::config::settings::TlsFiles;
 use crate::error::{Error, Result};
 
-/// The certificates in the TLS files, and the copy that the driver reads when it connects.
-pub(super) struct Certificates {
-    of_files: Reloaded<TlsCerts>,
-    of_driver: TlsDynamicCerts,
-}
+/// The certificates in the TLS files.
+pub(super) struct Certificates(Reloaded<TlsCerts>);
 
 impl Certificates {
     /// Reads the files, or returns `None` if there are none. Does no network I/O.
@@ -32,18 +29,12 @@ impl Certificates {
         let _ = aws_lc_rs::default_provider().install_default();
         let owned_files = files.clone();
         let of_files = Reloaded::new(files.paths(), move || load(&owned_files))?;
-        Ok(Some(Certificates { of_driver: TlsDynamicCerts::new(of_files.last()), of_files }))
+        Ok(Some(Certificates(of_files)))
     }
 
-    /// Reads the files again, for the next connection of every session.
-    pub(super) fn reload(&self) {
-        self.of_driver.update(self.of_files.current());
-    }
-
-    /// Returns the options for a new session.
+    /// Reads the files again, and returns the options for a new connection.
     pub(super) fn options(&self) -> TlsOptions {
-        self.reload();
-        TlsOptions::new().with_certs(self.of_driver.clone())
+        TlsOptions::new().with_certs(self.0.current())
     }
 }
 

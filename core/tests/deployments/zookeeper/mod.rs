@@ -2,6 +2,7 @@
 
 mod counter_overflow;
 mod doctor;
+mod outages;
 mod partitions;
 mod permissions;
 mod tls;

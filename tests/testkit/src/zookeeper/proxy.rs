@@ -28,7 +28,6 @@ pub enum Op {
     Sync,
     Ping,
     Multi,
-    Ephemerals,
     SetWatches,
     RemoveWatches,
     Event,
@@ -49,7 +48,6 @@ impl Op {
             18 => Op::RemoveWatches,
             19 => Op::CreateContainer,
             101 | 105 => Op::SetWatches,
-            103 => Op::Ephemerals,
             _ => Op::Other,
         }
     }

@@ -45,6 +45,8 @@ async fn g1_reads_pings_and_sync_do_not_move_the_deadline_slow() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     let fixture = Fixture::new().await;
+    // The heartbeats of the client's first session would pass through the proxy too.
+    fixture.zookeeper.inner.sessions.get(TTL).heartbeat().await.unwrap().stop();
     let (waiter, _) = fixture.hold(ms(2_400)).await;
     let heartbeat = fixture.heartbeat(&waiter);
     fixture.proxy.take_frames();
@@ -54,13 +56,13 @@ async fn g2_an_idle_session_is_kept_alive_by_writes_slow() {
     }
     let requests = fixture.proxy.take_requests();
     assert!(requests.iter().all(|op| *op == Op::Multi), "{requests:?}");
-    assert!((5..=10).contains(&requests.len()), "{requests:?}");
+    assert!((14..=24).contains(&requests.len()), "{requests:?}");
     fixture.release(&waiter).await;
     fixture.proxy.take_frames();
     tokio::time::sleep(ms(2_400)).await;
     let requests = fixture.proxy.take_requests();
     assert!(requests.iter().all(|op| *op == Op::Delete), "{requests:?}");
-    assert!((2..=5).contains(&requests.len()), "{requests:?}");
+    assert!((6..=12).contains(&requests.len()), "{requests:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -35,10 +35,8 @@ async fn g2_an_acknowledged_write_counts_from_when_it_was_sent() {
     assert_eq!(heartbeat.deadline(), timing::deadline(first, TTL));
 }
 
-/// Some ZooKeeper-compatible servers reply to a reconnect with another session, and the client
-/// crate doesn't report it. Only the missing nodes reveal it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_session_without_its_nodes_after_a_reconnect_is_abandoned() {
+async fn g1_a_node_that_was_deleted_during_an_outage_is_gone_after_the_reconnect() {
     let fixture = Fixture::new().await;
     let (waiter, _) = fixture.hold(TTL).await;
     let heartbeat = fixture.heartbeat(&waiter);
@@ -50,7 +48,6 @@ async fn g1_a_session_without_its_nodes_after_a_reconnect_is_abandoned() {
     wait_until("the disconnect", || async { !heartbeat.is_connected() }).await;
     fixture.delete_node_of(&waiter).await;
     fixture.proxy.clear_rule();
-    expect_soon("the end of the session", heartbeat.wait_until_stopped()).await;
     wait_until("the end of the queue entry", || async {
         fixture.poll(&waiter).await == AcquireReply::Gone
     })
@@ -58,8 +55,7 @@ async fn g1_a_session_without_its_nodes_after_a_reconnect_is_abandoned() {
     assert!(fixture.nodes().await.is_empty());
 }
 
-/// The same can happen to a create between two connections. Its node belongs to the other session,
-/// and would disappear with it.
+/// A node that belongs to another session would disappear with that session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g1_a_created_node_of_another_session_is_no_grant() {
     let fixture = Fixture::new().await;

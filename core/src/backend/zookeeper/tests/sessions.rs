@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use fencelock_testkit::zookeeper::{Frame, Op};
+use fencelock_testkit::zookeeper::{Action, Frame, Op};
 use tracing::field::{Field, Visit};
 use tracing::span;
 
@@ -106,24 +106,42 @@ async fn g1_another_session_after_a_reconnect_is_abandoned() {
     assert_ne!(fixture.heartbeat(&next).session.id(), heartbeat.session.id());
 }
 
-/// Servers before 3.6 reject `getEphemerals`, and then disconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_a_request_that_the_server_lacks_is_not_sent_after_the_next_reconnect() {
-    const UNIMPLEMENTED: i32 = -6;
+async fn g7_a_session_that_is_closed_during_an_outage_ends_after_the_reconnect() {
     let fixture = Fixture::new().await;
-    let (holder, _) = fixture.hold(TTL).await;
-    fixture.proxy.edit(|frame, body| {
-        if frame == Frame::Reply(Op::Ephemerals) {
-            body[12..16].copy_from_slice(&UNIMPLEMENTED.to_be_bytes());
-        }
-    });
-    let mut reconnects = fixture.heartbeat(&holder).subscribe_to_reconnects();
-    for _ in 0..3 {
-        fixture.proxy.close_connections();
-        expect_soon("the reconnect", reconnects.changed()).await.unwrap();
-    }
-    let requests = fixture.proxy.take_requests();
-    assert_eq!(requests.iter().filter(|op| **op == Op::Ephemerals).count(), 1, "{requests:?}");
+    fixture.hold(TTL).await;
+    fixture.proxy.once(Frame::Request(Op::Connect), Action::Hold);
+    fixture.proxy.close_connections();
+    fixture.proxy.wait_until_holding().await;
+    let closing = fixture.zookeeper.close();
+    fixture.proxy.resume();
+    expect_soon("the close", closing).await.unwrap();
+    assert!(fixture.nodes().await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g8_a_try_that_is_repeated_after_a_broken_connection_gets_its_own_node() {
+    let fixture = Fixture::new().await;
+    let (first, _) = fixture.hold(TTL).await;
+    fixture.release(&first).await;
+    fixture.proxy.once(Frame::Reply(Op::Create), Action::Hold);
+    let waiter = waiter(TTL);
+    drop(fixture.acquire(&waiter, AcquireMode::Try));
+    fixture.proxy.wait_until_holding().await;
+    fixture.proxy.close_connections();
+    let repeated = expect_soon("a reply", fixture.acquire(&waiter, AcquireMode::Try)).await;
+    expect_granted(repeated.unwrap());
+    assert_eq!(fixture.nodes().await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g8_a_try_whose_session_did_not_open_can_be_repeated() {
+    let fixture = Fixture::new().await;
+    fixture.proxy.once(Frame::Request(Op::Connect), Action::Close);
+    let waiter = waiter(ms(40_000));
+    let attempt = || expect_soon("a reply", fixture.acquire(&waiter, AcquireMode::Try));
+    assert_eq!(attempt().await.unwrap_err().kind(), crate::ErrorKind::Unavailable);
+    expect_granted(attempt().await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -45,9 +45,9 @@ pub(crate) async fn run(Options { backend, waiters, seconds }: Options) -> Resul
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let (seconds, writes) = (start.elapsed().as_secs_f64(), total_writes()? - before);
     let max_writes = match backend {
-        // Only the two sessions write, however many waiters they have. Each sends a heartbeat every
-        // quarter of its timeout, and one more may fall on the edge of the measurement.
-        Backend::Zookeeper => 2.0 * (seconds / (TTL.as_secs_f64() / 4.0) + 1.0),
+        // Only the two sessions write, however many waiters they have. Each sends 11 heartbeats
+        // within its timeout, and one more may fall on the edge of the measurement.
+        Backend::Zookeeper => 2.0 * (seconds / (TTL.as_secs_f64() / 11.0) + 1.0),
         // Each poll is a write. The server has two of the waiters, and each may poll once in 10 s.
         _ => 0.1 * seconds * waiters.min(2) as f64,
     };

@@ -1,0 +1,166 @@
+//! Connects a session, and reconnects it.
+//!
+//! `zookeeper-client` can reconnect by itself, but it doubles its pauses without a limit. After an
+//! outage of 14 s, it may sleep for 12 s more, and the leases expire meanwhile. So each of its
+//! clients serves only one connection, and a new client resumes the session.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use zookeeper_client as zk;
+
+use super::error::RequestError;
+use super::lock_mutex;
+use super::tls::Certificates;
+use crate::runtime::clock::with_timeout;
+
+/// The longest pause after all servers have been tried.
+const MAX_RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+
+/// The state of a session's connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ConnectionState {
+    Connected,
+    Disconnected,
+    /// The session has ended, so the connection never comes back.
+    SessionEnded,
+}
+
+/// One connection of a session. Dropping it ends the session, unless the connection has broken.
+pub(super) struct Connection {
+    pub(super) client: zk::Client,
+    task: IoTask,
+}
+
+/// The crate's task, which does a connection's I/O. It is `None` after the connection has ended.
+#[derive(Clone, Default)]
+struct IoTask(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
+
+impl spawns_core::Spawn for IoTask {
+    fn spawn(&self, task: spawns_core::Task) {
+        *lock_mutex(&self.0) = Some(Box::into_pin(task.future));
+    }
+}
+
+impl Connection {
+    /// Does the I/O until the connection ends, and returns the new state. Open requests then fail.
+    fn run(&self) -> impl Future<Output = ConnectionState> + use<> {
+        let (task, watcher) = (self.task.clone(), self.client.state_watcher());
+        poll_fn(move |cx| {
+            let mut task = lock_mutex(&task.0);
+            let is_running = task.as_mut().is_some_and(|task| task.as_mut().poll(cx).is_pending());
+            let state = match watcher.peek_state() {
+                zk::SessionState::SyncConnected if is_running => return Poll::Pending,
+                zk::SessionState::Disconnected => ConnectionState::Disconnected,
+                _ => ConnectionState::SessionEnded,
+            };
+            *task = None;
+            Poll::Ready(state)
+        })
+    }
+
+    pub(super) fn wrap_watch(&self, watcher: zk::OneshotWatcher) -> NodeWatch {
+        NodeWatch { watcher, task: self.task.clone() }
+    }
+}
+
+/// A watch on one node. Dropping it removes the watch on the server.
+pub(super) struct NodeWatch {
+    watcher: zk::OneshotWatcher,
+    task: IoTask,
+}
+
+impl NodeWatch {
+    /// Waits until the node changes or the connection ends. Returns true if the node was deleted.
+    pub(super) async fn wait_for_deletion(self) -> bool {
+        let mut event = pin!(self.watcher.changed());
+        // The end of the task wakes the watcher, which would panic if it were polled again.
+        poll_fn(|cx| match *lock_mutex(&self.task.0) {
+            Some(_) => event.as_mut().poll(cx).map(|e| e.event_type == zk::EventType::NodeDeleted),
+            None => Poll::Ready(false),
+        })
+        .await
+    }
+}
+
+/// Opens the connections of one session.
+pub(super) struct Connector {
+    pub(super) options: zk::Connector,
+    pub(super) hosts: String,
+    pub(super) chroot: String,
+    pub(super) certificates: Option<Arc<Certificates>>,
+}
+
+impl Connector {
+    /// Tries each server once. Requests get no replies before [`keep_connected`] runs.
+    pub(super) async fn connect(&self) -> Result<Connection, RequestError> {
+        let options = self.options.clone().with_fail_eagerly();
+        let mut connecting = Box::pin(async {
+            match &self.certificates {
+                Some(tls) => options.with_tls(tls.options()).secure_connect(&self.hosts).await,
+                None => options.connect(&self.hosts).await,
+            }
+        });
+        let task = IoTask::default();
+        let mut client = poll_fn(|cx| {
+            let _entered = spawns_core::enter(&task);
+            connecting.as_mut().poll(cx)
+        })
+        .await?;
+        if !self.chroot.is_empty() {
+            let invalid = |_| RequestError::Invalid("the chroot in the URL is invalid".to_owned());
+            client = client.chroot(self.chroot.as_str()).map_err(invalid)?;
+        }
+        Ok(Connection { client, task })
+    }
+
+    /// Tries the servers until one resumes the session. Returns `None` if the session has ended.
+    async fn resume(&self, id: zk::SessionId, timeout: Duration) -> Option<Connection> {
+        loop {
+            match self.connect().await {
+                // Some ZooKeeper-compatible servers start a new session instead.
+                Ok(connection) if connection.client.session_id() != id => return None,
+                Ok(connection) => {
+                    // This server may lag behind the last one. Later reads wait for the sync.
+                    drop(connection.client.sync("/"));
+                    return Some(connection);
+                }
+                Err(RequestError::SessionEnded | RequestError::AuthFailed) => return None,
+                Err(_) => tokio::time::sleep((timeout / 50).min(MAX_RECONNECT_PAUSE)).await,
+            }
+        }
+    }
+}
+
+/// Spawns a task that replaces `current` whenever it breaks, until the session ends.
+pub(super) fn keep_connected(
+    mut connector: Connector,
+    current: &Arc<Mutex<Arc<Connection>>>,
+) -> watch::Receiver<ConnectionState> {
+    let first = lock_mutex(current);
+    let (id, timeout) = (first.client.session_id(), first.client.session_timeout());
+    connector.options = connector.options.with_session(first.client.session().clone());
+    let (state, receiver) = watch::channel(ConnectionState::Connected);
+    let (mut running, current) = (first.run(), Arc::downgrade(current));
+    tokio::spawn(async move {
+        while running.await == ConnectionState::Disconnected {
+            state.send_replace(ConnectionState::Disconnected);
+            // A new leader restarts the timers of all sessions, so one can outlast its timeout.
+            let resumed = with_timeout(timeout * 7 / 5, connector.resume(id, timeout)).await;
+            let Some(connection) = resumed.flatten() else { break };
+            running = connection.run();
+            // If the session was dropped meanwhile, dropping this connection ends it on the server.
+            if let Some(current) = current.upgrade() {
+                *lock_mutex(&current) = Arc::new(connection);
+                state.send_replace(ConnectionState::Connected);
+            }
+        }
+        state.send_replace(ConnectionState::SessionEnded);
+    });
+    receiver
+}
