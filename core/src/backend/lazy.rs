@@ -19,7 +19,6 @@ use crate::name::Name;
 use crate::protocol::messages::{
     AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
 };
-use crate::protocol::owner::OwnerId;
 use crate::runtime::task::spawn;
 use crate::token::Token;
 
@@ -71,10 +70,6 @@ impl Connector {
 }
 
 impl Backend for LazyBackend {
-    fn new_owner_id(&self) -> OwnerId {
-        self.0.connected.get().map_or_else(OwnerId::random, |backend| backend.new_owner_id())
-    }
-
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
         self.connect_and_send(move |backend| backend.acquire(&waiter, mode))

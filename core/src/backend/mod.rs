@@ -83,11 +83,6 @@ pub(crate) trait EventSink: Send + Sync {
 ///
 /// Events that aren't replies go to the [`EventSink`] that the backend was created with.
 pub(crate) trait Backend: Send + Sync + 'static {
-    /// Returns an owner id for a new waiter.
-    fn new_owner_id(&self) -> OwnerId {
-        OwnerId::random()
-    }
-
     /// Makes one attempt to acquire the lock for a waiter.
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply>;
 

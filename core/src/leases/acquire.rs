@@ -16,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::{AcquireMode, LockRequest};
+use crate::protocol::owner::OwnerId;
 use crate::runtime::caller::Caller;
 use crate::runtime::clock::Instant;
 
@@ -146,7 +147,7 @@ impl LockSpec {
         client.check_usable()?;
         for name in &self.names {
             let waiter = Arc::new(LockRequest {
-                owner: client.backend.new_owner_id(),
+                owner: OwnerId::random(),
                 name: name.clone(),
                 ttl: self.options.ttl,
                 limit: self.options.holder_limit(),

@@ -25,7 +25,7 @@ use crate::options::LockOptions;
 use crate::protocol::contact::Contact;
 use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
-use crate::protocol::owner::OwnerMetadata;
+use crate::protocol::owner::{OwnerId, OwnerMetadata};
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
 use crate::runtime::caller::Caller;
 use crate::runtime::clock::{Instant, sleep};
@@ -224,7 +224,7 @@ enum Outcome {
 impl<'a, 'b> Waiter<'a, 'b> {
     fn new(acquire: &'a mut Acquire<'b>) -> Self {
         let request = Arc::new(LockRequest {
-            owner: acquire.client.backend.new_owner_id(),
+            owner: OwnerId::random(),
             name: acquire.name.clone(),
             ttl: acquire.options.ttl,
             limit: acquire.options.holder_limit(),

@@ -15,23 +15,6 @@ impl OwnerId {
         OwnerId(random_bits)
     }
 
-    /// Returns an id whose high bits are `ticket`, a timestamp in microseconds. Such ids sort in
-    /// order of arrival.
-    pub(crate) fn from_ticket(ticket: u64, random_bits: u128) -> Self {
-        OwnerId(
-            u128::from(ticket) << Self::TICKET_SHIFT | random_bits >> (128 - Self::TICKET_SHIFT),
-        )
-    }
-
-    /// Returns the arrival timestamp that [`from_ticket`](OwnerId::from_ticket) stored in this id.
-    pub(crate) fn ticket(self) -> u64 {
-        (self.0 >> Self::TICKET_SHIFT) as u64
-    }
-
-    /// The bit offset of the arrival timestamp (the ticket), which fills the first 13 of the id's
-    /// 32 hexadecimal digits.
-    const TICKET_SHIFT: u32 = 19 * 4;
-
     /// Returns a pseudo-random duration between zero and `max`, which is constant for each owner
     /// id.
     ///

@@ -7,12 +7,6 @@ impl OwnerId {
     pub(crate) fn random() -> Self {
         OwnerId::from_bits(u128::from_ne_bytes(random_bytes()))
     }
-
-    /// Returns a random id whose high bits are `ticket`, an arrival timestamp; see
-    /// [`OwnerId::from_ticket`].
-    pub(crate) fn with_ticket(ticket: u64) -> Self {
-        OwnerId::from_ticket(ticket, u128::from_ne_bytes(random_bytes()))
-    }
 }
 
 impl ClientId {

@@ -114,6 +114,11 @@ impl Fixture {
         Client::connect_with(&self.url, long_timeouts()).await.expect("the backend is up")
     }
 
+    /// Returns false for the quorum, which promises no order between clients.
+    pub(crate) fn orders_clients(&self) -> bool {
+        !self.url.starts_with("redis-quorum:")
+    }
+
     /// Returns a lock of a new client.
     pub(crate) async fn lock(&self, name: &str, ttl: Duration) -> Lock {
         lock(&self.client().await, name, ttl)

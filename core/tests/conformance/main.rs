@@ -36,7 +36,7 @@ fn main() {
 
 /// Adds the cases for a quorum of Redis servers: those that both Redis and ZooKeeper have.
 ///
-/// A quorum has no readers and no semaphores.
+/// A quorum has no readers, no semaphores, and no order between clients.
 #[cfg(feature = "redis")]
 fn with_quorum(mut cases: Vec<Case>) -> (Vec<Case>, Vec<RedisServer>) {
     let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
@@ -48,7 +48,10 @@ fn with_quorum(mut cases: Vec<Case>) -> (Vec<Case>, Vec<RedisServer>) {
         |step: &cases::Object| ["limit", "shared"].iter().any(|k| step.contains_key(*k));
     let is_common = |case: &&Case| {
         let runs_on_zookeeper = names.contains(&name_on(case, "[zookeeper]"));
-        case.backend == "redis" && runs_on_zookeeper && !case.steps.iter().any(has_limit)
+        case.backend == "redis"
+            && !case.name.starts_with("order.served_in_order[")
+            && runs_on_zookeeper
+            && !case.steps.iter().any(has_limit)
     };
     let common: Vec<_> = cases.iter().filter(is_common).cloned().collect();
     cases.extend(common.into_iter().map(|case| Case {

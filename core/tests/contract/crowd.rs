@@ -81,6 +81,12 @@ async fn g5_a_lone_caller_gets_its_turn_next_to_a_crowd(fixture: Fixture) {
     await_waiters(&other, "a", 2).await;
     let lone = spawn_waiter(&other, &lock(&other, "a", ms(30_000))).await;
     holder.release().await.unwrap();
+    if !fixture.orders_clients() {
+        return tokio::select! {
+            _ = serve(crowd.drain(..1_000).collect()) => panic!("the crowd starves the lone caller"),
+            _lease = lone => client.close().await,
+        };
+    }
     serve(crowd.drain(..2).collect()).await;
     let _lease = expect_soon("the third turn", lone).await.unwrap();
     client.close().await;

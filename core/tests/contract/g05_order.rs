@@ -34,6 +34,10 @@ async fn g5_waiters_are_served_in_order_across_clients_slow(fixture: Fixture) {
     }
     let mut served = served.lock().unwrap().clone();
     served.sort();
+    if !fixture.orders_clients() {
+        let turn = |position| served.iter().position(|(_, other)| *other == position);
+        return assert!((0..6).all(|first| turn(first) < turn(first + 6)), "{served:?}");
+    }
     let order: Vec<_> = served.into_iter().map(|(_, position)| position).collect();
     assert_eq!(order, (0..12).collect::<Vec<_>>());
 }

@@ -50,7 +50,7 @@ def test_imports_point_down() -> None:
 
 
 def test_the_protocol_has_no_io_clock_or_randomness() -> None:
-    impure = files_with(r"tokio|std::(fs|io|net|thread)|::(now|random|with_ticket)\b")
+    impure = files_with(r"tokio|std::(fs|io|net|thread)|::(now|random)\b")
     pure = {SRC / "protocol", SRC / "fence" / "machine"}
     assert [path for path in impure if pure & set(path.parents)] == []
 

@@ -89,7 +89,6 @@ impl History {
             }
             if let Some(server) = spare.filter(|_| may_server_fail && chance(0.5)) {
                 mishap = Mishap::ServerFailed(now());
-                world.spare_failed_at.set(Some(now()));
                 trace!(world, "FAULT s{server} fails");
                 servers::stop(&world, server);
                 if chance(0.5) {

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::executor::{Process, Time};
-use crate::faults::Fault;
-use crate::plan::{Drift, Topology};
+use crate::plan::Topology;
 use crate::workload::{Call, CallKind, FOREVER, Outcome};
 use crate::world::World;
 
@@ -14,6 +13,8 @@ const AFTER_TTL: Duration = Duration::from_secs(1);
 const DEAD_WAITERS: Duration = Duration::from_secs(13);
 /// The time for which a try waits for a silent server of a quorum, if that server can decide.
 const SILENT_SERVER: Duration = Duration::from_millis(500);
+/// The longest delay between two attempts of a quorum's waiter.
+const MAX_BACKOFF: Duration = Duration::from_millis(510);
 /// The time for which a server that fails in the middle of a vote can delay that vote.
 const LOST_REQUEST: Duration = Duration::from_secs(2);
 /// The time for which a lock may stay free after an outage: a lost request, a poll and a claim.
@@ -78,10 +79,6 @@ impl Phase<'_> {
 
     /// No lease ends before its time. A lease without the watchdog gets its whole ttl.
     fn check_duration(&self, call: &Call) {
-        // A lease needs a moment to collect the votes beyond its majority.
-        if self.has_server_failed_between(call.returned, call.returned + self.prompt) {
-            return;
-        }
         let ttl = (!call.has_watchdog).then_some(self.world.plan.ttl);
         let due = ttl.into_iter().chain(call.max_hold).min().map(|due| due.mul_f64(0.98));
         // A try is one request, and the deadline counts from before that request (G2).
@@ -116,8 +113,7 @@ impl Phase<'_> {
         }
         // In a quorum, a try can also give way to one that a later try then beats. That takes a
         // moment, or longer while a server is away.
-        let is_quorum = self.world.plan.topology == Topology::Quorum;
-        let decided = call.returned + self.prompt * is_quorum.into();
+        let decided = call.returned + self.prompt * self.is_quorum().into();
         let is_away = matches!(self.mishap, Mishap::ServerFailed(time) if time < call.returned);
         let is_cause = |other: &Call| {
             let (_, end) = self.occupation(other);
@@ -152,10 +148,12 @@ impl Phase<'_> {
             occupations.push((outage.start, outage.end + blocked + AFTER_OUTAGE));
         }
         occupations.sort_unstable();
+        // The waiters of a quorum back off at random, and can split the vote several times in a row.
+        let limit = if self.is_quorum() { MAX_BACKOFF + self.prompt * 4 } else { self.prompt };
         let mut free_since = call.began;
         for (start, end) in occupations.into_iter().filter(|(start, _)| *start <= call.returned) {
             assert!(
-                start <= free_since + self.prompt,
+                start <= free_since + limit,
                 "liveness: {name:?} was free from {free_since:?} to {start:?} while #{} waited",
                 call.id
             );
@@ -165,14 +163,6 @@ impl Phase<'_> {
 
     /// No later caller overtakes a waiter (G5).
     fn check_order(&self, call: &Call, name: &str) {
-        let (plan, mut lead) = (&self.world.plan, self.prompt);
-        if plan.topology == Topology::Quorum {
-            // A quorum orders its waiters by their estimates of the servers' clocks. Each estimate
-            // may be off by a second.
-            let steps = |fault: &_| matches!(fault, Fault::StepClockBack | Fault::StepClockForward);
-            let is_stale = plan.drift != Drift::None || plan.faults.iter().any(steps);
-            lead += self.world.servers().clock_skew() + Duration::from_secs(2) * is_stale.into();
-        }
         // Other clients can pass a local waiter. Its own client can in its last second, or if both
         // calls may share the lock.
         let may_be_local = self.may_wait_locally(call);
@@ -181,13 +171,16 @@ impl Phase<'_> {
         });
         let may_pass = |other: &Call| {
             let may_share = call.limit.min(other.limit) > 1;
-            may_be_local
-                && (other.process != call.process || other.returned >= last_second || may_share)
+            // A quorum has no order between clients.
+            self.is_quorum() && other.process != call.process
+                || may_be_local
+                    && (other.process != call.process || other.returned >= last_second || may_share)
         };
         for other in self.rivals(call).filter(|other| !other.tokens.is_empty() && !may_pass(other))
         {
             assert!(
-                other.began <= call.began + lead || call.returned <= other.returned + self.prompt,
+                other.began <= call.began + self.prompt
+                    || call.returned <= other.returned + self.prompt,
                 "order: #{} overtook #{} on {name:?}",
                 other.id,
                 call.id
@@ -238,6 +231,10 @@ impl Phase<'_> {
 
     fn has_server_failed_between(&self, start: Time, end: Time) -> bool {
         matches!(self.mishap, Mishap::ServerFailed(time) if (start..end).contains(&time))
+    }
+
+    fn is_quorum(&self) -> bool {
+        self.world.plan.topology == Topology::Quorum
     }
 
     fn has_crashed(&self, call: &Call) -> bool {

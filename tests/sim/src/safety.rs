@@ -154,24 +154,6 @@ pub(crate) fn check_leases(world: &World) {
     world.safety.borrow_mut().watched = watched;
 }
 
-/// Checks that no live waiter keeps a vote from a lease. The lease would end with one server.
-pub(crate) fn check_votes(world: &World, id: usize) {
-    let (calls, servers) = (world.calls.borrow(), world.servers());
-    let is_settled = now() > calls[id].returned + Duration::from_secs(2) + world.plan.prompt();
-    if !world.is_calm.get() || world.plan.topology != Topology::Quorum || !is_settled {
-        return;
-    }
-    let is_waiter = |call: &&Call| call.outcome == Outcome::Pending && !call.process.has_crashed();
-    for waiter in calls.iter().filter(is_waiter).map(|call| call.id) {
-        let has_vote = |node: &Node| {
-            let stored = |name: &&str| stored_expiry(&node.redis.data, name, &format!("#{waiter}"));
-            let mut expiries = calls[id].names.iter().filter_map(stored);
-            node.is_running() && expiries.any(|millis| node.time_of(millis * 1000) > now())
-        };
-        assert!(!servers.nodes.iter().any(has_vote), "liveness: #{waiter} keeps a vote of #{id}");
-    }
-}
-
 fn remaining(call: &Call) -> Duration {
     call.lease.upgrade().map_or(Duration::ZERO, |lease| call.process.enter(|| lease.remaining()))
 }

@@ -324,15 +324,10 @@ async fn hold(world: &World, id: usize, lease: &Lease) {
         assert!(now() <= due, "deadline: #{id} heard of its loss {:?} late", now() - due);
         return;
     }
-    safety::check_votes(world, id);
     let patience =
         if world.plan.uses(Feature::Cancel, 0.3) { random_duration(world) } else { FOREVER };
     if chance(0.8) {
-        let (granted, prompt) = (world.call(id).returned, world.plan.prompt());
-        // A lease needs a moment to collect the votes beyond its majority.
-        let was_too_young = |failure| (granted..granted + prompt).contains(&failure);
-        let may_be_lost =
-            lease.remaining() < prompt || world.spare_failed_at.get().is_some_and(was_too_young);
+        let may_be_lost = lease.remaining() < world.plan.prompt();
         let limit = retry_limit();
         match cancel_after(patience, lease.release()).await {
             Some(Ok(())) => world.call(id).outcome = Outcome::Released,

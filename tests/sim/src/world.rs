@@ -49,8 +49,6 @@ pub(crate) struct World {
     pub(crate) is_calm: Cell<bool>,
     /// The outages so far. They only happen in the last phase with random calls.
     pub(crate) outages: RefCell<Vec<Outage>>,
-    /// The last time at which a spare server failed in a calm phase.
-    pub(crate) spare_failed_at: Cell<Option<Time>>,
     /// Signals each request, so that a fault can hit in the middle of an exchange.
     pub(crate) request_served: Notify,
     /// Signals each new lease.
@@ -72,7 +70,6 @@ impl World {
             safety: RefCell::default(),
             is_calm: Cell::new(true),
             outages: RefCell::default(),
-            spare_failed_at: Cell::new(None),
             request_served: Notify::new(),
             lease_granted: Notify::new(),
             fingerprint: RefCell::default(),
@@ -104,7 +101,7 @@ impl World {
     }
 }
 
-/// Shortens a request: a script to its arguments, and an owner value to its ticket and its call.
+/// Shortens a request: a script to its arguments, and an owner value to its id and its call.
 fn describe(request: &[String]) -> String {
     let is_script = request[0].starts_with("EVAL");
     let words = request.iter().skip(if is_script { 3 } else { 0 });

@@ -32,16 +32,18 @@ pub(crate) static INSPECT: ForkSafeLazy<Script> = script!("lua/inspect.lua");
 pub(crate) mod quorum {
     use super::{ForkSafeLazy, Script};
 
-    pub(crate) static ACQUIRE: ForkSafeLazy<Script> =
-        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_acquire.lua");
-    pub(crate) static RELEASE: ForkSafeLazy<Script> =
-        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_release.lua");
+    pub(crate) static VOTE: ForkSafeLazy<Script> =
+        script!("quorum/lua/service.lua", "quorum/lua/common.lua", "quorum/lua/vote.lua");
+    pub(crate) static UNDO: ForkSafeLazy<Script> =
+        script!("quorum/lua/service.lua", "quorum/lua/common.lua", "quorum/lua/undo.lua");
     pub(crate) static RENEW: ForkSafeLazy<Script> =
-        script!("lua/common.lua", "lua/quorum_renew.lua");
+        script!("quorum/lua/service.lua", "quorum/lua/common.lua", "quorum/lua/renew.lua");
+    pub(crate) static RELEASE: ForkSafeLazy<Script> =
+        script!("quorum/lua/service.lua", "quorum/lua/common.lua", "quorum/lua/release.lua");
     pub(crate) static FORCE_RELEASE: ForkSafeLazy<Script> =
-        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_force_release.lua");
+        script!("quorum/lua/service.lua", "quorum/lua/common.lua", "quorum/lua/force_release.lua");
     pub(crate) static STATUS: ForkSafeLazy<Script> =
-        script!("lua/common.lua", "lua/quorum_queue.lua", "lua/quorum_status.lua");
+        script!("quorum/lua/service.lua", "quorum/lua/status.lua");
 }
 
 pub(crate) static CHECK_PERMISSIONS: ForkSafeLazy<Script> = script!("lua/check_permissions.lua");

@@ -225,26 +225,6 @@ async fn g1_a_clock_that_steps_forward_ends_one_vote_and_the_doctor_reports_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_a_waiter_with_a_stale_clock_does_not_jump_the_queue() {
-    let quorum = Quorum::start_with_clocks();
-    let stale = quorum.client().await;
-    quorum.servers.iter().for_each(|server| server.step_clock(3_600));
-    let fresh = quorum.client().await;
-    let holder = lock(&fresh, "a", TTL).acquire().await.unwrap();
-    let first = spawn_waiter(&fresh, &lock(&fresh, "a", TTL)).await;
-    let second = lock(&stale, "a", TTL);
-    let second = tokio::spawn(async move { second.acquire().await });
-    wait_until("two waiters, and none since an hour", || async {
-        let queue = fresh.inspect("a").await.unwrap().queue;
-        queue.len() == 2 && queue.iter().all(|waiter| waiter.waiting < ms(600_000))
-    })
-    .await;
-    holder.release().await.unwrap();
-    expect_soon("the first waiter", first).await.unwrap().release().await.unwrap();
-    expect_soon("the second waiter", second).await.unwrap().unwrap().release().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_an_acquire_that_fails_for_good_leaves_nothing_behind() {
     let quorum = Quorum::start(3);
     let client = quorum.client().await;
@@ -258,7 +238,7 @@ async fn g7_an_acquire_that_fails_for_good_leaves_nothing_behind() {
         assert_eq!(error.kind().code(), "AUTH_FAILED", "{error}");
     }
     set_permission("+evalsha");
-    // A ballot that lived on would ask again within a poll interval.
+    // An attempt that lived on would ask again within a poll interval.
     tokio::time::sleep(TTL / 2).await;
     for server in &quorum.servers {
         assert!(!server.query::<bool>(&["EXISTS", "fencelock:a"]));

@@ -1,36 +1,38 @@
 //! Merges the lock info from all quorum servers, for diagnostics and forced releases.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::join;
-use futures_util::stream::FuturesUnordered;
-use redis::Value;
 
 use super::QuorumInner;
 use super::node::Node;
-use crate::backend::redis::RedisInner;
-use crate::backend::redis::owner_value::LockValue;
-use crate::backend::redis::replies::newer_layout_error;
-use crate::backend::redis::scripts;
+use super::replies::Wait;
+use crate::backend::redis::scripts::quorum::FORCE_RELEASE;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::{HolderInfo, LockInfo};
 use crate::error::Result;
 use crate::name::Name;
-use crate::runtime::clock::{Instant, with_timeout};
+use crate::runtime::clock::Instant;
 
 /// The minimum wait for the other servers after a majority has replied.
 const MIN_STRAGGLER_WAIT: Duration = Duration::from_millis(100);
 
 impl QuorumInner {
     pub(super) async fn inspect(&self, name: &Name) -> Result<LockInfo> {
-        Ok(self.merge_into_majority_view(self.query_all(|node| node.redis.inspect(name)).await?))
+        let inspect = |node: Arc<Node>| {
+            let name = name.clone();
+            async move { node.redis.inspect(&name).await }
+        };
+        Ok(self.merge_into_majority_view(self.query_all(inspect).await?))
     }
 
     pub(super) async fn list(&self) -> Result<Vec<LockInfo>> {
         let mut names = BTreeMap::<String, Vec<LockInfo>>::new();
-        for info in self.query_all(|node| node.redis.list()).await?.into_iter().flatten() {
+        let lists = self.query_all(|node| async move { node.redis.list().await }).await?;
+        for info in lists.into_iter().flatten() {
             names.entry(info.name.clone()).or_default().push(info);
         }
         let infos = names.into_values().map(|infos| self.merge_into_majority_view(infos));
@@ -39,76 +41,58 @@ impl QuorumInner {
 
     /// Force-releases the lease that holds a majority of the votes.
     pub(super) async fn force_release(&self, name: &Name) -> Result<bool> {
-        let RedisInner { prefix, channel_prefix, .. } = &self.nodes[0].redis;
-        let keys = prefix.keys(name);
-        let mut get = redis::cmd("GET");
-        get.arg(&keys.lock);
-        let values = self.query_all(|node| node.redis.run(&scripts::INSPECT, &get, 0)).await?;
-        let votes = |value: &Value| values.iter().filter(|other| *other == value).count();
-        let Some(Value::BulkString(holder)) = values.iter().find(|v| votes(v) >= self.majority())
-        else {
+        let read = |node: Arc<Node>| {
+            let name = name.clone();
+            async move { node.redis.holder_values(&name).await }
+        };
+        let values = self.query_all(read).await?.concat();
+        let votes = |value| values.iter().filter(|other| *other == value).count();
+        let Some(holder) = values.iter().find(|value| votes(*value) >= self.majority()) else {
             return Ok(false);
         };
-        if LockValue::parse(holder) == LockValue::Newer {
-            return Err(newer_layout_error());
-        }
-        let mut call = scripts::quorum::FORCE_RELEASE.call(4);
-        call.arg(&keys.lock).arg(keys.queue()).arg(keys.record()).arg(prefix.quorum_status_key());
-        call.arg(holder).arg(channel_prefix);
-        let replies = self
-            .query_all(|node| node.redis.run(&scripts::quorum::FORCE_RELEASE, &call, 0))
-            .await?;
-        Ok(replies.iter().filter(|reply| **reply == Value::Int(1)).count()
-            > self.max_failed_nodes())
+        let revoke = |node: Arc<Node>| {
+            let mut call = node.call(&FORCE_RELEASE, name);
+            call.arg(holder).arg(node.longest_ttl_ms);
+            async move { node.run::<bool>(&FORCE_RELEASE, &call).await }
+        };
+        Ok(self.query_all(revoke).await?.contains(&true))
     }
 
     /// Returns the quorum's guarantees. Of each server's own guarantees, only "memory" and "clock"
     /// matter. A restart or failover is safe, because the server then stops voting until
     /// `longest_ttl` has passed.
     pub(super) async fn guarantees(&self) -> Result<Vec<Guarantee>> {
-        let (mut all, per_node) =
-            join(self.check_servers(), self.query_all(|node| node.redis.guarantees())).await;
+        let (mut all, per_node) = join(
+            self.check_servers(),
+            self.query_all(|node| async move { node.redis.guarantees().await }),
+        )
+        .await;
         let matters = |guarantee: &Guarantee| ["memory", "clock"].contains(&guarantee.subject);
         all.extend(per_node?.into_iter().flatten().filter(matters));
         Ok(Guarantee::worst_per_subject(all))
     }
 
     pub(super) async fn eviction_risk(&self) -> Result<Option<Guarantee>> {
-        let per_node = self.query_all(|node| node.redis.eviction_risk()).await?;
+        let per_node =
+            self.query_all(|node| async move { node.redis.eviction_risk().await }).await?;
         Ok(per_node.into_iter().flatten().next())
     }
 
     /// Queries all servers, and returns the successful replies. Once a majority has replied, the
     /// others get only a short grace period.
-    async fn query_all<'a, T, F: Future<Output = Result<T>> + 'a>(
-        &'a self,
-        query: impl Fn(&'a Node) -> F,
+    async fn query_all<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+        &self,
+        query: impl Fn(Arc<Node>) -> F,
     ) -> Result<Vec<T>> {
-        let (start, mut deadline) = (Instant::now(), Instant::NEVER);
-        let mut requests: FuturesUnordered<_> = self.nodes.iter().map(query).collect();
-        let (mut replies, mut errors) = (Vec::new(), Vec::new());
-        while let Some(Some(reply)) =
-            with_timeout(Instant::now().until(deadline), requests.next()).await
-        {
-            match reply {
-                Ok(reply) => replies.push(reply),
-                Err(error) => errors.push(error),
-            }
-            if replies.len() == self.majority() {
-                let now = Instant::now();
-                deadline = now.plus(start.until(now).max(MIN_STRAGGLER_WAIT));
-            }
+        let wait = Wait { deadline: Instant::NEVER, grace: MIN_STRAGGLER_WAIT };
+        let replies = self.ask_all(wait, query, |_| false).await;
+        if !replies.has_majority() {
+            return Err(self.no_majority_error(&replies));
         }
-        if replies.len() >= self.majority() {
-            Ok(replies)
-        } else {
-            Err(self.no_majority_error(&errors))
-        }
+        Ok(replies.0.into_iter().flatten().flatten().collect())
     }
 
-    /// Merges the servers' lock info into the view that a majority shares. A waiter with a minority
-    /// of the votes is shown as waiting. A waiter known to only a minority is omitted, because it
-    /// is just joining or leaving.
+    /// Merges the servers' lock info into the view that a majority shares.
     fn merge_into_majority_view(&self, infos: Vec<LockInfo>) -> LockInfo {
         let majority_shows = |shows: &dyn Fn(&LockInfo) -> bool| {
             infos.iter().filter(|i| shows(i)).count() >= self.majority()
@@ -142,9 +126,8 @@ impl QuorumInner {
                 queue.entry(&waiter.owner).or_insert(waiter);
             }
         }
-        // Owner ids begin with the time at which the waiter started waiting, so they sort in queue
-        // order.
-        let queue = queue.into_values().cloned().collect();
+        let mut queue: Vec<_> = queue.into_values().cloned().collect();
+        queue.sort_by_key(|waiter| Reverse(waiter.waiting));
         LockInfo::new(&infos[0].name, holder.into_iter().collect(), queue)
     }
 }

@@ -1,76 +1,58 @@
 //! Reads and sets the status of the servers, when a client connects and for `doctor`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
-use redis::from_redis_value;
-
 use super::QuorumInner;
-use super::clock::{MAX_CLOCK_SKEW, Sample};
-use crate::backend::redis::{scripts, whole_millis};
+use super::node::Node;
+use super::replies::{Replies, Wait};
+use crate::backend::redis::scripts::quorum::STATUS;
 use crate::diagnostics::describe::HumanDuration;
 use crate::diagnostics::guarantees::{Guarantee, Safety};
-use crate::error::{ErrorKind, Result};
-use crate::runtime::clock::{Instant, sleep, with_timeout};
+use crate::error::{Error, ErrorKind, Result};
+use crate::runtime::clock::{Instant, sleep};
 
 /// The time that a client gives another client to finish the initialization of a new quorum.
 const INITIALIZATION_WAIT: Duration = Duration::from_millis(100);
+/// The tolerated difference between two servers' clocks.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
-/// A server's service state. Only a server that is in service may vote.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ServiceState {
-    InService,
-    OutOfService,
-    /// The server has lost its data, or it is new.
-    Uninitialized,
-}
-
-/// The reply of `quorum_status.lua`.
+/// The reply of `lua/status.lua`.
 struct Status {
-    node: usize,
-    state: ServiceState,
+    node: Arc<Node>,
+    is_in_service: bool,
+    /// True if the server is new, or has lost its data.
+    is_new: bool,
     /// The run id, a space, and a text that changes with each loss of data.
     epoch: String,
-    clock: Sample,
+    /// The server's Unix time.
+    time: Duration,
+    round_trip: Duration,
 }
 
 impl QuorumInner {
     /// Checks the servers, and puts them in service if all of them are new.
     pub(super) async fn handshake(&self, limit: Duration) -> Result<()> {
-        let deadline = Instant::now().plus(limit);
-        let check = |node: usize| async move {
-            self.nodes[node].redis.handshake().await?;
-            self.run_status_script(node, &["read"]).await
+        let check = |node: Arc<Node>| async move {
+            node.redis.handshake().await?;
+            node.status("read", String::new()).await
         };
-        let check_in_time = |node: usize| async move {
-            let status = with_timeout(Instant::now().until(deadline), check(node)).await;
-            status.unwrap_or_else(|| Err(self.nodes[node].no_reply_error()))
+        // Only the initialization of a new quorum needs a reply from every server.
+        let is_decided = |replies: &Replies<Status>| {
+            replies.has_majority() && replies.values().any(|status| !status.is_new)
         };
-        let mut checks: FuturesUnordered<_> = (0..self.nodes.len()).map(check_in_time).collect();
-        let (mut replies, mut errors) = (Vec::new(), Vec::new());
-        while let Some(reply) = checks.next().await {
-            match reply {
-                Ok(status) => replies.push(status),
-                Err(error) if error.kind() == ErrorKind::InvalidArgument => return Err(error),
-                Err(error) => errors.push(error),
-            }
-            // Only the initialization of a new quorum needs a reply from every server.
-            let is_initialized = count(&replies, ServiceState::Uninitialized) < replies.len();
-            if is_initialized && replies.len() >= self.majority() {
-                break;
-            }
+        let wait = Wait { deadline: Instant::now().plus(limit), grace: limit };
+        let replies = self.ask_all(wait, check, is_decided).await;
+        let mut errors = replies.0.iter().flatten().filter_map(|reply| reply.as_ref().err());
+        if let Some(error) = errors.find(|error| error.kind() == ErrorKind::InvalidArgument) {
+            return Err(Error::invalid(error.to_string()));
         }
-        if replies.len() < self.majority() {
-            return Err(self.no_majority_error(&errors));
+        if !replies.has_majority() {
+            return Err(self.no_majority_error(&replies));
         }
-        let new = count(&replies, ServiceState::Uninitialized);
-        let is_new = new == self.nodes.len();
-        if is_new && self.initialize(&replies).await {
-            return Ok(());
-        }
-        if is_new || new > 0 && count(&replies, ServiceState::InService) > 0 {
+        let new = Vec::from_iter(replies.values().filter(|status| status.is_new));
+        let is_initialized = new.len() == self.nodes.len() && self.initialize(&new).await;
+        if !is_initialized && !new.is_empty() {
             sleep(INITIALIZATION_WAIT).await;
         }
         Ok(())
@@ -81,37 +63,37 @@ impl QuorumInner {
     ///
     /// The reports came at different times. In between, another client may have initialized the
     /// servers, and one of them may have lost its votes. A second round rules that out.
-    async fn initialize(&self, reports: &[Status]) -> bool {
-        let again = self.run_status_script_everywhere("read").await;
-        let is_still_new = |first: &Status| {
-            let second = again[first.node].as_ref();
-            second.is_ok_and(|s| s.epoch == first.epoch && s.state != ServiceState::InService)
+    async fn initialize(&self, reports: &[&Status]) -> bool {
+        let again = self.ask_for_status("read", &[]).await;
+        let is_still_new = |status: &&Status| {
+            status.epoch == reports[status.node.index].epoch && !status.is_in_service
         };
-        if !reports.iter().all(is_still_new) {
+        if again.values().filter(is_still_new).count() < self.nodes.len() {
             return false;
         }
-        let initialize = async |status: &Status| {
-            self.run_status_script(status.node, &["init", &status.epoch]).await
-        };
-        join_all(reports.iter().map(initialize)).await;
+        self.ask_for_status("init", reports).await;
         true
+    }
+
+    /// Shortens the servers' waits. Call it only if all reply, and no majority is in service.
+    pub(super) async fn count_waits_from_restarts(&self) {
+        self.ask_for_status("uptime", &[]).await;
     }
 
     /// Checks each server, and returns the guarantees "outage" and, if the clocks differ, "clock".
     /// As a side effect, a restarted server starts or ends its wait, as it would for an acquire.
     pub(super) async fn check_servers(&self) -> Vec<Guarantee> {
-        let mut replies = self.run_status_script_everywhere("guard").await;
-        if replies.iter().all(Result::is_ok)
-            && count(replies.iter().flatten(), ServiceState::InService) < self.majority()
-        {
-            replies = self.run_status_script_everywhere("uptime").await;
+        let mut replies = self.ask_for_status("guard", &[]).await;
+        if replies.reachable() == self.nodes.len() && !replies.is_majority(|s| s.is_in_service) {
+            replies = self.ask_for_status("uptime", &[]).await;
         }
-        let describe_problem = |reply: &Result<Status>| match reply {
-            Ok(status) if status.state == ServiceState::InService => String::new(),
-            Ok(status) => format!(" {}.", self.nodes[status.node].out_of_service_error()),
-            Err(error) => format!(" {error}."),
+        let describe_problem = |node: &Arc<Node>| match &replies.0[node.index] {
+            Some(Ok(status)) if status.is_in_service => String::new(),
+            Some(Ok(_)) => format!(" {}.", node.out_of_service_error()),
+            Some(Err(error)) => format!(" {error}."),
+            None => format!(" {}.", node.no_reply_error()),
         };
-        let problems: String = replies.iter().map(describe_problem).collect();
+        let problems: String = self.nodes.iter().map(describe_problem).collect();
         let (safety, state) = match problems.as_str() {
             "" => (Safety::Safe, " A restarted server stays out until its locks have ended."),
             problems => (Safety::Risk, problems),
@@ -120,57 +102,48 @@ impl QuorumInner {
         let text = format!(
             "The quorum is experimental. Locks need {majority} of {servers} servers.{state}"
         );
-        let skew = self.check_clocks(&replies.into_iter().flatten().collect::<Vec<_>>());
-        [Guarantee::new("outage", safety, text)].into_iter().chain(skew).collect()
+        [Guarantee::new("outage", safety, text)].into_iter().chain(check_clocks(&replies)).collect()
     }
 
-    /// Returns a risk if the clocks of two servers are more than [`MAX_CLOCK_SKEW`] apart.
-    fn check_clocks(&self, replies: &[Status]) -> Option<Guarantee> {
-        let pairs = replies.iter().flat_map(|ahead| {
-            replies
-                .iter()
-                .map(|other| (ahead.clock.lead_over(&other.clock), ahead.node, other.node))
-        });
-        let (lead, ahead, behind) = pairs.max().filter(|(lead, ..)| *lead > MAX_CLOCK_SKEW)?;
-        let text = format!(
-            "The clock of {} is {} ahead of {}. Votes end early if a clock jumps forward, and tokens can fall after a restart.",
-            self.nodes[ahead].redis.server,
-            HumanDuration(lead),
-            self.nodes[behind].redis.server,
-        );
-        Some(Guarantee::new("clock", Safety::Risk, text).with_remedy("chronyc tracking"))
-    }
-
-    async fn run_status_script_everywhere(&self, action: &str) -> Vec<Result<Status>> {
-        let run = |node: usize| async move {
-            let limit = self.request_timeout / 2;
-            let status = with_timeout(limit, self.run_status_script(node, &[action])).await;
-            status.unwrap_or_else(|| Err(self.nodes[node].no_reply_error()))
+    async fn ask_for_status(&self, action: &'static str, reports: &[&Status]) -> Replies<Status> {
+        let request = |node: Arc<Node>| {
+            let epoch = reports.get(node.index).map(|status| status.epoch.clone());
+            node.status(action, epoch.unwrap_or_default())
         };
-        join_all((0..self.nodes.len()).map(run)).await
-    }
-
-    /// Runs `quorum_status.lua`, which describes the actions.
-    async fn run_status_script(&self, node: usize, action: &[&str]) -> Result<Status> {
-        let redis = &self.nodes[node].redis;
-        let mut call = scripts::quorum::STATUS.call(1);
-        call.arg(redis.prefix.quorum_status_key()).arg(whole_millis(self.longest_ttl)).arg(action);
-        let sent = Instant::now();
-        let reply = redis.run(&scripts::quorum::STATUS, &call, 0).await?;
-        let (state, time, epoch): (String, _, String) = from_redis_value(reply)
-            .map_err(|_| redis.server.unexpected_reply_error("the handshake"))?;
-        let clock = Sample::new(time, sent, Instant::now());
-        let run_id = epoch.split(' ').next().unwrap_or_default();
-        self.record_server(node, run_id.as_bytes(), clock)?;
-        let state = match state.as_str() {
-            "in" => ServiceState::InService,
-            "none" => ServiceState::Uninitialized,
-            _ => ServiceState::OutOfService,
-        };
-        Ok(Status { node, state, epoch, clock })
+        self.ask_all(self.wait(Duration::MAX, self.request_timeout / 2), request, |_| false).await
     }
 }
 
-fn count<'a>(replies: impl IntoIterator<Item = &'a Status>, state: ServiceState) -> usize {
-    replies.into_iter().filter(|status| status.state == state).count()
+impl Node {
+    /// Runs `lua/status.lua`, which describes the actions.
+    async fn status(self: Arc<Self>, action: &str, epoch: String) -> Result<Status> {
+        let (mut call, sent) = (STATUS.call(1), Instant::now());
+        call.arg(self.redis.prefix.quorum_status_key());
+        call.arg(self.longest_ttl_ms).arg(action).arg(epoch);
+        let (state, micros, epoch): (String, u64, String) = self.run(&STATUS, &call).await?;
+        self.check_identity(epoch.split(' ').next().unwrap_or_default())?;
+        Ok(Status {
+            node: self,
+            is_in_service: state == "in",
+            is_new: state == "none",
+            epoch,
+            time: Duration::from_micros(micros),
+            round_trip: sent.until(Instant::now()),
+        })
+    }
+}
+
+/// Returns a risk if the clocks of two servers are more than [`MAX_CLOCK_SKEW`] apart.
+fn check_clocks(replies: &Replies<Status>) -> Option<Guarantee> {
+    let ahead = replies.values().max_by_key(|status| status.time)?;
+    let behind = replies.values().min_by_key(|status| status.time)?;
+    let lead = (ahead.time - behind.time).saturating_sub(ahead.round_trip);
+    let text = format!(
+        "The clock of {} is {} ahead of {}. Votes end early if a clock jumps forward, and tokens can fall after a restart.",
+        ahead.node.redis.server,
+        HumanDuration(lead),
+        behind.node.redis.server,
+    );
+    let risk = Guarantee::new("clock", Safety::Risk, text).with_remedy("chronyc tracking");
+    (lead > MAX_CLOCK_SKEW).then_some(risk)
 }

@@ -1,4 +1,4 @@
--- Reads or sets the status of one server, which quorum_queue.lua describes. If the status predates
+-- Reads or sets the status of one server, which service.lua describes. If the status predates
 -- the server's last restart or promotion, every action takes the server out of service.
 -- KEYS: the status
 -- ARGV: 1 ms for which the server stays out of service, 2 action, 3 epoch. The actions are:
@@ -15,8 +15,8 @@ end
 local epoch = run_id .. ' ' .. data_losses()
 -- Another client's acquire may have taken the new server out of service in the meantime.
 if action == 'init' and ARGV[3] == epoch then
-  write_status('in', now())
+  write_status('in', now)
 elseif has_status or action ~= 'read' then
   update_status(ARGV[1], action == 'uptime')
 end
-return {state or 'none', now(), epoch}
+return {state or 'none', now, epoch}

@@ -1,0 +1,89 @@
+//! Renews and releases leases.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::QuorumInner;
+use super::node::Node;
+use super::node::VoteState::{self, Gained, Kept, Missing, OutOfService, Released, Revoked};
+use super::replies::Replies;
+use crate::error::{Error, Result};
+use crate::protocol::messages::{LockRequest, ReleaseReply, RenewReply, Renewal};
+use crate::protocol::timing::Validity;
+use crate::token::Token;
+
+impl QuorumInner {
+    pub(super) async fn renew(&self, leases: Arc<[Renewal]>) -> Vec<Result<RenewReply>> {
+        let renew = |node: Arc<Node>| {
+            let leases = leases.clone();
+            async move {
+                let mut states = node.renew(&leases, true).await;
+                // A server that failed must not shorten the wait for the others.
+                let has_failed = states.iter().all(Result::is_err);
+                states.pop_if(|_| has_failed).transpose()?;
+                Ok(states)
+            }
+        };
+        let outcome = |replies: &Replies<Vec<Result<VoteState>>>, lease: usize| {
+            let states = replies.values().flat_map(|states| &states[lease]).copied();
+            if self.is_lost(states.clone()) {
+                return Some(RenewReply::Lost);
+            }
+            let votes = states.filter(|state| matches!(state, Kept | Gained)).count();
+            (votes >= self.majority()).then_some(RenewReply::Renewed(Validity::FullTtl))
+        };
+        let is_decided = |replies: &_| (0..leases.len()).all(|i| outcome(replies, i).is_some());
+        let ttl = leases.iter().map(|lease| lease.waiter.ttl).min().unwrap_or_default();
+        let wait = self.wait(Duration::MAX, self.voter_grace(ttl));
+        let replies = self.ask_all(wait, renew, is_decided).await;
+        let error = || Error::unavailable(self.no_majority_error(&replies).to_string());
+        (0..leases.len()).map(|lease| outcome(&replies, lease).ok_or_else(error)).collect()
+    }
+
+    pub(super) async fn release(
+        &self,
+        waiter: &Arc<LockRequest>,
+        token: Option<Token>,
+        cooldown: Duration,
+    ) -> Result<ReleaseReply> {
+        let unanswered = self.callers.remove(waiter);
+        let release = |node: Arc<Node>| {
+            let tombstone = unanswered.as_ref().is_none_or(|sent| sent.needs_tombstone(node.index));
+            node.release(waiter.clone(), token, cooldown, tombstone)
+        };
+        // A repeated release finds the record of the first one.
+        let is_repeated = unanswered.is_none();
+        let was_held = |replies: &Replies<(VoteState, bool)>| {
+            let mut states = replies
+                .values()
+                .map(|&(state, _)| if state == Released && is_repeated { Kept } else { state });
+            !self.is_lost(states.clone()) && states.any(|state| state == Kept)
+        };
+        let is_decided =
+            |replies: &Replies<_>| replies.has_majority() && (token.is_none() || was_held(replies));
+        let wait = self.wait(Duration::MAX, self.voter_grace(waiter.ttl));
+        let replies = self.ask_all(wait, release, is_decided).await;
+        if !replies.has_majority() {
+            return Err(self.no_majority_error(&replies));
+        }
+        let is_wanted = replies.values().any(|(_, is_wanted)| *is_wanted);
+        if !is_wanted && let Some(next) = self.callers.first_waiter(&waiter.name) {
+            self.events.on_lock_changed(next);
+        }
+        Ok(if was_held(&replies) { ReleaseReply::Released } else { ReleaseReply::Lost })
+    }
+
+    /// Returns the time to wait for a slow server whose vote decides. It leaves time for a retry.
+    pub(super) fn voter_grace(&self, ttl: Duration) -> Duration {
+        (ttl / 8).min(self.request_timeout / 4)
+    }
+
+    /// Returns true if a lease was revoked, or a majority could have voted for another caller. A
+    /// majority that is out of service can't renew the lease either.
+    fn is_lost(&self, states: impl Iterator<Item = VoteState> + Clone) -> bool {
+        let count = |kinds: &[VoteState]| states.clone().filter(|s| kinds.contains(s)).count();
+        count(&[Revoked]) > 0
+            || count(&[Gained, Missing, Released]) >= self.majority()
+            || count(&[OutOfService]) >= self.majority()
+    }
+}
