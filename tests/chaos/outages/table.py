@@ -242,7 +242,8 @@ def measure(row: Row) -> tuple[str, bool]:
     outage = f"{run.outage:.1f} s" if run.outage else "none"
     if run.outage >= TTL / 2:
         outage += ", longer than the promise covers"
-    lines, costs = [], []
+    lines: list[str] = []
+    costs = []
     for library, events in run.events.items():
         cost = count(events, run.fault_start, run.outage)
         heading = "| | |" if lines else f"| {row} | {outage} |"
