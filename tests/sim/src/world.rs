@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio::sync::Notify;
 
 use crate::database::Database;
-use crate::executor::{Process, Time, now};
+use crate::executor::{Process, now};
 use crate::outages::Outage;
 use crate::plan::Plan;
 use crate::redis::{Frame, Redis};

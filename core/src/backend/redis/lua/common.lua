@@ -1,6 +1,5 @@
 -- The first part of each script that can give the lock to a waiter.
--- KEYS: lock, queue, token record, then the keys of queue.lua or quorum_queue.lua (all in one
---   cluster slot)
+-- KEYS: lock, queue, token record, then the keys of queue.lua (all in one cluster slot)
 -- ARGV: 1 owner value (in force_release, the value to end), 2 channel prefix
 --
 -- owner value     fl1:<32 hex owner id>:<16 hex client id>:<ttl ms>[+][:text]. The text can begin

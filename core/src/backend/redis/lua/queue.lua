@@ -1,4 +1,4 @@
--- Functions that grant the lock and choose tokens, except in a quorum. They follow common.lua.
+-- Functions that grant the lock and choose tokens. They follow common.lua.
 -- KEYS: see common.lua. The fourth key stores the shared leases.
 --
 -- Leases with a limit above 1 can share the lock. Then the lock has no owner value, but

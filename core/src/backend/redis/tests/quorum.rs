@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::backend::redis::{Prefix, Quorum};
+use crate::protocol::messages::{ReleaseReply, RenewReply, Renewal};
 use crate::protocol::owner::ClientId;
 
 const HOUR: u64 = 3_600_000;
@@ -101,6 +102,12 @@ impl QuorumNode {
     fn renew(&mut self, owner: &str, token: u64, ttl: u64) -> String {
         self.script::<(String, String)>(&scripts::quorum::RENEW, owner, (ttl, token, HOUR, true)).0
     }
+}
+
+async fn connect_to_quorum(servers: &[RedisServer; 3], events: Arc<Registry>) -> Quorum {
+    let hosts = servers.each_ref().map(RedisServer::host).join(",");
+    let settings = ClientOptions::new().into_settings(BackendKind::Quorum).unwrap();
+    Quorum::connect(&target(&format!("redis-quorum://{hosts}/")), &settings, events).await.unwrap()
 }
 
 /// Returns the owner value of a new client's caller.
@@ -289,10 +296,7 @@ fn g1_a_late_initialization_does_not_count_after_a_restart_or_a_flush() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn g7_a_request_that_arrives_after_its_withdrawal_gets_no_vote_slow() {
     let servers = [0; 3].map(|_| RedisServer::start());
-    let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port())).join(",");
-    let settings = ClientOptions::new().into_settings(BackendKind::Quorum).unwrap();
-    let target = target(&format!("redis-quorum://{hosts}/"));
-    let quorum = Quorum::connect(&target, &settings, Arc::<Registry>::default()).await.unwrap();
+    let quorum = connect_to_quorum(&servers, Arc::default()).await;
     let (ended, live) = (waiter("n", TTL), waiter("n", TTL));
     quorum.release(&ended, None, true).await.unwrap();
     let reply = quorum.acquire(&ended, AcquireMode::Enqueue).await;
@@ -315,4 +319,64 @@ fn g1_no_late_request_shortens_a_vote() {
         left(&lock).min(left(&record)) > HOUR / 2
     });
     assert_eq!(is_kept, [true; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_slow() {
+    for is_flushed in [false, true] {
+        let mut servers = [0; 3].map(|_| RedisServer::start());
+        let quorum = connect_to_quorum(&servers, Arc::default()).await;
+        let (lease, KeyNames { lock, record, .. }) = (waiter("n", TTL), keys("n"));
+        servers[0].query::<()>(&["SET", &record, "4000000000000000 0 0"]);
+        servers[2].query::<()>(&["SET", &lock, "rival"]);
+        let token = loop {
+            if let Ok(AcquireReply::Granted(token, _)) =
+                quorum.acquire(&lease, AcquireMode::Poll).await
+            {
+                break token;
+            }
+        };
+        assert!(token.get() > 4_000_000_000_000_000);
+        assert!(
+            servers[1].query::<String>(&["GET", &record]).starts_with(&token.get().to_string())
+        );
+        servers[2].query::<()>(&["DEL", &lock]);
+        if is_flushed {
+            servers[0].query::<()>(&["FLUSHALL"]);
+        } else {
+            servers[0].kill();
+        }
+        let replies = quorum.renew(vec![Renewal::new(lease.clone(), token)]).await.unwrap();
+        assert!(matches!(replies[0], Ok(RenewReply::Renewed(_))), "{replies:?}");
+        for _ in 0..2 {
+            assert_eq!(
+                quorum.release(&lease, Some(token), false).await.unwrap(),
+                ReleaseReply::Released
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_a_release_wakes_the_waiter_of_its_client_slow() {
+    let (servers, events) = ([0; 3].map(|_| RedisServer::start()), Arc::<Registry>::default());
+    let quorum = connect_to_quorum(&servers, events.clone()).await;
+    let (holder, next) = (waiter("n", TTL), waiter("n", TTL));
+    let inbox = events.add_waiter(next.owner);
+    let token = expect_granted(quorum.acquire(&holder, AcquireMode::Try).await.unwrap());
+    quorum.acquire(&next, AcquireMode::Enqueue).await.unwrap();
+    quorum.release(&holder, Some(token), false).await.unwrap();
+    assert!(futures_util::FutureExt::now_or_never(inbox.next()).is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g1_uptime_ends_no_wait_while_a_server_is_away_slow() {
+    let mut servers = [0; 3].map(|_| RedisServer::start_with_clock());
+    let quorum = connect_to_quorum(&servers, Arc::default()).await;
+    servers[0].freeze();
+    servers[1].restart();
+    servers[1].step_clock(3_600);
+    for _ in 0..2 {
+        quorum.acquire(&waiter("n", TTL), AcquireMode::Try).await.unwrap_err();
+    }
 }
