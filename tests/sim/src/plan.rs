@@ -97,6 +97,9 @@ impl Plan {
         let ttl = Duration::from_millis(pick(&[
             500, 500, 2_000, 2_000, 2_000, 8_000, 8_000, 30_000, 60_000,
         ]));
+        // The waiters of a quorum poll, so a long ttl costs many requests.
+        let is_capped = topology == Topology::Quorum && ttl.as_secs() > 2 && chance(0.8);
+        let ttl = if is_capped { Duration::from_secs(2) } else { ttl };
         let drift = pick(&[Drift::None, Drift::Clients, Drift::All]);
         Plan {
             topology,

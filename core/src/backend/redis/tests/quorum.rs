@@ -221,7 +221,7 @@ fn g1_a_promoted_replica_gives_no_votes() {
 fn g3_after_a_restart_a_token_comes_from_the_clock_despite_an_old_record() {
     let mut server = QuorumNode::start();
     let record = server.prefix.keys(&Name::new("n").unwrap()).record();
-    redis::cmd("SET").arg(record).arg("7 7 1").exec(&mut server.raw).unwrap();
+    redis::cmd("SET").arg(record).arg("7 7 1 7").exec(&mut server.raw).unwrap();
     let (seconds, _): (u64, u64) = server.run(&["TIME"]);
     server.restart_from_a_snapshot();
     server.status(&["read"], 0);
@@ -327,7 +327,7 @@ async fn g2_g3_a_bare_majority_knows_its_token_and_survives_the_loss_of_a_voter_
         let mut servers = [0; 3].map(|_| RedisServer::start());
         let quorum = connect_to_quorum(&servers, Arc::default()).await;
         let (lease, KeyNames { lock, record, .. }) = (waiter("n", TTL), keys("n"));
-        servers[0].query::<()>(&["SET", &record, "4000000000000000 0 0"]);
+        servers[0].query::<()>(&["SET", &record, "4000000000000000 0 0 0"]);
         servers[2].query::<()>(&["SET", &lock, "rival"]);
         let token = loop {
             if let Ok(AcquireReply::Granted(token, _)) =

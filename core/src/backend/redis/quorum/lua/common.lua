@@ -2,8 +2,8 @@
 -- KEYS: lock, notes, record, status.  ARGV: 1 owner value; see owner_value.rs
 --
 -- lock    string, the owner value that has this server's vote
--- record  string, "token released round": the highest token, the token of the last released lease,
---         and the last round in which the vote was given
+-- record  string, "token released round time": the highest token, the token of the last released
+--         lease, and the round and the server microseconds of the last vote
 -- notes   sorted set, which inspect.lua reads like the queue of a single server:
 --         - a waiter's owner value -> server microseconds of its first request
 --         - a mark -> MARK_BASE + expiry in microseconds. The marks are "<owner id>" for a live
@@ -23,13 +23,14 @@ local function client_id(owner)
 end
 
 local caller, id, holder = ARGV[1], owner_id(ARGV[1]), redis.call('GET', LOCK)
-local token, released, round = string.match(redis.call('GET', RECORD) or '', '^(%d+) (%d+) (%d+)$')
-token, released, round = tonumber(token or 0), tonumber(released or 0), tonumber(round or LAST_ROUND)
+local record = {string.match(redis.call('GET', RECORD) or '', '^(%d+) (%d+) (%d+) (%d+)$')}
+local token, released = tonumber(record[1] or 0), tonumber(record[2] or 0)
+local round, voted_at = tonumber(record[3] or LAST_ROUND), tonumber(record[4] or now)
 
 -- The record outlives the vote, and lasts until the clock has passed the token.
 local function write_record()
   local ttl = math.max(redis.call('PTTL', LOCK), math.floor((token - now) / 1000))
-  local text = string.format('%.0f %.0f %.0f', token, released, round)
+  local text = string.format('%.0f %.0f %.0f %.0f', token, released, round, voted_at)
   redis.call('SET', RECORD, text, 'PX', RECORD_TTL + ttl)
 end
 

@@ -28,10 +28,10 @@ elseif holder or mode == 'behind' or has_mark('reserved')
     set_mark(id, WAITER_TTL)
     redis.call('ZADD', NOTES, 'NX', now, caller)
   end
-  local age = math.max(now - token, 0)
+  local age = math.max(now - voted_at, 0)
   return {holder and 'taken' or 'wanted', run_id, age, string.sub(holder or '', 1, 36)}
 else
-  token, round = math.max(token + 1, now - now % TICK), new_round
+  token, round, voted_at = math.max(token + 1, now - now % TICK), new_round, now
   assert(token < 2 ^ 53, 'the stored token of this lock is damaged')
   redis.call('SET', LOCK, caller, 'PX', ttl)
 end
