@@ -402,8 +402,7 @@ void fencelock_client_options_set_prefix(fencelock_client_options *options, cons
 /**
  * Sets the database and collection for the locks (MongoDB).
  *
- * @param collection UTF-8, copied: "database.collection". The default is "fencelock_locks" in
- *        the URL's database, or else "fencelock.locks".
+ * @param collection UTF-8, copied: "database.collection". The default is "fencelock.locks".
  */
 void fencelock_client_options_set_collection(fencelock_client_options *options,
                                              const char *collection);

@@ -242,7 +242,7 @@ pub fn check_timeout(timeout: Option<Duration>) -> Result<()> {
 /// | `connect_timeout` | `fl.connect_timeout_ms` | 5 s | 1 ms to 1 h |
 /// | `request_timeout` | `fl.request_timeout_ms` | 2 s | 1 ms to 1 h |
 /// | `prefix` (Redis) | `fl.prefix` | `fencelock:` | no NUL; no braces or one cluster hash tag |
-/// | `collection` (MongoDB) | `fl.collection` | `fencelock_locks` in the URL's database, or else `fencelock.locks` | `database.collection` |
+/// | `collection` (MongoDB) | `fl.collection` | `fencelock.locks` | `database.collection` |
 /// | `root` (ZooKeeper) | `fl.root` | `/fencelock` | an absolute path, below the URL's chroot |
 /// | `node_layout` (ZooKeeper) | `fl.node_layout` | `curator` | `curator`, `kazoo`, `curator-rw`, `kazoo-rw`, `plain` |
 /// | `replicas` (Redis) | `fl.replicas` | 0 | 0 to 100 |

@@ -200,8 +200,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
 
 /// Sets the database and collection for the locks (MongoDB).
 ///
-/// @param collection UTF-8, copied: "database.collection". The default is "fencelock_locks" in
-///        the URL's database, or else "fencelock.locks".
+/// @param collection UTF-8, copied: "database.collection". The default is "fencelock.locks".
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_client_options_set_collection(
     options: *mut fencelock_client_options,

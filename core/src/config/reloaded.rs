@@ -50,12 +50,6 @@ impl<T: Clone> Reloaded<T> {
         state.value.clone()
     }
 
-    /// Makes the next call of [`current`](Self::current) load the value again.
-    #[cfg(feature = "mongodb")]
-    pub(crate) fn expire(&self) {
-        self.state().contents.clear();
-    }
-
     /// Returns the last value, without reading the files.
     pub(crate) fn last(&self) -> T {
         self.state().value.clone()
@@ -66,7 +60,8 @@ impl<T: Clone> Reloaded<T> {
     }
 }
 
-fn read_all(files: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
+/// Returns the contents of each file, or `None` for an unreadable one.
+pub(crate) fn read_all(files: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
     files.iter().map(|file| read(file).ok()).collect()
 }
 

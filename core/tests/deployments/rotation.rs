@@ -155,14 +155,50 @@ async fn g2_mongodb_is_asked_again_at_once_after_it_has_rejected_a_password() {
     // With this option, a client that waits for its next heartbeat would fail the test.
     let options =
         format!("heartbeatFrequencyMS=600000&fl.password_file={}", files.path("password"));
+    let proxy = Proxy::to(server.port());
     let client =
-        Client::connect(&format!("mongodb://app@{}/?{options}", server.host())).await.unwrap();
+        Client::connect(&format!("mongodb://app@{}/?{options}", proxy.host())).await.unwrap();
     let held = lock(&client, "held", ms(60_000)).acquire().await.unwrap();
     let password = files.rotate(1);
-    let error = lock(&client, "other", ms(60_000)).try_acquire().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::AuthFailed, "{error}");
+    block_in_place(|| server.admin(doc! { "updateUser": "app", "pwd": "in no file" }));
+    proxy.close_connections();
+    wait_until("a rejected login", || async {
+        let result = lock(&client, "other", ms(60_000)).try_acquire().await;
+        result.is_err_and(|error| error.kind() == ErrorKind::AuthFailed)
+    })
+    .await;
     block_in_place(|| server.admin(doc! { "updateUser": "app", "pwd": password }));
     wait_until("a renewal", || async { held.renew().await.is_ok() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_no_call_on_mongodb_fails_while_only_the_file_or_the_server_has_the_new_password() {
+    for server_is_first in [false, true] {
+        let (files, server) = (Files::new(), block_in_place(MongoServer::start_with_auth));
+        let role = doc! { "role": "root", "db": "admin" };
+        block_in_place(|| server.create_user("app", "secret 0", role));
+        let (proxy, file) = (Proxy::to(server.port()), files.path("password"));
+        let url = format!("mongodb://app@{}/?fl.password_file={file}", proxy.host());
+        let client = Client::connect(&url).await.unwrap();
+        let held = lock(&client, "held", ms(60_000)).acquire().await.unwrap();
+        let use_lock = async |number| {
+            let lock = lock(&client, &format!("a{number}"), ms(60_000));
+            lock.acquire().await.unwrap().release().await.unwrap();
+        };
+        for changes_server in [server_is_first, !server_is_first] {
+            if changes_server {
+                block_in_place(|| server.admin(doc! { "updateUser": "app", "pwd": "secret 1" }));
+            } else {
+                files.rotate(1);
+            }
+            // Simultaneous calls need new connections.
+            futures_util::future::join_all((0..10).map(&use_lock)).await;
+            held.renew().await.unwrap();
+        }
+        proxy.close_connections();
+        use_lock(0).await;
+        held.release().await.unwrap();
+    }
 }
 
 /// ZooKeeper reads its authorities at its start. Its sessions survive the restart.

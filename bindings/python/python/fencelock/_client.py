@@ -36,8 +36,7 @@ class ClientOptions(TypedDict, total=False):
     longest_ttl: float | None
     """Experimental Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
     collection: str | None
-    """MongoDB: the collection with the locks. Default ``fencelock_locks`` in the URL's database,
-    or else ``fencelock.locks``."""
+    """MongoDB: the collection with the locks. Default ``fencelock.locks``."""
     root: str | None
     """ZooKeeper: the node below which the locks are. Default ``/fencelock``."""
     node_layout: str | None

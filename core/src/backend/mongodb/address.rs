@@ -94,8 +94,8 @@ const UNSUPPORTED_OPTIONS: &[(&str, &str)] = &[
 ];
 const LOGINS: &str = "log in with a password, MONGODB-X509, MONGODB-AWS or PLAIN";
 const HOST_NAMES: &str = "put a host name of the server's certificate in the URL";
-/// The databases that a URL names only to log in. They have no change streams, or no replication.
-const SYSTEM_DATABASES: &[&str] = &["admin", "config", "local", "$external"];
+/// The default ignores the URL's database, so that one name is one lock for all services.
+const DEFAULT_COLLECTION: &str = "fencelock.locks";
 
 /// The database and collection that store the locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,21 +105,10 @@ pub(super) struct Namespace {
 }
 
 impl Namespace {
-    /// Returns the option `collection`, or else the default for the URL's database.
+    /// Checks the URL, and returns the option `collection` or its default.
     pub(super) fn of(target: &BackendUrl, settings: &Settings) -> Result<Self> {
-        let in_url = parse_url(target, settings)?.default_database;
-        let in_url = in_url.as_deref().filter(|name| !SYSTEM_DATABASES.contains(name));
-        if let Some(collection) = &settings.collection {
-            return Self::parse(collection);
-        }
-        match in_url {
-            None | Some("fencelock") => Self::parse("fencelock.locks"),
-            Some(database) if database.contains('.') => Err(Error::invalid(
-                "the URL's database has a dot; name a collection with fl.collection",
-            )),
-            // The service's own lock, which fencelock replaces, may have the collection `locks`.
-            Some(database) => Self::parse(&format!("{database}.fencelock_locks")),
-        }
+        parse_url(target, settings)?;
+        Self::parse(settings.collection.as_deref().unwrap_or(DEFAULT_COLLECTION))
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -278,17 +267,17 @@ mod tests {
     }
 
     #[test]
-    fn g1_locks_are_in_the_database_of_the_url_unless_it_only_serves_the_login() {
+    fn g1_locks_are_in_one_collection_whatever_database_the_url_names() {
         for (path, expected) in [
             ("", "fencelock.locks"),
             ("/?authSource=shop", "fencelock.locks"),
-            ("/shop?authSource=admin", "shop.fencelock_locks"),
+            ("/shop?authSource=admin", "fencelock.locks"),
             ("/fencelock", "fencelock.locks"),
             ("/admin", "fencelock.locks"),
             ("/local", "fencelock.locks"),
             ("/shop?fl.collection=a.b", "a.b"),
-            ("/a.b", "INVALID_ARGUMENT"),
-            ("/shop?authMechanism=PLAIN", "shop.fencelock_locks"),
+            ("/a.b", "fencelock.locks"),
+            ("/shop?authMechanism=PLAIN", "fencelock.locks"),
         ] {
             let (url, options) = BackendUrl::parse(&format!("mongodb://u@h{path}")).unwrap();
             let settings = options.password_file("f").into_settings(BackendKind::MongoDb).unwrap();

@@ -8,19 +8,18 @@
 //! | `l` | the newest token known to have ended without a release |
 //! | `h` | the holders: `o<owner>` → client `c`, `ttl`, granted at `a`, metadata `m`, limit `n`, token `t`, until `u`; `k` is `hand` until the holder claims a handover, else `own`. A released lease in its cooldown is `r<owner>` |
 //! | `u` | when the first of these leases ends; 1970 if there are none |
-//! | `q` | the queue, first waiter first: `o<owner>` → client `c`, `ttl`, last heartbeat `s`, enqueued at `e`, metadata `m`, limit `n`. It is not an array, because removing the head of an array rewrites all entries behind it |
-//! | `d` | when the first waiter expires, if the holders' limits leave room for another lease; else the year 9999 |
+//! | `q` | the queue, first waiter first: `o<owner>` → client `c`, `ttl`, last heartbeat `s`, enqueued at `e`, metadata `m`, limit `n`, longest claim window `w`. It is not an array, because removing the head of an array rewrites all entries behind it |
+//! | `d` | when the first live waiter expires, if the holders' limits leave room for another lease; else the year 9999 |
 //! | `n` | `client:owner` of the first waiter in the queue |
-//! | `w` | ` client:owner:token` of each waiter that the last handover admitted, and ` client:owner` of each waiter that should poll; see `cooldown.rs` |
+//! | `w` | ` client:owner` of each waiter that the last update has woken, for a handover or a cooldown |
 //! | `x` | the tombstones: owner ids that must not join the queue again, each for two minutes. A token `t` is the receipt for the release of a lease older than `l` |
 //! | `z` | when an update last changed the document |
 //! | `purge` | when the server may delete the document |
 
-use std::time::Duration;
-
 use mongodb::bson::{Bson, Document, RawDocumentBuf, rawdoc};
 
 use super::pipeline;
+use super::waiters::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Queued, ReleaseReply};
 use crate::protocol::owner::{ClientId, OwnerId};
@@ -34,9 +33,7 @@ pub(super) const SCHEMA_VERSION: i32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AcquireOutcome {
     pub(super) reply: AcquireReply,
-    /// The time until the lock may become free, because a lease or the first waiter's queue entry
-    /// expires.
-    pub(super) recheck_after: Duration,
+    pub(super) position: Position,
 }
 
 /// The parsed result of a release.
@@ -48,8 +45,10 @@ pub(super) struct ReleaseOutcome {
 }
 
 /// Returns the projection for an acquire attempt. It omits other owners' leases and queue entries.
-pub(super) fn projection_for_acquire(owner: OwnerId) -> RawDocumentBuf {
-    let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1 };
+pub(super) fn projection_for_acquire(owner: OwnerId, client: ClientId) -> RawDocumentBuf {
+    let clients = rawdoc! { "$map": { "input": queue_entries(), "in": "$$this.v.c" } };
+    let ahead = rawdoc! { "$indexOfArray": [clients, client.to_string()] };
+    let mut fields = rawdoc! { "v": 1, "t": 1, "u": 1, "d": 1, "z": 1, "n": 1, "ahead": ahead };
     for entries in ["h", "q"] {
         let own = format!("{entries}.{}", pipeline::owner_key(owner));
         if let Ok(path) = mongodb::bson::raw::CString::try_from(own) {
@@ -59,11 +58,27 @@ pub(super) fn projection_for_acquire(owner: OwnerId) -> RawDocumentBuf {
     fields
 }
 
+/// Returns an expression for the queue as an array. In a foreign document, `q` can have any type.
+pub(super) fn queue_entries() -> RawDocumentBuf {
+    rawdoc! { "$cond": [{ "$eq": [{ "$type": "$q" }, "object"] }, { "$objectToArray": "$q" }, []] }
+}
+
+/// Parses the client's position at the time `z`.
+pub(super) fn parse_position(document: &Document) -> Option<Position> {
+    let time = |field| document.get_datetime(field).ok().map(|at| at.timestamp_millis());
+    Some(Position {
+        ahead: u32::try_from(document.get_i32("ahead").ok()?).unwrap_or(0),
+        expires_in_ms: time("u")?.min(time("d")?).saturating_sub(time("z")?),
+    })
+}
+
 pub(super) fn projection_for_release(token: Option<Token>) -> RawDocumentBuf {
     let receipt = rawdoc! { "$elemMatch": { "t": token.map_or(0, Token::get) as i64 } };
     // No entry has the key `none`, so the holders (`h`) and the queue (`q`) come back empty. This
     // lets the client check that both fields exist without downloading their entries.
-    rawdoc! { "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "h.none": 1, "q.none": 1, "x": receipt }
+    rawdoc! {
+        "v": 1, "t": 1, "l": 1, "u": 1, "n": 1, "w": 1, "h.none": 1, "q.none": 1, "x": receipt,
+    }
 }
 
 pub(super) fn acquire_outcome(
@@ -75,11 +90,11 @@ pub(super) fn acquire_outcome(
     let if_not_queued = match mode {
         AcquireMode::Try => AcquireReply::Busy,
         AcquireMode::Poll => AcquireReply::Gone,
-        // If a new waiter wasn't queued, the queue is full or crowded, or it has a tombstone.
+        // If a new waiter wasn't queued, the queue is full, or it has a tombstone.
         AcquireMode::Enqueue => AcquireReply::Full,
     };
     let Some(document) = document else {
-        return Ok(AcquireOutcome { reply: if_not_queued, recheck_after: Duration::ZERO });
+        return Ok(AcquireOutcome { reply: if_not_queued, position: Position::default() });
     };
     check_version_and_name(document, waiter.name.as_str())?;
     parse_acquire_outcome(document, waiter, client, if_not_queued)
@@ -92,11 +107,8 @@ fn parse_acquire_outcome(
     client: ClientId,
     if_not_queued: AcquireReply,
 ) -> Option<AcquireOutcome> {
-    let token = u64::try_from(document.get_i64("t").ok()?).ok()?;
+    document.get_i64("t").ok()?;
     let first = document.get_str("n").ok()?;
-    let time = |field| document.get_datetime(field).ok().map(|at| at.timestamp_millis());
-    let left = time("u")?.min(time("d")?).saturating_sub(time("z")?);
-    let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
     let key = pipeline::owner_key(waiter.owner);
     let reply = if let Ok(lease) = document.get_document("h").ok()?.get_document(&key) {
         let token = u64::try_from(lease.get_i64("t").ok()?).ok()?;
@@ -107,14 +119,14 @@ fn parse_acquire_outcome(
             // server at each expiry, and a poll is a write. `LockMonitor` detects the expiry with
             // cheaper reads.
             remaining: None,
-            min_token: token + 1,
+            min_token: 0,
             first: first == format!("{client}:{}", waiter.owner),
             foreign: false,
         })
     } else {
         if_not_queued
     };
-    Some(AcquireOutcome { reply, recheck_after: left })
+    Some(AcquireOutcome { reply, position: parse_position(document)? })
 }
 
 /// Returns the result of releasing the lease with this token. The result depends only on the
@@ -205,21 +217,10 @@ fn as_f64(value: &Bson) -> Option<f64> {
     }
 }
 
-/// Parses `client:owner` or `client:owner:token`. Returns `None` if the text is malformed or names
-/// another client.
-pub(super) fn parse_waiter_reference(
-    text: &str,
-    client: ClientId,
-) -> Option<(OwnerId, Option<u64>)> {
-    let mut parts = text.split(':');
-    if parts.next()? != client.to_string() {
-        return None;
-    }
-    let owner = parts.next()?.parse().ok()?;
-    match parts.next() {
-        None => Some((owner, None)),
-        Some(token) => Some((owner, Some(token.parse().ok()?))),
-    }
+/// Returns this client's waiters in a value of the field `w`.
+pub(super) fn waiters_of_client(references: &str, client: ClientId) -> Vec<OwnerId> {
+    let prefix = format!("{client}:");
+    references.split(' ').filter_map(|text| text.strip_prefix(&prefix)?.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -229,17 +230,7 @@ mod tests {
     #[test]
     fn g5_a_waiter_of_another_client_is_ignored() {
         let (client, owner) = (ClientId::random(), OwnerId::random());
-        assert_eq!(
-            parse_waiter_reference(&format!("{client}:{owner}:7"), client),
-            Some((owner, Some(7)))
-        );
-        assert_eq!(
-            parse_waiter_reference(&format!("{client}:{owner}"), client),
-            Some((owner, None))
-        );
-        assert_eq!(
-            parse_waiter_reference(&format!("{client}:{owner}:7"), ClientId::random()),
-            None
-        );
+        let references = format!(" {client}:{owner} {}:{owner} {owner}", ClientId::random());
+        assert_eq!(waiters_of_client(&references, client), [owner]);
     }
 }

@@ -10,8 +10,7 @@ use crate::config::passwords::Passwords;
 use crate::config::url::BackendUrl;
 use crate::error::{Error, ErrorKind};
 
-/// The maximum length of a driver's error message. Longer ones, which may describe every server in
-/// detail, are truncated.
+/// The length at which a driver's error message is truncated.
 const MAX_DRIVER_MESSAGE_CHARS: usize = 400;
 
 /// The reason why a command failed.
@@ -22,6 +21,16 @@ pub(super) enum RequestError {
     /// The primary applied the write, but a majority didn't acknowledge it. It may still be rolled
     /// back.
     NoMajority(String),
+    /// One statement of a batch failed, with this code and message.
+    Statement(i32, String),
+    /// The client stopped waiting for the reply.
+    NoReply,
+}
+
+impl From<tokio::time::error::Elapsed> for RequestError {
+    fn from(_: tokio::time::error::Elapsed) -> Self {
+        RequestError::NoReply
+    }
 }
 
 impl From<DriverError> for RequestError {
@@ -53,6 +62,12 @@ impl RequestError {
         self.code() == Some(59)
     }
 
+    /// Returns true if a new connection couldn't log in, so the command wasn't sent.
+    pub(super) fn is_login_rejected(&self) -> bool {
+        let RequestError::Driver(error) = self else { return false };
+        matches!(*error.kind, DriverKind::Authentication { .. })
+    }
+
     fn code(&self) -> Option<i32> {
         match self {
             RequestError::Driver(error) => match &*error.kind {
@@ -60,7 +75,7 @@ impl RequestError {
                 DriverKind::Write(WriteFailure::WriteError(error)) => Some(error.code),
                 _ => None,
             },
-            RequestError::NoMajority(_) => None,
+            _ => None,
         }
     }
 }
@@ -87,15 +102,15 @@ impl Deployment {
     /// Converts a failed command's error into a fencelock error.
     pub(super) fn translate_error(&self, error: &RequestError) -> Error {
         match error {
-            RequestError::Driver(error) => self
-                .translate_driver_error(error)
-                .with_source(self.passwords.hide(&error.to_string())),
+            RequestError::Driver(error) => self.translate_driver_error(error),
+            RequestError::Statement(code, text) => self.translate_error_code(*code, text),
+            RequestError::NoReply => self.unavailable("didn't reply in time"),
             RequestError::NoMajority(text) => self.no_majority_error(&self.quote(text)),
         }
     }
 
     fn translate_driver_error(&self, error: &DriverError) -> Error {
-        let text = self.quote(&error.kind.to_string());
+        let text = self.quote(&without_driver_state(&error.kind.to_string()));
         match &*error.kind {
             DriverKind::Command(command) => self.translate_error_code(
                 command.code,
@@ -144,7 +159,7 @@ impl Deployment {
             // 13 is Unauthorized. 11, 18 and 8000 are UserNotFound, AuthenticationFailed and
             // AtlasError.
             13 => self.auth_error(&format!(
-                "rejected a command; give this user the actions find, insert and update on the collection, or name another one with fl.collection ({})",
+                "rejected a command ({}); give this user the actions find, insert and update on the collection of the locks, by default fencelock.locks. Or add the same fl.collection=DATABASE.fencelock_locks to the URL of every service",
                 text.split(" to execute command").next().unwrap_or_default()
             )),
             11 | 18 | 8000 => self.auth_error(&format!("rejected the user name or password ({text})")),
@@ -155,7 +170,7 @@ impl Deployment {
             // The command or its write concern timed out.
             50 | 64 | 202 | 262 => self.unavailable(&format!("didn't reply in time ({text})")),
             // The server is overloaded, was interrupted, or can't reach the other members.
-            6 | 7 | 89 | 9001 | 134 | 46 | 112 | 11_601 | 24 | 290 | 462 => {
+            6 | 7 | 89 | 9001 | 133 | 134 | 175 | 211 | 46 | 112 | 11_601 | 24 | 290 | 462 => {
                 self.unavailable(&format!("is busy or shutting down ({text})"))
             }
             11_000 => self.unavailable("had too many first requests for this lock at once"),
@@ -238,6 +253,25 @@ pub(super) fn old_server_error() -> Error {
 
 fn unsupported_error(what: &str) -> Error {
     Error::new(ErrorKind::Unsupported, what)
+}
+
+/// Reduces the driver's text to its causes. The driver only offers them inside a dump of its state.
+fn without_driver_state(text: &str) -> String {
+    let cause = |text: &str| text.split(", labels: ").next().unwrap_or(text).replace("Kind: ", "");
+    let Some((_, topology)) = text.split_once("Topology: ") else { return cause(text) };
+    let describe = |server: &str| {
+        let (address, state) = server.split_once(", Type: ")?;
+        Some(match state.split_once("Error: ") {
+            Some((_, error)) => format!("{address}: {}", cause(error)),
+            None if state.starts_with("Unknown") => format!("{address}: no reply"),
+            None => format!("{address}: not the primary"),
+        })
+    };
+    let servers: Vec<_> = topology.split("{ Address: ").skip(1).filter_map(describe).collect();
+    if servers.is_empty() {
+        return "no server belongs to the URL's replicaSet".to_owned();
+    }
+    servers.join("; ")
 }
 
 fn is_certificate_error(text: &str) -> bool {

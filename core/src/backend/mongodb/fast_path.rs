@@ -1,4 +1,4 @@
-//! The fast path for uncontended locks, where a query filter replaces most of the update pipeline.
+//! The fast path for uncontended locks and for claims, where a filter replaces most of the pipeline.
 //!
 //! If the filter matches nothing, the client falls back to the full pipeline. If the reply to a
 //! fast-path grant is lost, the retry also falls back, and finds the granted lease.
@@ -7,14 +7,15 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mongodb::bson::{Document, RawArrayBuf, cstr, doc, rawdoc};
+use mongodb::bson::{Bson, Document, RawArrayBuf, cstr, doc, rawdoc};
 
 use super::document::SCHEMA_VERSION;
 use super::error::RequestError;
 use super::pipeline::{
-    epoch, next_token, owner_key, purge_date, single_set_stage_pipeline, to_millis,
+    MAX_CLAIM_WINDOW_MS, epoch, next_token, owner_key, purge_date, single_set_stage_pipeline,
+    to_millis, to_raw_document,
 };
-use super::renew::lease_filter;
+use super::renew::{extension_pipeline, lease_filter};
 use super::{MongoDbInner, document};
 use crate::error::Result;
 use crate::name::Name;
@@ -103,6 +104,28 @@ impl MongoDbInner {
         Ok(token.and_then(Token::new))
     }
 
+    /// Takes the lock for a full ttl if it is reserved for this waiter.
+    pub(super) async fn fast_claim(
+        &self,
+        waiter: &LockRequest,
+    ) -> Result<Option<Token>, RequestError> {
+        let key = owner_key(waiter.owner);
+        let filter = to_raw_document(&doc! {
+            "_id": waiter.name.as_str(),
+            "v": SCHEMA_VERSION,
+            format!("h.{key}.k"): "hand",
+            "$expr": { "$gt": [format!("$h.{key}.u"), "$$NOW"] },
+        });
+        let fields = rawdoc! { "token": format!("$h.{key}.t") };
+        let timeout = self.request_timeout_for(waiter.ttl);
+        let found = self
+            .store
+            .find_and_modify(filter, claim_pipeline(&key), false, fields, timeout)
+            .await?;
+        let token = found.and_then(|found| u64::try_from(found.get_i64("token").ok()?).ok());
+        Ok(token.and_then(Token::new))
+    }
+
     /// Releases each of these exclusive leases that is still held and has no waiter. Returns false
     /// if any wasn't released, so that the caller must fall back to the full pipeline.
     pub(super) async fn fast_release(
@@ -147,6 +170,26 @@ fn grant_pipeline(waiter: &LockRequest, client: ClientId) -> RawArrayBuf {
         "z": "$$NOW",
         "purge": purge_date(until.into()),
     })
+}
+
+/// Returns a short pipeline that claims a reservation. It also restarts the claim window of the
+/// waiters that were admitted with this one, because the server runs their claims one at a time.
+fn claim_pipeline(key: &str) -> RawArrayBuf {
+    let extended = |kind: &str, millis: Bson| {
+        let until = doc! { "$max": ["$$this.v.u", { "$add": ["$$NOW", millis] }] };
+        doc! { "k": "$$this.k", "v": { "$mergeObjects": ["$$this.v", { "k": kind, "u": until }] } }
+    };
+    let is_of_same_handover = doc! { "$and": [
+        { "$eq": ["$$this.v.k", "hand"] },
+        { "$eq": ["$$this.v.a", format!("$h.{key}.a")] },
+    ] };
+    let window = doc! { "$min": ["$$this.v.ttl", MAX_CLAIM_WINDOW_MS] };
+    let holders = doc! { "$map": { "input": { "$objectToArray": "$h" }, "in": { "$cond": [
+        { "$eq": ["$$this.k", key] },
+        extended("own", "$$this.v.ttl".into()),
+        { "$cond": [is_of_same_handover, extended("hand", window.into()), "$$this"] },
+    ] } } };
+    extension_pipeline(doc! { "h": { "$arrayToObject": holders }, "w": "", "z": "$$NOW" })
 }
 
 /// Returns a short pipeline that removes all leases. The caller's filter must match only if the

@@ -58,10 +58,13 @@ impl MongoDbInner {
         let mut infos = Vec::new();
         let translate_error =
             |error: mongodb::error::Error| self.store.translate_error(&RequestError::from(error));
-        let database = self.store.database();
-        let listing = database.run_raw_cursor_command(command).into_future();
+        let listing = self.store.login.run(|database| {
+            let command = command.clone();
+            async move { database.run_raw_cursor_command(command).await }
+        });
+        let listing = listing.map_err(|error| self.store.translate_error(&error));
         let timeout = self.request_timeout;
-        let mut rows = reply_within(timeout, listing.map_err(translate_error)).await?;
+        let mut rows = reply_within(timeout, listing).await?;
         while let Some(row) =
             reply_within(timeout, rows.try_next().map_err(translate_error)).await?
         {

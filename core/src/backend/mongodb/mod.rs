@@ -4,14 +4,13 @@
 //! document (`pipeline.rs`). An update uses the server's clock, and succeeds only after a majority
 //! of the replica set has acknowledged it.
 //!
-//! A release hands the lock to the next waiter in the same update. The waiter's client reads the
-//! handover from a change stream (`change_stream.rs`). Change streams show only majority-committed
-//! changes, so the waiter needs no further confirmation. Waiters poll the server rarely, because
-//! each poll is a write. Between polls, cheap reads detect when a poll can succeed (`monitor.rs`).
+//! A release reserves the lock for the next waiter, whose poll claims it. Otherwise, waiters poll
+//! rarely, because each poll is a write. Events (`change_stream.rs`) and cheap reads (`monitor.rs`)
+//! wake a waiter when its poll can succeed.
 //!
-//! Each call is one command. A second command follows only in four cases:
+//! Each call is one command. A second command is only needed in four cases:
 //!
-//! - The lock was crowded (`admission.rs`), and a read has found room in its queue.
+//! - The client's first acquire creates the TTL index.
 //! - The fast path (`fast_path.rs`) didn't match.
 //! - Two upserts of a new name conflicted.
 //! - A batch of renewals was incomplete.
@@ -19,20 +18,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use mongodb::bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use self::address::Namespace;
-use self::admission::Rejections;
-use self::change_stream::ChangeStream;
 use self::error::{Deployment, RequestError};
 use self::fast_path::UncontendedCache;
 use self::monitor::LockMonitor;
 use self::store::Store;
 use self::ttl_index::TtlIndex;
-use self::waiters::WaiterTable;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
 use crate::config::url::BackendUrl;
@@ -45,11 +43,9 @@ use crate::protocol::messages::{
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::timing::{PollSchedule, Validity};
-use crate::runtime::clock::Instant;
 use crate::token::Token;
 
 mod address;
-mod admission;
 mod change_stream;
 mod cooldown;
 mod document;
@@ -57,6 +53,7 @@ mod error;
 mod fast_path;
 mod guarantees;
 mod inspect;
+mod login;
 mod monitor;
 mod pipeline;
 mod renew;
@@ -77,13 +74,16 @@ const HELLO_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct MongoDb {
     inner: Arc<MongoDbInner>,
     runtime: Handle,
+    /// Tells the background task to end.
+    closed: CancellationToken,
+    background: TaskTracker,
 }
 
 /// Shuts down a client that was dropped without `close`. Otherwise, the driver's connections would
 /// stay open for 10 s, and the server would keep the change stream for minutes.
 impl Drop for MongoDb {
     fn drop(&mut self) {
-        drop(self.runtime.spawn(self.shut_down()));
+        self.closed.cancel();
     }
 }
 
@@ -91,11 +91,10 @@ impl Drop for MongoDb {
 struct MongoDbInner {
     store: Arc<Store>,
     client: ClientId,
-    waiters: Arc<WaiterTable>,
-    change_stream: ChangeStream,
+    monitor: LockMonitor,
     uncontended: UncontendedCache,
-    rejections: Arc<Rejections>,
-    /// Keeps connections free for renewals and releases; see [`MongoDb::send_ordinary`].
+    /// Keeps connections free for renewals and releases. The client's request slots can't, because
+    /// they don't count polls and don't know the size of the pool.
     ordinary_requests: Semaphore,
     ttl_index: TtlIndex,
     request_timeout: Duration,
@@ -120,8 +119,9 @@ impl MongoDb {
         let deployment = Deployment::new(&options, target.passwords().with_file(password_file)?);
         let is_direct = options.direct_connection == Some(true);
         let ordinary_requests = Semaphore::new(address::max_ordinary_requests(&options));
-        let store = Arc::new(Store::new(options, password_file, namespace, deployment)?);
+        let store = Arc::new(Store::new(options, namespace, deployment)?);
         wait_for_primary(&store, is_direct).await?;
+        store.login.open_spare().await;
         Ok(Self::new(store, ordinary_requests, settings, events))
     }
 
@@ -132,23 +132,21 @@ impl MongoDb {
         events: Arc<dyn EventSink>,
     ) -> Self {
         let client = ClientId::random();
-        let waiters = Arc::new(WaiterTable::default());
-        let rejections = Arc::new(Rejections::default());
         let request_timeout = settings.request_timeout;
-        let monitor =
-            LockMonitor::new(store.clone(), waiters.clone(), events, client, request_timeout);
-        let inner = MongoDbInner {
+        let monitor = LockMonitor::new(store.clone(), events, client, request_timeout);
+        let inner = Arc::new(MongoDbInner {
             store,
             client,
-            waiters,
-            change_stream: ChangeStream::new(monitor, rejections.clone()),
-            rejections,
+            monitor,
             ordinary_requests,
             uncontended: UncontendedCache::new(),
             ttl_index: TtlIndex::default(),
             request_timeout,
-        };
-        MongoDb { inner: Arc::new(inner), runtime: Handle::current() }
+        });
+        let (closed, background) = (CancellationToken::new(), TaskTracker::new());
+        background.spawn(inner.clone().run_until(closed.clone()));
+        background.close();
+        MongoDb { inner, runtime: Handle::current(), closed, background }
     }
 
     /// Sends a request that must not take the last connections from renewals and releases.
@@ -169,16 +167,6 @@ impl MongoDb {
                 Error::new(ErrorKind::Internal, "a request has panicked").with_source(error)
             })?
         })
-    }
-
-    /// Closes the change stream, then the driver.
-    fn shut_down(&self) -> impl Future<Output = ()> + Send + 'static {
-        let stream = self.inner.change_stream.close();
-        let driver = self.inner.store.database().client().clone();
-        async move {
-            stream.await;
-            driver.shutdown().immediate(true).await;
-        }
     }
 }
 
@@ -229,8 +217,7 @@ impl Backend for MongoDb {
     ) -> ReplyFuture<ReleaseReply> {
         let waiter = waiter.clone();
         // Stop tracking the waiter now, because the returned future may run much later.
-        self.inner.waiters.remove(waiter.owner);
-        self.inner.change_stream.close_if_unwanted();
+        self.inner.monitor.waiters().remove(&waiter.name, waiter.owner);
         let release = |inner: Arc<MongoDbInner>| async move {
             inner.release(&waiter, token, tombstone, Duration::ZERO).await
         };
@@ -289,72 +276,62 @@ impl Backend for MongoDb {
     }
 
     fn close(&self) -> ReplyFuture<()> {
-        // Shutting down can hang if the server is dead. A separate task lets the caller stop
-        // waiting without cancelling the shutdown.
-        let closing = self.runtime.spawn(self.shut_down());
+        self.closed.cancel();
+        let background = self.background.clone();
         Box::pin(async move {
-            let _ = closing.await;
+            background.wait().await;
             Ok(())
         })
     }
 }
 
 impl MongoDbInner {
+    /// Does the client's background work. At the end, closes the change stream and the driver.
+    async fn run_until(self: Arc<Self>, closed: CancellationToken) {
+        let checks = join(self.monitor.run(), self.store.login.keep_current());
+        join(closed.run_until_cancelled(checks), change_stream::run(&self.monitor, &closed)).await;
+        self.store.login.shut_down().await;
+    }
+
     async fn acquire(&self, waiter: &LockRequest, mode: AcquireMode) -> Result<AcquireReply> {
-        if mode != AcquireMode::Poll && waiter.limit == 1 && self.uncontended.contains(&waiter.name)
-        {
-            let granted = self.fast_grant(waiter).await;
-            match granted.map_err(|error| self.store.translate_error(&error))? {
-                Some(token) => return Ok(AcquireReply::Granted(token, Validity::FullTtl)),
-                None => self.uncontended.mark_contended(&waiter.name),
-            }
+        let translate = |error| self.store.translate_error(&error);
+        self.ttl_index.ensure(&self.store, self.request_timeout_for(waiter.ttl) / 10).await;
+        if let Some(token) = self.try_fast_path(waiter, mode).await.map_err(translate)? {
+            return Ok(AcquireReply::Granted(token, Validity::FullTtl));
         }
-        let reply = self
-            .send_attempt(waiter, mode)
-            .await
-            .map_err(|error| self.store.translate_error(&error))?;
+        let fields = document::projection_for_acquire(waiter.owner, self.client);
+        let pipeline = || pipeline::acquire(waiter, self.client, mode);
+        let reply = self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await;
+        let reply = reply.map_err(translate)?;
         let outcome = document::acquire_outcome(reply.as_ref(), waiter, self.client, mode)?;
-        if outcome.reply == AcquireReply::Full {
-            self.rejections.record_rejection(&waiter.name, Instant::now());
-            self.change_stream.close_if_unwanted();
-        } else if mode == AcquireMode::Enqueue {
-            self.rejections.record_admission(&waiter.name, Instant::now());
-        }
         match outcome.reply {
-            AcquireReply::Queued(queued) => {
-                self.uncontended.mark_contended(&waiter.name);
-                let (min_token, first, left) =
-                    (queued.min_token, queued.first, outcome.recheck_after);
-                let now = Instant::now();
-                self.waiters.insert(waiter.owner, &waiter.name, min_token, first, left, now);
-                self.change_stream.start();
-                self.ttl_index.start(&self.store);
-            }
-            AcquireReply::Granted(..) => self.waiters.remove(waiter.owner),
-            AcquireReply::Busy | AcquireReply::Gone | AcquireReply::Full => {
-                self.uncontended.mark_contended(&waiter.name);
-                self.waiters.remove(waiter.owner);
-            }
+            AcquireReply::Queued(_) => self.monitor.watch(waiter, outcome.position),
+            _ => self.monitor.waiters().remove(&waiter.name, waiter.owner),
+        }
+        if !matches!(outcome.reply, AcquireReply::Granted(..)) {
+            self.uncontended.mark_contended(&waiter.name);
         }
         Ok(outcome.reply)
     }
 
-    /// Returns the updated document, or `None` if there is none or its queue is crowded.
-    async fn send_attempt(
+    /// Sends a cheaper update if the lock is probably free, or reserved for this waiter.
+    async fn try_fast_path(
         &self,
         waiter: &LockRequest,
         mode: AcquireMode,
-    ) -> Result<Option<Document>, RequestError> {
-        let (long_queue, was_rejected) = self.rejections.long_queue(&waiter.name, Instant::now());
-        if was_rejected
-            && mode == AcquireMode::Enqueue
-            && self.would_reject(waiter, long_queue).await?
-        {
+    ) -> Result<Option<Token>, RequestError> {
+        if mode == AcquireMode::Poll {
+            let was_woken = !self.monitor.waiters().contains(waiter);
+            return if was_woken { self.fast_claim(waiter).await } else { Ok(None) };
+        }
+        if waiter.limit != 1 || !self.uncontended.contains(&waiter.name) {
             return Ok(None);
         }
-        let fields = document::projection_for_acquire(waiter.owner);
-        let pipeline = || pipeline::acquire(waiter, self.client, mode, long_queue);
-        self.run_pipeline(waiter, pipeline, mode != AcquireMode::Poll, fields).await
+        let token = self.fast_grant(waiter).await?;
+        if token.is_none() {
+            self.uncontended.mark_contended(&waiter.name);
+        }
+        Ok(token)
     }
 
     async fn release(
@@ -383,6 +360,9 @@ impl MongoDbInner {
             .await;
         let reply = releasing.map_err(|error| self.store.translate_error(&error))?;
         let outcome = document::release_outcome(reply.as_ref(), waiter.name.as_str(), token)?;
+        if let Some(reply) = &reply {
+            self.monitor.wake_announced(&waiter.name, reply);
+        }
         if outcome.uncontended && token.is_some() {
             self.uncontended.record_uncontended_release(&waiter.name);
         } else {

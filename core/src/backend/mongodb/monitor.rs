@@ -1,197 +1,147 @@
-//! Reads the documents of contended locks, and wakes a waiter when its next attempt is likely to
-//! succeed. This saves attempts, which are writes and cost more than reads. A read never grants a
-//! lock, because it may return data that a failover later rolls back.
+//! Reads the documents of contended locks, and wakes a waiter when its poll can make progress.
+//!
+//! Reads find expiries, and all handovers that no event reports. They cost less than polls, which
+//! are writes. A read never grants a lock, because a failover may roll its data back.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mongodb::bson::{Bson, Document, RawArrayBuf, RawBson, rawdoc};
+use futures_util::TryFutureExt;
+use mongodb::bson::{Bson, Document, RawArrayBuf, rawdoc};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::document;
 use super::error::RequestError;
 use super::store::Store;
-use super::waiters::{LockSnapshot, WaiterTable};
-use crate::backend::EventSink;
+use super::waiters::{LockSnapshot, Position, Read, WaiterTable};
+use crate::backend::{EventSink, reply_within};
 use crate::name::Name;
+use crate::protocol::messages::LockRequest;
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::clock::Instant;
 
-/// The shortest and longest intervals between reads if the server rejects change streams.
-const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
-const MAX_READ_INTERVAL: Duration = Duration::from_millis(100);
-/// The delay after a failed read.
-const READ_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The maximum number of locks that one command reads.
 const MAX_NAMES_PER_READ: usize = 1000;
 
-/// Reads contended locks to decide when this client's waiters should poll the server.
+/// Wakes this client's waiters.
 pub(super) struct LockMonitor {
     pub(super) store: Arc<Store>,
-    pub(super) waiters: Arc<WaiterTable>,
-    pub(super) events: Arc<dyn EventSink>,
     pub(super) client: ClientId,
     pub(super) request_timeout: Duration,
-    /// True if the server has rejected the change stream. The monitor then detects handovers by
-    /// reading the locks frequently.
-    pub(super) is_stream_rejected: AtomicBool,
-    should_read_all_locks: AtomicBool,
-    schedule_changed: Notify,
+    events: Arc<dyn EventSink>,
+    waiters: Mutex<WaiterTable>,
+    waiters_changed: Notify,
 }
 
 impl LockMonitor {
     pub(super) fn new(
         store: Arc<Store>,
-        waiters: Arc<WaiterTable>,
         events: Arc<dyn EventSink>,
         client: ClientId,
         request_timeout: Duration,
     ) -> Self {
-        LockMonitor {
-            store,
-            waiters,
-            events,
-            client,
-            request_timeout,
-            is_stream_rejected: AtomicBool::new(false),
-            should_read_all_locks: AtomicBool::new(false),
-            schedule_changed: Notify::new(),
+        let (waiters, waiters_changed) = Default::default();
+        LockMonitor { store, client, request_timeout, events, waiters, waiters_changed }
+    }
+
+    pub(super) fn waiters(&self) -> MutexGuard<'_, WaiterTable> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Watches the lock of a queued waiter, until that waiter is woken.
+    pub(super) fn watch(&self, waiter: &LockRequest, position: Position) {
+        self.waiters().insert(waiter, position, Instant::now());
+        self.waiters_changed.notify_waiters();
+    }
+
+    /// Wakes this client's waiters in the field `w` of an event or a reply.
+    pub(super) fn wake_announced(&self, name: &Name, update: &Document) {
+        let references = update.get_str("w").unwrap_or_default();
+        self.wake(name, document::waiters_of_client(references, self.client));
+    }
+
+    fn wake(&self, name: &Name, owners: Vec<OwnerId>) {
+        for owner in owners {
+            self.waiters().remove(name, owner);
+            self.events.on_lock_changed(owner);
         }
     }
 
-    /// Requests a read of every lock with waiters, to find handovers that the change stream missed.
-    pub(super) fn request_read_of_all_locks(&self) {
-        self.should_read_all_locks.store(true, Ordering::Release);
-        self.schedule_changed.notify_one();
-    }
-
-    /// Wakes the monitor so that it recalculates when to read a lock next.
-    pub(super) fn reschedule(&self) {
-        self.schedule_changed.notify_one();
+    /// Waits until a waiter is near the head of its queue.
+    pub(super) async fn events_wanted(&self) {
+        loop {
+            let changed = self.waiters_changed.notified();
+            if self.waiters().wants_events() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Reads each contended lock at its scheduled time. Runs until the future is dropped.
     pub(super) async fn run(&self) {
-        let mut interval = MIN_READ_INTERVAL;
         loop {
-            let is_stream_rejected = self.is_stream_rejected.load(Ordering::Acquire);
-            let wait = if is_stream_rejected {
-                interval
-            } else {
-                Instant::now().until(self.waiters.next_read_at())
+            let changed = self.waiters_changed.notified();
+            let next_read_at = self.waiters().next_read_at();
+            match next_read_at.map(|at| Instant::now().until(at)) {
+                None => changed.await,
+                Some(Duration::ZERO) => self.read_due_locks().await,
+                Some(left) => timeout(left, changed).await.unwrap_or_default(),
+            }
+        }
+    }
+
+    async fn read_due_locks(&self) {
+        let reads = self.waiters().begin_reads(Instant::now());
+        for reads in reads.chunks(MAX_NAMES_PER_READ) {
+            let reading = self.read(reads).map_err(|error| self.store.translate_error(&error));
+            let mut snapshots = match reply_within(self.request_timeout, reading).await {
+                Ok(snapshots) => snapshots,
+                Err(error) => return tracing::debug!(%error, "cannot read the queues"),
             };
-            tokio::select! {
-                () = sleep(wait) => interval = (interval * 3 / 2).min(MAX_READ_INTERVAL),
-                () = self.schedule_changed.notified() => {
-                    interval = MIN_READ_INTERVAL;
-                    // Unless all locks must be read now, only recalculate how long to sleep.
-                    if !self.should_read_all_locks.load(Ordering::Acquire) {
-                        continue;
-                    }
-                }
-            }
-            let all =
-                self.should_read_all_locks.swap(false, Ordering::AcqRel) || is_stream_rejected;
-            let names = self.waiters.locks_due_for_read((!all).then(Instant::now));
-            for names in names.chunks(MAX_NAMES_PER_READ) {
-                if self.read_locks_and_wake_waiters(names).await {
-                    interval = MIN_READ_INTERVAL;
-                }
+            for read in reads {
+                let snapshot = snapshots.remove(read.name.as_str()).unwrap_or_default();
+                let to_wake = self.waiters().finish_read(read, &snapshot, Instant::now());
+                self.wake(&read.name, to_wake);
             }
         }
+        self.waiters_changed.notify_waiters();
     }
 
-    /// Reads these locks, and wakes the waiters that should poll. Returns true if it woke any.
-    async fn read_locks_and_wake_waiters(&self, names: &[Name]) -> bool {
-        let rows = match timeout(self.request_timeout, self.read_snapshots(names)).await {
-            Ok(Ok(rows)) => rows,
-            Ok(Err(error)) => {
-                tracing::debug!(error = %self.store.translate_error(&error), "cannot read the holders");
-                self.waiters.postpone_reads(names, Instant::now().plus(READ_RETRY_DELAY));
-                return false;
-            }
-            Err(_) => {
-                self.waiters.postpone_reads(names, Instant::now().plus(READ_RETRY_DELAY));
-                return false;
-            }
+    async fn read(&self, reads: &[Read]) -> Result<HashMap<String, LockSnapshot>, RequestError> {
+        let ids: RawArrayBuf = reads.iter().map(|read| read.name.as_str()).collect();
+        let client = self.client.to_string();
+        let command = rawdoc! {
+            "aggregate": self.store.collection.as_str(),
+            "pipeline": [
+                { "$match": { "_id": { "$in": ids } } },
+                { "$project": { "u": 1, "d": 1, "q": document::queue_entries() } },
+                { "$project": {
+                    "u": 1,
+                    "d": 1,
+                    "z": "$$NOW",
+                    "ahead": { "$indexOfArray": ["$q.v.c", client.as_str()] },
+                    "queued": { "$map": { "in": "$$this.k", "input": { "$filter": {
+                        "input": "$q", "cond": { "$eq": ["$$this.v.c", client.as_str()] },
+                    } } } },
+                } },
+            ],
+            // A full batch would leave the cursor open.
+            "cursor": { "batchSize": MAX_NAMES_PER_READ as i32 + 1 },
+            "maxTimeMS": super::pipeline::to_millis(self.request_timeout).max(1),
         };
-        let to_wake = self.waiters.select_waiters_to_wake(names, &rows, Instant::now());
-        for &owner in &to_wake {
-            self.events.on_lock_changed(owner);
-        }
-        !to_wake.is_empty()
-    }
-
-    async fn read_snapshots(
-        &self,
-        names: &[Name],
-    ) -> Result<HashMap<String, LockSnapshot>, RequestError> {
-        let ids: RawArrayBuf = names.iter().map(Name::as_str).collect();
-        let is_date = rawdoc! { "$and": [
-            { "$eq": [{ "$type": "$u" }, "date"] },
-            { "$eq": [{ "$type": "$d" }, "date"] },
-        ] };
-        let has_holders = rawdoc! { "$eq": [{ "$type": "$h" }, "object"] };
-        let of_client = rawdoc! { "$filter": {
-            "input": { "$objectToArray": "$h" },
-            "as": "h",
-            "cond": { "$eq": ["$$h.v.c", self.client.to_string()] },
-        } };
-        let reply = self
-            .store
-            .run_command(rawdoc! {
-                "aggregate": self.store.collection.as_str(),
-                "pipeline": [
-                    { "$match": { "_id": { "$in": ids } } },
-                    { "$project": {
-                        "n": 1,
-                        // In another program's document, these fields can have any type.
-                        "holders": { "$cond": [has_holders, of_client, RawBson::Null] },
-                        "left": { "$cond": [
-                            is_date,
-                            { "$subtract": [{ "$min": ["$u", "$d"] }, "$$NOW"] },
-                            RawBson::Null,
-                        ] },
-                    } },
-                ],
-                "cursor": { "batchSize": MAX_NAMES_PER_READ as i32 },
-                "maxTimeMS": super::pipeline::to_millis(self.request_timeout).max(1),
-            })
-            .await?;
+        let reply = self.store.run_command(command).await?;
         let rows = reply.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch"));
-        Ok(rows.map_or_else(
-            |_| HashMap::new(),
-            |rows| {
-                rows.iter()
-                    .filter_map(Bson::as_document)
-                    .filter_map(|row| self.parse_row(row))
-                    .collect()
-            },
-        ))
-    }
-
-    fn parse_row(&self, row: &Document) -> Option<(String, LockSnapshot)> {
-        let name = row.get_str("_id").ok()?.to_owned();
-        let first = row
-            .get_str("n")
-            .ok()
-            .and_then(|text| document::parse_waiter_reference(text, self.client));
-        let snapshot = LockSnapshot {
-            holders: row.get_array("holders").map_or_else(
-                |_| Vec::new(),
-                |holders| holders.iter().filter_map(parse_holder_id).collect(),
-            ),
-            first_waiter: first.map(|(owner, _)| owner),
-            expires_in_ms: row.get_i64("left").unwrap_or(i64::MIN / 2),
-        };
-        Some((name, snapshot))
+        Ok(rows.into_iter().flatten().filter_map(parse_row).collect())
     }
 }
 
-/// Returns a holder's owner id, or `None` for a lease in its cooldown or a malformed entry.
-fn parse_holder_id(holder: &Bson) -> Option<OwnerId> {
-    holder.as_document()?.get_str("k").ok()?.strip_prefix('o')?.parse().ok()
+fn parse_row(row: &Bson) -> Option<(String, LockSnapshot)> {
+    let row = row.as_document()?;
+    let owner = |key: &Bson| key.as_str()?.strip_prefix('o')?.parse().ok();
+    let queued = row.get_array("queued").ok()?.iter().filter_map(owner).collect();
+    let snapshot = LockSnapshot { queued, position: document::parse_position(row)? };
+    Some((row.get_str("_id").ok()?.to_owned(), snapshot))
 }

@@ -17,18 +17,18 @@ use mongodb::bson::{
     Bson, DateTime, Document, RawArrayBuf, RawDocumentBuf, bson, cstr, doc, rawdoc,
 };
 
+use super::cooldown;
 use super::document::SCHEMA_VERSION;
-use super::{admission, cooldown};
 use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::fork::ForkSafeLazy;
 
-/// The maximum number of waiters per lock. It keeps a document far below MongoDB's 16 MB limit.
-pub(super) const MAX_WAITERS: i32 = 4096;
+/// The maximum number of waiters per lock. Each one makes all updates of the lock slower.
+pub(super) const MAX_WAITERS: i32 = 1024;
 /// The maximum number of simultaneous leases per lock. Every full pipeline has to scan them all.
 const MAX_LEASES: i64 = 1024;
-/// The maximum time that a waiter has to claim a lock that was handed over to it.
-const MAX_CLAIM_WINDOW_MS: i64 = 5_000;
+/// The maximum time that a lock stays reserved for a waiter, unless it has missed a claim before.
+pub(super) const MAX_CLAIM_WINDOW_MS: i64 = 1_000;
 /// The maximum time that a waiter stays queued without polling the server. It is long enough for
 /// one poll interval plus the election of a new primary.
 const MAX_WAITER_TTL_MS: i64 = 25_000;
@@ -78,16 +78,12 @@ impl PipelineTemplate {
     }
 }
 
-/// Returns the pipeline for one acquire attempt. `admission.rs` explains `long_queue`.
-pub(super) fn acquire(
-    waiter: &LockRequest,
-    client: ClientId,
-    mode: AcquireMode,
-    long_queue: i64,
-) -> RawArrayBuf {
+/// Returns the pipeline for one acquire attempt.
+pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode) -> RawArrayBuf {
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
         PipelineTemplate::new(enqueue_stages(), dequeue_unless_waiting_stages())
     });
+    let window = if waiter.missed_claim { MAX_WAITER_TTL_MS } else { MAX_CLAIM_WINDOW_MS };
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),
@@ -98,7 +94,7 @@ pub(super) fn acquire(
         "_meta": { "$literal": waiter.metadata.to_string() },
         "_poll": mode == AcquireMode::Poll,
         "_try": mode == AcquireMode::Try,
-        "_long_queue": long_queue,
+        "_window": window,
         "_revoke_up_to": 0_i64,
     })
 }
@@ -196,11 +192,12 @@ fn drop_expired_leases_stages() -> [Document; 3] {
         { "$eq": ["$$e.v.c", "$$h.v.c"] },
         { "$lt": ["$$e.v.s", "$$h.v.a"] },
     ] } } };
-    // Count only held leases (key prefix `o`) as lost. Keys with the prefix `r` belong to leases
-    // that were already released and are in their cooldown.
-    let lost = doc! { "$filter": { "input": "$_expired", "as": "h", "cond": {
-        "$eq": [{ "$substrBytes": ["$$h.k", 0, 1] }, "o"],
-    } } };
+    // A cooldown (key prefix `r`) and an unclaimed handover have no holder, so they aren't lost.
+    // Counting them would hide the outcome of the previous release from its retry.
+    let lost = doc! { "$filter": { "input": "$_expired", "as": "h", "cond": { "$and": [
+        { "$eq": [{ "$substrBytes": ["$$h.k", 0, 1] }, "o"] },
+        { "$eq": ["$$h.v.k", "own"] },
+    ] } } };
     let if_any_expired = |then: Document, otherwise: &str| {
         doc! { "$cond": [{ "$eq": ["$_expired", []] }, otherwise, then] }
     };
@@ -234,6 +231,7 @@ fn drop_expired_leases_stages() -> [Document; 3] {
 fn enqueue_stages() -> [Document; 3] {
     let newcomer = doc! { "k": "$_key", "v": {
         "c": "$_client", "ttl": "$_ttl", "s": "$$NOW", "e": "$$NOW", "m": "$_meta", "n": "$_limit",
+        "w": "$_window",
     } };
     [
         doc! { "$set": {
@@ -269,7 +267,6 @@ fn enqueue_stages() -> [Document; 3] {
 /// waiters on the way. They stop when one more lease would exceed the `limit` of the next waiter or
 /// of a holder.
 fn admit_waiters_stages() -> [Document; 4] {
-    let alive = doc! { "$gt": [waiter_expiry("$$e.v"), "$$NOW"] };
     let next = doc! { "$let": { "vars": { "least": { "$min": ["$$value.least", "$$this"] } }, "in": {
         "$cond": [
             { "$and": ["$$value.more", { "$lt": ["$$value.count", "$$least"] }] },
@@ -299,7 +296,7 @@ fn admit_waiters_stages() -> [Document; 4] {
             { "$add": ["$$NOW", "$$e.v.ttl"] },
             { "$add": [
                 { "$max": ["$$NOW", "$$e.v.s"] },
-                { "$min": ["$$e.v.ttl", MAX_CLAIM_WINDOW_MS] },
+                { "$min": ["$$e.v.ttl", "$$e.v.w"] },
             ] },
         ] },
     } };
@@ -309,13 +306,16 @@ fn admit_waiters_stages() -> [Document; 4] {
         { "$add": [{ "$indexOfArray": ["$_queue.k", "$$last.k"] }, 1] },
         { "$max": [1, { "$size": "$_queue" }] },
     ] } } };
+    let handed_over = doc! { "$filter": {
+        "input": "$_granted", "cond": { "$eq": ["$$this.v.k", "hand"] },
+    } };
     let positions = doc! { "$range": [0, "$_admitted"] };
     let if_any = |then: Document, otherwise: &str| {
         doc! { "$cond": [{ "$eq": ["$_admitted", 0] }, otherwise, then] }
     };
     [
         doc! { "$set": {
-            "_live": { "$filter": { "input": "$_queue", "as": "e", "cond": alive } },
+            "_live": live_waiters(),
             "_count": { "$size": "$_holders" },
             "_min_limit": min_holder_limit(),
             "_token": next_token(),
@@ -341,35 +341,31 @@ fn admit_waiters_stages() -> [Document; 4] {
         } },
         doc! { "$set": {
             "_holders": { "$concatArrays": ["$_holders", "$_granted"] },
-            "w": handed_over_waiters(),
+            "w": waiter_references(handed_over),
         } },
     ]
 }
 
-/// Returns the new value of `w`, the list of waiters that were just handed the lock. Each entry
-/// includes the token, so every handover changes `w` and appears in the change stream.
-fn handed_over_waiters() -> Document {
-    let waiter_ref = doc! { "$concat": [
-        "$$value", " ", "$$this.v.c", ":", owner_id_from_key("$$this.k"), ":", { "$toString": "$$this.v.t" },
-    ] };
-    let handed = doc! { "$filter": {
-        "input": "$_granted", "as": "h", "cond": { "$eq": ["$$h.v.k", "hand"] },
-    } };
-    let refs = doc! { "$reduce": { "input": handed, "initialValue": "", "in": waiter_ref } };
-    doc! { "$let": { "vars": { "refs": refs }, "in": {
-        "$cond": [{ "$eq": ["$$refs", ""] }, "$w", "$$refs"],
+/// Returns an expression for the waiters that haven't expired.
+fn live_waiters() -> Document {
+    let alive = doc! { "$gt": [waiter_expiry("$$e.v"), "$$NOW"] };
+    doc! { "$filter": { "input": "$_queue", "as": "e", "cond": alive } }
+}
+
+/// Returns an expression that names these entries in the format of the field `w`.
+pub(super) fn waiter_references(entries: Document) -> Document {
+    doc! { "$reduce": { "input": entries, "initialValue": "", "in": {
+        "$concat": ["$$value", " ", "$$this.v.c", ":", owner_id_from_key("$$this.k")],
     } } }
 }
 
 /// Returns the stages that take a new waiter back out of the queue if it didn't get the lock and
-/// can't wait, because the attempt is a `try_acquire` or the queue is full or crowded.
+/// can't wait, because the attempt is a `try_acquire` or the queue is full.
 fn dequeue_unless_waiting_stages() -> [Document; 2] {
-    let ahead = bson!({ "$subtract": [{ "$size": "$_queue" }, 1] });
     [
         doc! { "$set": { "_rejected": { "$and": [{ "$not": "$_queued" }, { "$or": [
             "$_try",
-            { "$gte": [ahead.clone(), MAX_WAITERS] },
-            admission::is_crowded(ahead, "$_long_queue".into()),
+            { "$gt": [{ "$size": "$_queue" }, MAX_WAITERS] },
         ] }] } } },
         doc! { "$set": {
             "_queue": { "$cond": ["$_rejected", without_own_entry("$_queue"), "$_queue"] },
@@ -451,14 +447,15 @@ fn save_state_stages() -> [Document; 3] {
         "_owner", "_key", "_client", "_ttl", "_limit", "_meta", "_poll", "_try", "_tombstone",
         "_cooldown", "_revoke_up_to", "_holders", "_queue", "_expired", "_holds", "_queued",
         "_gone", "_live", "_count", "_min_limit", "_token", "_admitted", "_granted", "_changed",
-        "_receipt", "_long_queue", "_rejected",
+        "_receipt", "_window", "_rejected",
     ];
     let changed = |value: Bson, field: &str| doc! { "$cond": ["$_changed", value, field] };
-    let first = |then: Document| {
-        let first = doc! { "$arrayElemAt": ["$_queue", 0] };
+    let first = |waiters: Bson, then: Document| {
+        let first = doc! { "$arrayElemAt": [waiters, 0] };
         doc! { "$let": { "vars": { "first": first }, "in": then } }
     };
     let name = doc! { "$concat": ["$$first.v.c", ":", owner_id_from_key("$$first.k")] };
+    let first_expiry = first(live_waiters().into(), waiter_expiry("$$first.v"));
     let queue_is_empty = doc! { "$eq": ["$_queue", []] };
     let has_no_room = doc! { "$gte": [{ "$size": "$_holders" }, min_holder_limit()] };
     // Remove expired tombstones, because any tombstone disables the fast path for this lock.
@@ -474,9 +471,9 @@ fn save_state_stages() -> [Document; 3] {
             "d": changed(bson!({ "$cond": [
                 { "$or": [queue_is_empty.clone(), has_no_room] },
                 far_future(),
-                first(waiter_expiry("$$first.v")),
+                { "$ifNull": [first_expiry, far_future()] },
             ] }), "$d"),
-            "n": changed(bson!({ "$cond": [queue_is_empty, "", first(name)] }), "$n"),
+            "n": changed(bson!({ "$cond": [queue_is_empty, "", first("$_queue".into(), name)] }), "$n"),
             "x": changed(tombstones.into(), "$x"),
             "z": changed("$$NOW".into(), "$z"),
             "purge": changed(bson!({ "$let": {
@@ -510,7 +507,7 @@ fn waiter_expiry(waiter: &str) -> Document {
     ] }
 }
 
-pub(super) fn owner_id_from_key(key: &str) -> Document {
+fn owner_id_from_key(key: &str) -> Document {
     doc! { "$substrBytes": [key, 1, 32] }
 }
 

@@ -83,9 +83,13 @@ fn renew_pipeline(owner: OwnerId, ttl: Duration) -> RawArrayBuf {
     let until = doc! { "$max": [format!("$h.{key}.u"), { "$add": ["$$NOW", to_millis(ttl)] }] };
     let mut renewed = Document::new();
     renewed.insert(format!("h.{key}.u"), until);
-    renewed.insert(format!("h.{key}.k"), "own");
     renewed.insert("z", "$$NOW");
-    let mut pipeline = single_set_stage_pipeline(renewed);
+    extension_pipeline(renewed)
+}
+
+/// Returns a pipeline that sets `fields` to extend leases, and then updates the document's dates.
+pub(super) fn extension_pipeline(fields: Document) -> RawArrayBuf {
+    let mut pipeline = single_set_stage_pipeline(fields);
     let ends = doc! { "$map": {
         "input": { "$objectToArray": "$h" }, "as": "h", "in": "$$h.v.u",
     } };

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use mongodb::bson::rawdoc;
+use tokio::time::timeout;
 
 use super::document::SCHEMA_VERSION;
 use super::store::Store;
@@ -12,16 +14,17 @@ use super::store::Store;
 /// the index, and creating it can fail for lack of permissions or block while a replica is down.
 #[derive(Default)]
 pub(super) struct TtlIndex {
-    started: AtomicBool,
+    started: Arc<AtomicBool>,
 }
 
 impl TtlIndex {
-    pub(super) fn start(&self, store: &Arc<Store>) {
+    /// Starts the creation, and waits up to `limit` so that even a short-lived process sends it.
+    pub(super) async fn ensure(&self, store: &Arc<Store>, limit: Duration) {
         if self.started.swap(true, Ordering::Relaxed) {
             return;
         }
-        let store = store.clone();
-        drop(tokio::spawn(async move {
+        let (store, started) = (store.clone(), self.started.clone());
+        let task = tokio::spawn(async move {
             let created = store.run_command(rawdoc! {
                 "createIndexes": store.collection.as_str(),
                 "indexes": [{
@@ -32,10 +35,14 @@ impl TtlIndex {
                     // a `purge` field.
                     "partialFilterExpression": { "v": SCHEMA_VERSION, "t": { "$type": "long" } },
                 }],
+                "writeConcern": { "w": 1 },
             });
             if let Err(error) = created.await {
-                tracing::debug!(error = %store.translate_error(&error), "no index for the purge date");
+                let error = store.translate_error(&error);
+                tracing::debug!(%error, "no index for the purge date");
+                started.store(!error.is_transient(), Ordering::Relaxed);
             }
-        }));
+        });
+        let _ = timeout(limit, task).await;
     }
 }

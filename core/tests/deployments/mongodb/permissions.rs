@@ -87,15 +87,15 @@ async fn the_minimum_role_is_enough_and_each_missing_permission_is_reported_at_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_url_of_a_service_whose_user_has_only_its_own_database_works() {
+async fn a_user_that_has_only_its_own_database_gets_an_error_with_the_cure() {
     let server = tokio::task::block_in_place(|| {
         let server = MongoServer::start_with_auth();
         server.create_user("app", "secret", doc! { "role": "readWrite", "db": "shop" });
         server
     });
     let url = |path| format!("mongodb://app:secret@{}/{path}?authSource=admin", server.host());
-    use_all_operations(&url("shop")).await;
-    let client = Client::connect(&url("")).await.unwrap();
+    use_all_operations(&format!("{}&fl.collection=shop.fencelock_locks", url("shop"))).await;
+    let client = Client::connect(&url("shop")).await.unwrap();
     let error = client.lock("a").unwrap().acquire().await.unwrap_err().to_string();
     assert!(error.contains("fl.collection") && !error.contains("findAndModify"), "{error}");
     // This server lacks MONGODB-AWS, so its rejection shows that the driver has tried to log in.

@@ -30,11 +30,10 @@ async fn g1_a_free_lock_is_taken_and_the_document_says_so() {
 #[tokio::test]
 async fn g1_a_held_lock_is_not_granted_to_others() {
     let fixture = Fixture::new().await;
-    let (holder, token) = fixture.hold(TTL).await;
+    let (holder, _) = fixture.hold(TTL).await;
     let [second, third] = [waiter("n", TTL), waiter("n", TTL)];
     let reply = expect_queued(fixture.enqueue(&second).await);
     assert!(reply.first && !reply.foreign && reply.remaining.is_none());
-    assert_eq!(reply.min_token, token.get() + 1);
     assert!(!expect_queued(fixture.enqueue(&third).await).first);
     let expected = [second.owner.to_string(), third.owner.to_string()];
     assert_eq!(fixture.queue().await, expected);
@@ -204,45 +203,11 @@ async fn fill_queue(fixture: &Fixture, length: i64) {
 }
 
 #[tokio::test]
-async fn g5_a_crowded_queue_rejects_a_waiter_without_a_write_until_it_is_quiet() {
-    let fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    fill_queue(&fixture, 200).await;
-    // A change in the future keeps the queue crowded, however slow the test is.
-    fixture.set_time("z", 60_000).await;
-    let (late, before) = (waiter("n", TTL), fixture.document().await);
-    // The update rejects the first attempt, and the read rejects the second.
-    assert_eq!(fixture.enqueue(&late).await, AcquireReply::Full);
-    assert_eq!(fixture.enqueue(&late).await, AcquireReply::Full);
-    assert_eq!(fixture.document().await, before);
-    let would_reject = async |waiter| fixture.mongo.inner.would_reject(waiter, 8).await.ok();
-    assert_eq!(would_reject(&late).await, Some(true));
-
-    fixture.set_time("z", -1_000).await;
-    expect_queued(fixture.enqueue(&late).await);
-    // A waiter keeps its place if the reply to its first attempt was lost.
-    fixture.set_time("z", 60_000).await;
-    assert_eq!(would_reject(&late).await, Some(false));
-    expect_queued(fixture.enqueue(&late).await);
-}
-
-#[tokio::test]
-async fn g5_a_short_queue_is_never_crowded() {
-    let fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    fill_queue(&fixture, super::super::admission::LONG_QUEUE - 1).await;
-    fixture.set_time("z", 60_000).await;
-    expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
-    fixture.set_time("z", 60_000).await;
-    assert_eq!(fixture.enqueue(&waiter("n", TTL)).await, AcquireReply::Full);
-}
-
-#[tokio::test]
 async fn g5_a_full_queue_accepts_no_more_waiters_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(TTL).await;
-    fill_queue(&fixture, super::super::pipeline::MAX_WAITERS.into()).await;
-    fixture.set_time("z", -60_000).await;
+    fill_queue(&fixture, i64::from(super::super::pipeline::MAX_WAITERS) - 1).await;
+    expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
     let late = waiter("n", TTL);
     assert_eq!(fixture.enqueue(&late).await, AcquireReply::Full);
     assert_eq!(fixture.queue().await.len(), super::super::pipeline::MAX_WAITERS as usize);
@@ -331,12 +296,7 @@ async fn g7_the_purge_date_stays_long_after_the_longest_lease_too() {
 async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
     let fixture = Fixture::new().await;
     let waiters: Vec<_> = (0..50).map(|_| waiter("n", TTL)).collect();
-    let enqueue = async |waiter: &Arc<LockRequest>| loop {
-        match fixture.enqueue(waiter).await {
-            AcquireReply::Full => tokio::time::sleep(waiter.owner.jitter(ms(400))).await,
-            reply => return reply,
-        }
-    };
+    let enqueue = |waiter| fixture.enqueue(waiter);
     let replies = futures_util::future::join_all(waiters.iter().map(enqueue));
     let replies = expect_soon("all replies", replies).await;
     let holders = replies.iter().filter(|reply| matches!(reply, AcquireReply::Granted(..))).count();
@@ -347,4 +307,14 @@ async fn g8_many_first_requests_at_once_make_one_holder_and_one_queue() {
             .all(|reply| matches!(reply, AcquireReply::Granted(..) | AcquireReply::Queued(_)))
     );
     assert_eq!(fixture.queue().await.len(), 49);
+}
+
+#[tokio::test]
+async fn g7_the_first_try_creates_the_ttl_index() {
+    let fixture = Fixture::new().await;
+    expect_granted(fixture.try_acquire(&waiter("n", TTL)).await);
+    wait_until("the index", || async {
+        fixture.raw.list_index_names().await.unwrap().contains(&"fencelock_purge".to_owned())
+    })
+    .await;
 }

@@ -7,21 +7,21 @@ use super::*;
 async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
-    let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
-    let min_token = expect_queued(fixture.enqueue(&first).await).min_token;
+    let [first, second] = [first_time_waiter(TTL, 1), waiter("n", TTL)];
+    expect_queued(fixture.enqueue(&first).await);
     fixture.enqueue(&second).await;
     assert_eq!(fixture.release(&holder, token).await, ReleaseReply::Released);
     let document = fixture.document().await;
     let handed = lease(&document, &first);
     assert_eq!(handed.get_str("k").unwrap(), "hand");
     let next = number(&document, "t");
-    assert!(next >= min_token && next > token.get());
+    assert!(next > token.get());
     let client = fixture.mongo.inner.client;
-    assert_eq!(document.get_str("w").unwrap(), format!(" {client}:{}:{next}", first.owner));
+    assert_eq!(document.get_str("w").unwrap(), format!(" {client}:{}", first.owner));
     assert_eq!(document.get_str("n").unwrap(), format!("{client}:{}", second.owner));
     // A dead waiter must not block the others for a whole ttl.
     let window = time(handed, "u") - time(handed, "a");
-    assert!((4_900..=5_000).contains(&window), "{window}");
+    assert_eq!(window, 1_000);
     assert_eq!(fixture.queue().await, [second.owner.to_string()]);
     // The waiter's poll claims the lock for a full ttl. A slow machine could miss the claim window,
     // so the test extends it first.
@@ -29,7 +29,7 @@ async fn g5_a_release_hands_the_lock_to_the_first_waiter_for_the_claim_window() 
     assert_eq!(expect_granted(fixture.poll(&first).await).get(), next);
     let document = fixture.document().await;
     assert_eq!(lease(&document, &first).get_str("k").unwrap(), "own");
-    assert_just_below(fixture.ttl_left().await, TTL);
+    assert_eq!(time(&document, "u") - time(&document, "z"), 30_000);
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn g1_the_claim_window_starts_at_the_waiters_last_heartbeat() {
             expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
         }
         let document = fixture.document().await;
-        assert_eq!(time(lease(&document, &waiting), "u"), seen + 5_000);
+        assert_eq!(time(lease(&document, &waiting), "u"), seen + 25_000);
     }
 }
 
@@ -207,4 +207,35 @@ async fn g5_a_withdrawn_waiters_attempt_hands_over_a_free_lock() {
     fixture.expire().await;
     assert_eq!(fixture.enqueue(&ended).await, AcquireReply::Full);
     assert_eq!(fixture.holder().await, Some(waiting.owner.to_string()));
+}
+
+#[tokio::test]
+async fn g8_a_missed_claim_is_gone_and_fails_no_retry_of_the_release() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let slow = waiter("n", TTL);
+    fixture.enqueue(&slow).await;
+    fixture.release(&holder, token).await;
+    fixture.expire().await;
+    assert_eq!(fixture.poll(&slow).await, AcquireReply::Gone);
+    assert_eq!(fixture.release(&holder, token).await, ReleaseReply::Released);
+}
+
+#[tokio::test]
+async fn g5_a_claim_restarts_the_claim_windows_of_its_own_handover_only() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let [first, second, earlier] = [0; 3].map(|_| waiter_with_limit("n", TTL, "", 3));
+    for waiter in [&first, &second, &earlier] {
+        fixture.enqueue(waiter).await;
+    }
+    fixture.release(&holder, token).await;
+    for (waiter, field) in [(&second, "u"), (&earlier, "u"), (&earlier, "a")] {
+        fixture.set_time(&format!("h.o{}.{field}", waiter.owner), -60_000).await;
+    }
+    expect_granted(fixture.poll(&first).await);
+    let document = fixture.document().await;
+    let left = |waiter| time(lease(&document, waiter), "u") - time(&document, "z");
+    assert_eq!([left(&first), left(&second)], [30_000, 1_000]);
+    assert!(left(&earlier) < 0);
 }

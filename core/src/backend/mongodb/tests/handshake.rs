@@ -22,6 +22,9 @@ async fn g4_a_server_that_is_not_there_is_reported_within_the_connect_timeout_sl
     assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
     assert!(start.elapsed() < ms(10_000), "{:?}", start.elapsed());
     assert!(!error.to_string().contains('\n'));
+    for state in ["Topology", "labels", "Kind: ", "Type: "] {
+        assert!(!format!("{error} {error:?}").contains(state), "{error:?}");
+    }
 }
 
 #[tokio::test]

@@ -36,6 +36,7 @@ mod handshake;
 mod limits;
 mod release;
 mod renew;
+mod waiters;
 mod wakeups;
 
 const TTL: Duration = Duration::from_secs(30);
@@ -177,6 +178,12 @@ impl Fixture {
     }
 }
 
+impl super::Store {
+    fn database(&self) -> mongodb::Database {
+        self.login.pool().database.clone()
+    }
+}
+
 /// A backend that repeats unanswered requests, as the protocol allows. On a busy or paused machine,
 /// a missing reply is normal. The result is the same (G8).
 struct RetryingBackend(MongoDb);
@@ -296,8 +303,15 @@ fn waiter_with_limit(name: &str, ttl: Duration, metadata: &str, limit: u32) -> A
         ttl,
         limit,
         metadata: metadata.into(),
-        missed_claim: false,
+        // A slow machine could miss the short claim window.
+        missed_claim: true,
     })
+}
+
+/// Returns a waiter with the short claim window.
+fn first_time_waiter(ttl: Duration, limit: u32) -> Arc<LockRequest> {
+    let waiter = Arc::into_inner(waiter_with_limit("n", ttl, "", limit)).unwrap();
+    Arc::new(LockRequest { missed_claim: false, ..waiter })
 }
 
 /// Returns the path of a field of this waiter in the queue.

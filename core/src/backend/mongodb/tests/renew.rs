@@ -15,18 +15,12 @@ async fn renew(fixture: &Fixture, leases: Vec<Renewal>) -> Vec<RenewReply> {
 }
 
 #[tokio::test]
-async fn g2_a_renewal_sets_a_full_ttl_and_claims_a_handover() {
+async fn g2_a_renewal_sets_a_full_ttl() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(TTL).await;
-    let next = waiter("n", TTL);
-    fixture.enqueue(&next).await;
-    fixture.release(&holder, token).await;
-    let token = Token::new(number(&fixture.document().await, "t")).unwrap();
-    // A slow machine could miss the claim window.
-    fixture.set_expiry(20_000).await;
-    assert_eq!(renew(&fixture, vec![renewal(&next, token)]).await, [RENEWED]);
+    fixture.set_expiry(10_000).await;
+    assert_eq!(renew(&fixture, vec![renewal(&holder, token)]).await, [RENEWED]);
     let document = fixture.document().await;
-    assert_eq!(lease(&document, &next).get_str("k").unwrap(), "own");
     assert_just_below(fixture.ttl_left().await, TTL);
     let purge = time(&document, "purge") - time(&document, "u");
     assert!(purge >= 23 * 3_600_000);

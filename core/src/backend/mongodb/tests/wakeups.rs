@@ -1,13 +1,14 @@
 //! Tests for wake-ups: by events, and by reads where there are no events.
 
+use fencelock_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
 use super::*;
+use crate::backend::mongodb::waiters::Position;
 use crate::leases::registry::Inbox;
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::owner::ClientId;
 use crate::protocol::waiter::Notification;
-use crate::runtime::clock;
 
 /// A time that never passes during a test.
 const LONG_TTL: Duration = ms(600_000);
@@ -23,15 +24,6 @@ async fn next_notice(inbox: &Inbox) -> Notification {
         }
     };
     expect_soon("a notice", notice).await
-}
-
-/// Returns the token of the next grant that an event reports. Skips earlier requests to poll.
-async fn next_grant(inbox: &Inbox) -> u64 {
-    loop {
-        if let Notification::Granted(token) = next_notice(inbox).await {
-            return token;
-        }
-    }
 }
 
 async fn assert_no_notice(inbox: &Inbox, within: Duration) {
@@ -89,13 +81,11 @@ async fn g5_a_release_wakes_only_the_next_holder_slow() {
     let [first, second] = [waiter("n", TTL), waiter("n", TTL)];
     let [first_inbox, second_inbox] =
         [&first, &second].map(|waiter| fixture.registry.add_waiter(waiter.owner));
-    let min_token = expect_queued(fixture.enqueue(&first).await).min_token;
+    expect_queued(fixture.enqueue(&first).await);
     fixture.enqueue(&second).await;
     wait_for_stream(&fixture).await;
     fixture.release(&holder, token).await;
-    let token = next_grant(&first_inbox).await;
-    assert_eq!(token, number(&fixture.document().await, "t"));
-    assert!(token >= min_token);
+    assert_eq!(next_notice(&first_inbox).await, Notification::Changed);
     assert_no_notice(&second_inbox, ms(100)).await;
     wait_for_stream(&fixture).await;
 }
@@ -108,17 +98,40 @@ async fn g5_events_reach_waiters_of_other_clients() {
     let waiting = waiter("n", TTL);
     let inbox = registry.add_waiter(waiting.owner);
     expect_queued(other.acquire(&waiting, AcquireMode::Enqueue).await.unwrap());
+    // The second waiter keeps the stream open, and no read can wake the first.
+    expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
+    other.inner.monitor.waiters().remove(&waiting.name, waiting.owner);
+    wait_until("a stream", || async { other.inner.monitor.waiters().has_stream }).await;
     fixture.release(&holder, token).await;
-    assert!(matches!(next_notice(&inbox).await, Notification::Granted(_) | Notification::Changed));
+    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+}
+
+#[tokio::test]
+async fn g5_a_release_wakes_a_waiter_of_its_own_client_without_events_or_reads() {
+    let fixture = Fixture::standalone().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let waiting = waiter("n", TTL);
+    let inbox = fixture.registry.add_waiter(waiting.owner);
+    expect_queued(fixture.enqueue(&waiting).await);
+    fixture.mongo.inner.monitor.waiters().remove(&waiting.name, waiting.owner);
+    fixture.release(&holder, token).await;
+    assert_eq!(next_notice(&inbox).await, Notification::Changed);
 }
 
 /// The server would keep the stream for minutes, with megabytes of memory.
 #[tokio::test]
 async fn g7_a_closed_or_dropped_client_leaves_no_stream_on_the_server_slow() {
     let fixture = Fixture::new().await;
-    fixture.hold(TTL).await;
-    for closes in [true, false] {
-        let other = fixture.client().await;
+    fixture.hold(LONG_TTL).await;
+    let hello =
+        fixture.mongo.inner.store.database().run_command(doc! { "hello": 1 }).await.unwrap();
+    let (_, port) = hello.get_str("me").unwrap().split_once(':').unwrap();
+    let proxy = Proxy::to(port.parse().unwrap());
+    let url = format!("mongodb://{}/?directConnection=true", proxy.host());
+    // With a delay, the client closes before it has the id of the new cursor.
+    for (closes, delay) in [(true, 0), (false, 0), (true, 200), (false, 200)] {
+        proxy.delay(ms(delay));
+        let (other, _) = connect(&url, &fixture.collection).await;
         let client = other.inner.client;
         expect_queued(other.acquire(&waiter("n", TTL), AcquireMode::Enqueue).await.unwrap());
         wait_until("a change stream", || async { !streams_of(&fixture, client).await.is_empty() })
@@ -145,8 +158,8 @@ async fn g4_a_grant_while_no_stream_was_open_is_found_when_it_opens_again_slow()
     fixture.mongo.inner.store.database().run_command(kill).await.unwrap();
     fixture.release(&holder, token).await;
     // Either an event or a read reports the grant.
-    let notice = next_notice(&inbox).await;
-    assert!(matches!(notice, Notification::Granted(_) | Notification::Changed), "{notice:?}");
+    assert_eq!(next_notice(&inbox).await, Notification::Changed);
+    expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
     wait_until("another stream", || async {
         streams(&fixture).await.iter().any(|stream| *stream != cursor)
     })
@@ -159,9 +172,7 @@ async fn g4_a_grant_from_before_the_first_stream_is_found_when_it_opens() {
     let (holder, _) = fixture.hold(TTL).await;
     // Simulates a handover that happened before the waiter got its reply "queued".
     let inbox = fixture.registry.add_waiter(holder.owner);
-    let inner = &fixture.mongo.inner;
-    inner.waiters.insert(holder.owner, &holder.name, 0, false, LONG_TTL, clock::Instant::now());
-    inner.change_stream.start();
+    fixture.mongo.inner.monitor.watch(&holder, Position { ahead: 1, expires_in_ms: 600_000 });
     assert_eq!(next_notice(&inbox).await, Notification::Changed);
 }
 
@@ -202,22 +213,6 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
 }
 
 #[tokio::test]
-async fn g4_a_listener_cancelled_before_it_ran_starts_again_slow() {
-    let fixture = Fixture::new().await;
-    let other = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    {
-        let _inside = other.enter();
-        fixture.mongo.inner.change_stream.start();
-    }
-    other.shutdown_background();
-    fixture.hold(TTL).await;
-    let waiting = waiter("n", TTL);
-    let _inbox = fixture.registry.add_waiter(waiting.owner);
-    expect_queued(fixture.enqueue(&waiting).await);
-    wait_for_stream(&fixture).await;
-}
-
-#[tokio::test]
 async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
     let fixture =
         Fixture::at(&format!("{}&maxPoolSize=1", url("FENCELOCK_TEST_MONGODB_URL"))).await;
@@ -226,7 +221,7 @@ async fn g4_a_pool_size_of_one_in_the_url_does_not_stall_locks_slow() {
     let _inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);
     wait_for_stream(&fixture).await;
-    // The stream keeps its connection for 2.5 s at a time.
+    // The stream keeps its connection for a second at a time.
     let start = Instant::now();
     for _ in 0..10 {
         let other = waiter("m", TTL);
@@ -260,14 +255,15 @@ async fn g4_the_first_waiter_is_woken_when_the_lease_expires_slow() {
     assert!(expect_granted(fixture.poll(&waiting).await) > token);
 }
 
-/// The new holder dies right after the handover, long before any waiter's next poll.
+/// The claim window ends long before any waiter's next poll.
 #[tokio::test]
-async fn g4_a_waiter_that_becomes_first_is_woken_when_the_next_lease_expires_slow() {
+async fn g4_a_dead_process_with_two_waiters_costs_one_claim_window_slow() {
     let fixture = Fixture::new().await;
     let (holder, token) = fixture.hold(LONG_TTL).await;
-    let dead = waiter("n", TTL);
     let other = fixture.client().await;
-    expect_queued(other.acquire(&dead, AcquireMode::Enqueue).await.unwrap());
+    for dead in [0; 2].map(|_| first_time_waiter(TTL, 1)) {
+        expect_queued(other.acquire(&dead, AcquireMode::Enqueue).await.unwrap());
+    }
     let waiting = waiter("n", TTL);
     let inbox = fixture.registry.add_waiter(waiting.owner);
     assert!(!expect_queued(fixture.enqueue(&waiting).await).first);
@@ -278,7 +274,7 @@ async fn g4_a_waiter_that_becomes_first_is_woken_when_the_next_lease_expires_slo
 }
 
 #[tokio::test]
-async fn g4_a_waiter_behind_a_dead_one_is_woken_a_second_later_slow() {
+async fn g4_a_waiter_behind_a_dead_one_is_woken_too_slow() {
     let fixture = Fixture::new().await;
     fixture.hold(ms(6_000)).await;
     let other = fixture.client().await;
@@ -299,7 +295,7 @@ async fn g4_a_standalone_server_is_read_until_the_lock_is_granted() {
     let inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);
     assert_no_notice(&inbox, ms(150)).await;
-    fixture.release(&holder, token).await;
+    fixture.client().await.release(&holder, Some(token), false).await.unwrap();
     assert_eq!(next_notice(&inbox).await, Notification::Changed, "a read is a hint, never a grant");
     assert!(expect_granted(fixture.poll(&waiting).await) > token);
     let info = fixture.mongo.inspect(&waiting.name).await.unwrap();
@@ -329,12 +325,11 @@ async fn g1_malformed_events_are_ignored_slow() {
     }
     assert_no_notice(&inbox, ms(200)).await;
     fixture.release(&holder, token).await;
-    let token = next_grant(&inbox).await;
-    assert_eq!(token, number(&fixture.document().await, "t"));
+    assert_eq!(next_notice(&inbox).await, Notification::Changed);
 }
 
 #[tokio::test]
-async fn g4_a_cooldown_wakes_the_first_waiter_and_the_first_of_another_client() {
+async fn g4_a_cooldown_wakes_the_first_waiter() {
     let fixture = Fixture::new().await;
     let other = fixture.client().await;
     let readers = [0; 2].map(|_| waiter_with_limit("n", LONG_TTL, "", NO_LIMIT));
@@ -342,31 +337,27 @@ async fn g4_a_cooldown_wakes_the_first_waiter_and_the_first_of_another_client() 
     for reader in &readers {
         tokens.push(expect_granted(fixture.enqueue(reader).await));
     }
-    let [impatient, dead, first, second, standby, last] = [0; 6].map(|_| waiter("n", TTL));
+    let [impatient, dead, first, second] = [0; 4].map(|_| waiter("n", TTL));
     let [inbox, _second_inbox] =
         [&first, &second].map(|waiter| fixture.registry.add_waiter(waiter.owner));
     for waiter in [&impatient, &dead, &first, &second] {
         expect_queued(fixture.enqueue(waiter).await);
     }
     // Now no read can wake the first waiter, only an event.
-    fixture.mongo.inner.waiters.remove(first.owner);
-    for waiter in [&standby, &last] {
-        expect_queued(other.acquire(waiter, AcquireMode::Enqueue).await.unwrap());
-    }
-    for waiter in [&first, &second, &standby, &last] {
+    fixture.mongo.inner.monitor.waiters().remove(&first.name, first.owner);
+    for waiter in [&first, &second] {
         fixture.set_time(&queue_field(waiter, "s"), 3_600_000).await;
     }
     let field = async || fixture.document().await.get_str("w").unwrap().to_owned();
     let expected = |first: &LockRequest, caller: &LockRequest| {
-        let (client, other) = (fixture.mongo.inner.client, other.inner.client);
-        format!(" {client}:{} {other}:{} {}", first.owner, standby.owner, caller.owner)
+        format!(" {}:{} {}", fixture.mongo.inner.client, first.owner, caller.owner)
     };
     fixture.withdraw(&impatient).await;
     assert_eq!(field().await, "", "there is no cooldown yet");
     fixture.set_time(&queue_field(&dead, "s"), -60_000).await;
     wait_for_stream(&fixture).await;
     for (reader, token) in readers.iter().zip(tokens) {
-        retry_request(|| fixture.mongo.release_with_cooldown(reader, token, false, LONG_TTL))
+        retry_request(|| other.release_with_cooldown(reader, token, false, LONG_TTL))
             .await
             .unwrap();
         assert_eq!(field().await, expected(&first, reader));

@@ -131,14 +131,10 @@ class OwnServerTest {
 
     /** Checks that the application's own client sees the document of a lock. */
     private static void assertLocksInMongoDb(App prepared) {
-        assertLocksInMongoDb("fencelock", "locks", prepared);
-    }
-
-    private static void assertLocksInMongoDb(String database, String collection, App prepared) {
         String name = UUID.randomUUID().toString();
         try (App app = prepared.start()) {
             MongoCollection<Document> locks =
-                    app.bean(MongoClient.class).getDatabase(database).getCollection(collection);
+                    app.bean(MongoClient.class).getDatabase("fencelock").getCollection("locks");
             assertEquals(0, locks.countDocuments(new Document("_id", name)));
             try (RustLock held = app.bean(Fencelock.class).acquire(name)) {
                 assertEquals(1, locks.countDocuments(new Document("_id", name)));
@@ -164,7 +160,7 @@ class OwnServerTest {
             String[] settings = {"host=127.0.0.1", "port=" + URI.create(url).getPort(), "database=" + database};
             App app = app("Mongo", MONGODB, settings);
             app.set(MONGODB + "username=sh@p", MONGODB + "password=" + password);
-            assertLocksInMongoDb(database, "fencelock_locks", app);
+            assertLocksInMongoDb(app);
 
             // This server accepts clients without credentials, so only a wrong password shows that they are sent.
             app = app("Mongo", MONGODB, settings).set(MONGODB + "username=sh@p", MONGODB + "password=wrong");

@@ -87,7 +87,7 @@ final class ServerUrl {
         }
         String scheme = has("protocol") ? get("protocol") : "mongodb";
         String hosts = address() + (has("additionalHosts") ? "," + get("additionalHosts") : "");
-        return scheme + "://" + credentials() + hosts + "/" + encode(get("database"));
+        return scheme + "://" + credentials() + hosts + "/";
     }
 
     /** Fails if one of these properties is set. */

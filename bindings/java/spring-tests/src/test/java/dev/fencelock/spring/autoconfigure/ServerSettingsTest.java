@@ -106,7 +106,7 @@ class ServerSettingsTest {
     @Test
     void theHostOfMongoDb() {
         assertUrl(
-                "mongodb://u:p@a.invalid:1/shop?replicaSet=r&authSource=admin",
+                "mongodb://u:p@a.invalid:1/?replicaSet=r&authSource=admin",
                 mongoDb("host=a.invalid", "port=1", "database=shop", "replica-set-name=r")
                         .withPropertyValues(MONGODB + "username=u", MONGODB + "password=p")
                         .withPropertyValues(MONGODB + "authentication-database=admin"));
