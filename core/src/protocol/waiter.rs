@@ -139,6 +139,7 @@ struct RequestState {
     jitter: f64,
     backoff: Duration,
     is_queued: bool,
+    had_late_grant: bool,
     /// The first instant at which the backend had no room for this waiter in its queue.
     full_since: Option<Instant>,
     foreign_poll_interval: Duration,
@@ -171,6 +172,7 @@ impl RequestState {
             jitter,
             backoff: INITIAL_BACKOFF,
             is_queued: false,
+            had_late_grant: false,
             full_since: None,
             foreign_poll_interval: MIN_FOREIGN_POLL_INTERVAL,
             wake_at: Instant::NEVER,
@@ -299,6 +301,10 @@ impl WaitMachine {
             AcquireReply::Granted(token, validity) => {
                 let deadline = validity.deadline(sent, self.config().ttl);
                 if now < deadline {
+                    if self.should_repeat_grant(sent.until(now), now) {
+                        (self.owner.had_late_grant, self.owner.must_poll) = (true, true);
+                        return None;
+                    }
                     return Some(Action::Hold(Grant { token, sent, deadline }));
                 }
                 let message = "the lease expired before the server's reply arrived; raise the ttl";
@@ -319,6 +325,13 @@ impl WaitMachine {
         }
     }
 
+    /// Returns true if a grant's delay has used up half the ttl, and the caller has time to repeat
+    /// the request for a full one. It does so only once, because the link may always be that slow.
+    fn should_repeat_grant(&self, delay: Duration, now: Instant) -> bool {
+        let has_time = now.plus(delay) < self.timeouts.end();
+        delay > self.config().ttl / 2 && has_time && !self.owner.had_late_grant
+    }
+
     /// Handles an error. The waiter retries only if the error is transient.
     fn on_error(&mut self, error: Error, now: Instant) -> Option<Action> {
         let (mode, _) = self.owner.in_flight.take()?;
@@ -328,7 +341,10 @@ impl WaitMachine {
             let delay = self.with_jitter(self.owner.backoff);
             self.on_unanswered_request(mode, error, now, delay);
             return None;
-        } else if !self.owner.is_queued && self.owner.leftover == Leftover::Entry {
+        } else if !self.owner.is_queued
+            && !self.owner.had_late_grant
+            && self.owner.leftover == Leftover::Entry
+        {
             // The backend rejected the request and wrote nothing.
             self.owner.leftover = Leftover::None;
         }

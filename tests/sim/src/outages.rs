@@ -108,7 +108,7 @@ pub(crate) async fn inject(world: &Rc<World>) -> Outage {
         Restart => faults::restart(world, primary, Fault::Restart, duration).await,
         Failover => fail_over(world, end).await,
     }
-    sleep_until(end + plan.ttl + plan.prompt()).await;
+    sleep_until(end + duration.min(MAX_BACKOFF * 2) + plan.ttl + plan.prompt()).await;
     outage
 }
 

@@ -100,6 +100,19 @@ fn g1_a_grant_that_arrives_after_its_deadline_is_not_a_lease() {
 }
 
 #[test]
+fn g2_a_grant_with_less_than_half_its_ttl_is_requested_once_more() {
+    let config = WaitConfig { ttl: ms(2_000), ..config(Some(ms(2_000))) };
+    let grant = || granted(7, Validity::FullTtl);
+    let mut hurried = started(config.clone(), AcquireMode::Enqueue, 0.0);
+    assert_holds(hurried.handle(grant(), at(1_900)), 7, 0, 1_978);
+
+    let mut patient = started(WaitConfig { timeout: None, ..config }, AcquireMode::Enqueue, 0.0);
+    let action = patient.handle(grant(), at(1_900));
+    assert!(matches!(action, Action::Wait(Some(AcquireMode::Enqueue), _)), "{action:?}");
+    assert_holds(patient.handle(grant(), at(3_000)), 7, 1_900, 3_878);
+}
+
+#[test]
 fn g2_a_push_only_wakes_the_waiter_whose_poll_takes_the_full_ttl() {
     let mut wait = waiting();
     wait.handle(queued(), at(1));
