@@ -1,29 +1,54 @@
-"""Faults that fencelock once had, and that the simulator must find by itself.
+"""Planted bugs that the simulator must find by itself. core/docs/results.md has their table.
 
 Each has a name, then triples of file, old text and new text.
 """
 
-LUA = "core/src/backend/redis/lua/"
-QUORUM = "core/src/backend/redis/quorum/"
+CORE = "core/src/"
+REDIS = CORE + "backend/redis/"
+LUA = REDIS + "lua/"
+QUORUM = REDIS + "quorum/"
+SERVICE = QUORUM + "lua/service.lua"
+
+# The fixed seeds of `make test` must find these.
+CENTRAL = [
+    ("simulated: the watchdog never retries a renewal", CORE + "leases/registry.rs",
+           "now.plus(timeout.max(MIN_RENEWAL_DELAY)).min(deadline)", "{ let _ = timeout; deadline }",
+           CORE + "leases/registry.rs",
+           "now.plus((held.waiter.ttl / 30).clamp(MIN_RENEWAL_DELAY, MAX_RETRY_DELAY))", "held.deadline()"),
+    ("simulated: an acquire gives up after 5 s of an outage", CORE + "protocol/timeouts.rs",
+           "if self.config.has_connected || is_recovering {", "if is_recovering {"),
+    ("simulated: releases and manual renewals are never retried", CORE + "leases/retry.rs",
+           "if Instant::now().plus(INITIAL_BACKOFF) >= self.until {", "if self.lease.is_some() || Instant::now().plus(INITIAL_BACKOFF) >= self.until {"),
+    ("simulated: a short timeout doesn't wait for the first reply", CORE + "protocol/timeouts.rs",
+           "end.max(since.plus(request_timeout));", "if timeout == Some(Duration::ZERO) { end.max(since.plus(request_timeout)) } else { end };"),
+    ("simulated: a deadline has no margin for clock drift", CORE + "protocol/timing.rs",
+           "period / 100 + Duration::from_millis(2)", "Duration::from_millis(2).min(period)"),
+    ("simulated: a claim doesn't take the full ttl", LUA + "acquire.lua",
+           "  redis.call('PEXPIRE', LOCK, ttl)\n", ""),
+    ("simulated: a dead waiter keeps its reservation for 6 s", LUA + "queue.lua",
+           "has_missed_claim(owner) and MAX_WAITER_TTL or CLAIM_WINDOW", "MAX_WAITER_TTL"),
+    ("simulated: a slow waiter never gets a longer claim window", LUA + "queue.lua",
+           "has_missed_claim(owner) and MAX_WAITER_TTL or CLAIM_WINDOW", "CLAIM_WINDOW"),
+    ("simulated: a semaphore admits one holder too many", LUA + "queue.lua",
+           "return count < math.min(min_limit, limit)", "return count <= math.min(min_limit, limit)"),
+    ("simulated: a quorum waits a quarter of its time after a restart", SERVICE,
+           "start + wait_ms * 1000", "start + wait_ms * 250"),
+    ("simulated: a server votes after a restart from a snapshot", SERVICE,
+           "if run_id and stored_run == run_id then", "if run_id then"),
+]
 
 MUTANTS = [
+    *CENTRAL,
     ("simulated: a late renewal shortens a lease", LUA + "renew.lua",
            "  left = math.max(left, redis.call('PTTL', KEYS[1]))\n", ""),
-    ("simulated: a server votes after a restart from a snapshot", QUORUM + "lua/service.lua",
-           "if run_id and stored_run == run_id then", "if run_id then"),
-    ("simulated: a try gives up at a split vote", QUORUM + "acquire.rs",
-           "self.resolve_split_vote().await;", ""),
     ("simulated: a cooldown wakes no waiter", LUA + "release.lua",
            "  hand_over(nil, nil, true)\n", ""),
-    ("simulated: a server's status expires after 30 days", QUORUM + "lua/service.lua",
-           "new_state, time, run_id))", "new_state, time, run_id), 'PX', 2592000000)",
-           QUORUM + "acquire.rs", "quorum.count_waits_from_restarts().await;", ""),
-    ("simulated: the wait after a restart counts from the first acquire", QUORUM + "lua/service.lua",
+    ("simulated: the wait after a restart counts from the first acquire", SERVICE,
            "if use_uptime and data_losses() == '' then", "if false then"),
-    ("simulated: a silent server delays a connect", QUORUM + "status.rs",
-           "any(|status| !status.is_new)", "any(|_| false)"),
-    ("simulated: a lease never gains a missing vote", QUORUM + "lease.rs",
-           "node.renew(&leases, true)", "node.renew(&leases, false)"),
-    ("simulated: a short grant counts as a full ttl", "core/src/protocol/waiter.rs",
-           "deadline < Validity::FullTtl.deadline(sent, self.config.ttl)", "now.until(deadline) < self.config.ttl / 2"),
+    ("simulated: a quorum's token isn't stored on a majority", QUORUM + "acquire.rs",
+           "if self.votes.is_majority(|vote| *vote == Vote::Granted(token)) {", "if true {"),
+    ("simulated: the pause before a reconnect doubles", REDIS + "transport/manager.rs",
+           "self.delay * 9 / 8", "self.delay * 2"),
+    ("simulated: a renewal waits 2 s on a dead connection", CORE + "leases/watchdog.rs",
+           "timeout.min(ttl / 2)", "timeout.min(ttl * 100)"),
 ]
