@@ -116,8 +116,11 @@ impl LockRecord {
                 return AcquireReply::Gone;
             }
             holder.until = holder.until.max(now.plus(requester.ttl));
-            holder.is_reserved = false;
-            return AcquireReply::Granted(holder.token, Validity::FullTtl);
+            let token = holder.token;
+            if std::mem::take(&mut holder.is_reserved) {
+                self.extend_reservations(requester.client, now);
+            }
+            return AcquireReply::Granted(token, Validity::FullTtl);
         }
         match self.queue.iter_mut().find(|entry| entry.owner.id == requester.id) {
             Some(waiter) => waiter.alive_until = alive_until,
@@ -267,6 +270,14 @@ impl LockRecord {
             }
             stays
         });
+    }
+
+    /// Restarts the claim windows of a client, whose many readers can only claim one at a time.
+    fn extend_reservations(&mut self, client: ClientId, now: Instant) {
+        for holder in self.holders.iter_mut().filter(|h| h.is_reserved && h.owner.client == client)
+        {
+            holder.until = holder.until.max(now.plus(claim_window(holder.owner.ttl)));
+        }
     }
 
     /// Returns the end of the newest grant's claim window, if that is still to come.
@@ -458,6 +469,21 @@ mod tests {
         }
         expect_granted(record.acquire(slow, AcquireMode::Poll, env));
         assert_eq!(record.holders[0].until, env.now.plus(ms(30_000)));
+    }
+
+    #[test]
+    fn g5_readers_keep_their_reservations_while_their_client_keeps_claiming() {
+        let (mut record, env) = (LockRecord::default(), &mut FrozenEnv::default());
+        let writer = owner(1);
+        let readers = [NO_LIMIT; 5].map(|limit| Owner { client: writer.client, ..owner(limit) });
+        for owner in [&writer].into_iter().chain(&readers) {
+            record.acquire(owner.clone(), AcquireMode::Enqueue, env);
+        }
+        record.release(writer.id, None, Duration::ZERO, env);
+        for reader in readers {
+            env.now = env.now.plus(ms(90));
+            expect_granted(record.acquire(reader, AcquireMode::Poll, env));
+        }
     }
 
     #[test]

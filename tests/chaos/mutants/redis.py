@@ -29,7 +29,7 @@ MUTANTS = [
     ("claim: a slow waiter loses its entry again", LUA + "queue.lua", " and not has_missed_claim(owner)", ""),
     ("claim: a slow waiter gets the short window", LUA + "queue.lua", "has_missed_claim(owner) and MAX_WAITER_TTL or ", ""),
     ("claim: an undone one counts as released", LUA + "queue.lua",
-           "  add_tombstone(string.format('-%.0f', reserved_token))\n", ""),
+           "  add_tombstone(string.format('-%.0f', shared_token))\n", ""),
     ("release: wakes no own waiter without pub/sub", LUA + "release.lua", " .. unreached", ""),
     ("acquire: a handover found by a poll is not renewed to its full ttl",
            LUA + "acquire.lua", "  redis.call('PEXPIRE', LOCK, ttl)\n", ""),

@@ -15,7 +15,7 @@
 //! All processes share one clock, which counts from the boot, so a deadline means the same instant
 //! to each of them. A reboot resets that clock; see [`stamp`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher};
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -283,12 +283,20 @@ struct FileContext<'a> {
     now: Instant,
     last_token: u64,
     notifications: Vec<(ClientId, String)>,
+    /// The results of `is_alive`, because one client can have many readers.
+    is_alive: HashMap<ClientId, bool>,
 }
 
 impl<'a> FileContext<'a> {
     fn new(files: &'a DirectoryFiles, now: Timestamp, last_token: Option<u64>) -> Self {
         let last_token = last_token.unwrap_or(0);
-        FileContext { files, now: now.uptime, last_token, notifications: Vec::new() }
+        FileContext {
+            files,
+            now: now.uptime,
+            last_token,
+            notifications: Vec::new(),
+            is_alive: HashMap::new(),
+        }
     }
 }
 
@@ -303,7 +311,7 @@ impl LockRecordContext for FileContext<'_> {
     }
 
     fn is_alive(&mut self, client: ClientId) -> bool {
-        client::is_alive(self.files, client)
+        *self.is_alive.entry(client).or_insert_with(|| client::is_alive(self.files, client))
     }
 
     fn on_lock_changed(&mut self, to: &Owner) {

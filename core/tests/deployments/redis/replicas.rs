@@ -40,7 +40,8 @@ async fn g2_a_renewal_that_no_replica_has_does_not_extend_the_lease() {
     let pair = RedisPair::start();
     let client = client(&pair, 1).await;
     let lease = lock(&client, "a", ms(3_000)).acquire().await.unwrap();
-    let long = lock(&client, "b", LONG_TTL).acquire().await.unwrap();
+    // A manual renewal retries for 30 s, and this lease must outlast that.
+    let long = lock(&client, "b", ms(600_000)).acquire().await.unwrap();
     tokio::time::sleep(ms(3_500)).await;
     assert!(lease.is_held());
     pair.detach_replica();

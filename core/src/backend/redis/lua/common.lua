@@ -13,11 +13,12 @@
 --                 - After the entries: owner id -> ID_SCORE_BASE + expiry in microseconds. With a
 --                   queue entry, this is the waiter's heartbeat. Without one, it is a tombstone. A
 --                   token instead of an owner id is the receipt of a release; see release.lua. A
---                   negative token belongs to a reservation that expired
+--                   negative token belongs to a shared reservation that expired
 -- token record    string, "token flag lost", both tokens with 16 digits. Flag H: the last lease has
 --                 not been released. Flag R: it has been released. lost: newest token of a lease
 --                 that ended without a release. Flag W: the lock is reserved for a waiter, whose
---                 client id follows as a fourth field
+--                 client id follows as a fourth field. The tokens of the last 16 exclusive
+--                 reservations that expired are appended to `lost`, each after a dash
 --
 -- All times are the server's. Reads come before writes if a key of another type could raise an
 -- error. A release begins with a write that a full server still allows.
@@ -95,11 +96,12 @@ local function add_tombstone(id)
 end
 
 -- The fields of the token record, set by read_record. They stay nil if there is no record.
-local token, flag, lost_token, reserved_for
+local token, flag, lost_token, unclaimed, reserved_for
 local function read_record()
   local text = redis.call('GET', RECORD)
   if text then
-    token, flag, lost_token, reserved_for = string.match(text, '^(%d+) (%u) (%d+) ?(%x*)$')
+    token, flag, lost_token, unclaimed, reserved_for =
+      string.match(text, '^(%d+) (%u) (%d+)([-%d]*) ?(%x*)$')
     token, lost_token = tonumber(token), tonumber(lost_token)
   end
 end
@@ -108,7 +110,7 @@ end
 -- The record outlives the lease, and lasts until the clock has passed the token. The token is ahead
 -- if the clock was set back, and without the record the next token would be lower.
 local function write_record(lease_ttl)
-  local text = string.format('%016.0f %s %016.0f', token, flag, lost_token)
+  local text = string.format('%016.0f %s %016.0f', token, flag, lost_token) .. (unclaimed or '')
   if flag == 'W' then
     text = text .. ' ' .. reserved_for
   end

@@ -40,9 +40,13 @@ end
 -- Ends a reservation that has expired. Its client loses its other queue entries too, so that a dead
 -- process costs only one claim window. The calling client is alive, and keeps its entries.
 local is_checked = {[string.sub(ARGV[1], 38, 53)] = true}
-local function end_reservation(client, reserved_token)
+local function end_reservation(client, shared_token)
   -- A failover may have undone the claim. That holder's release must report the loss.
-  add_tombstone(string.format('-%.0f', reserved_token))
+  if shared_token then
+    add_tombstone(string.format('-%.0f', shared_token))
+  else
+    flag, unclaimed = 'R', string.sub(string.format('%s-%016.0f', unclaimed, token), -16 * 17)
+  end
   if not is_checked[client] then
     is_checked[client] = true
     for _, owner in waiters_from_last() do
@@ -67,8 +71,7 @@ local function end_reservations()
     end
   end
   if flag == 'W' then
-    end_reservation(reserved_for, token)
-    flag = 'R'
+    end_reservation(reserved_for)
   end
 end
 

@@ -45,8 +45,8 @@ elseif lease_token and caller_token == lease_token then
   reply = redis.call('ZSCORE', LEASES, cooldown_value(caller)) and 'released' or 'lost'
 elseif not token or caller_token > token then
   reply = 'unknown'
-elseif caller_token == lost_token
-  or caller_token > 0 and redis.call('ZSCORE', QUEUE, '-' .. ARGV[3]) then
+elseif caller_token == lost_token or caller_token > 0
+  and (string.find(unclaimed, ARGV[3]) or redis.call('ZSCORE', QUEUE, '-' .. ARGV[3])) then
   reply = 'lost'
 elseif caller_token == token then
   reply = flag == 'R' and 'released' or 'lost'

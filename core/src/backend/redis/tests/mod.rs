@@ -136,7 +136,7 @@ impl Fixture {
     /// Returns the parts of the token record.
     fn record(&mut self) -> Option<(u64, String, u64)> {
         let text = self.get(&keys("n").record)?;
-        let parts: Vec<_> = text.split(' ').collect();
+        let parts: Vec<_> = text.split([' ', '-']).collect();
         Some((parts[0].parse().unwrap(), parts[1].to_owned(), parts[2].parse().unwrap()))
     }
 
