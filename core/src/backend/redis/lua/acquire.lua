@@ -10,6 +10,18 @@ local caller, ttl, mode, limit = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(A
 local id = string.sub(caller, 5, 36)
 highest_seen = tonumber(ARGV[5])
 
+-- Restarts the claim windows of a slow client, whose many readers can only claim one at a time.
+local function extend_reservations(client)
+  local ms = math.floor(now() / 1000)
+  local expiry = ms + math.min(ttl, CLAIM_WINDOW) - 0.5
+  local members = redis.call('ZREVRANGEBYSCORE', LEASES, expiry, ms, 'WITHSCORES')
+  for index = 1, #members, 2 do
+    if members[index + 1] % 1 > 0 and parse_owner(members[index]) == client then
+      redis.call('ZADD', LEASES, expiry, members[index])
+    end
+  end
+end
+
 local holder = redis.call('GET', LOCK)
 if holder == caller then
   -- The caller claims its reservation, or repeats a request whose reply was lost. This
@@ -38,6 +50,9 @@ if min_limit and limit > 1 then
     read_record()
     redis.call('PEXPIRE', LEASES, RECORD_TTL + ttl)
     redis.call('ZADD', LEASES, math.max(math.ceil(expiry), math.floor(now() / 1000) + ttl), caller)
+    if expiry % 1 > 0 and expiry - now() / 1000 < math.min(ttl, CLAIM_WINDOW) * 0.75 then
+      extend_reservations(parse_owner(caller))
+    end
     load_group(min_limit)
     group.save(true)
     return {'granted', tonumber(redis.call('ZSCORE', LEASES, id))}

@@ -101,3 +101,18 @@ async fn g4_a_release_that_may_not_publish_wakes_the_waiter_of_its_own_client() 
     assert_eq!(reply, ReleaseReply::Released);
     assert_eq!(inbox.next().now_or_never(), Some(Notification::Changed));
 }
+
+#[tokio::test]
+async fn g5_readers_keep_their_reservations_while_their_client_keeps_claiming_slow() {
+    let fixture = Fixture::new().await;
+    let (holder, token) = fixture.hold(TTL).await;
+    let mut readers = Vec::new();
+    for _ in 0..6 {
+        readers.push(queue_new(&fixture.redis, NO_LIMIT).await);
+    }
+    fixture.redis.release(&holder, Some(token), false).await.unwrap();
+    for reader in readers {
+        tokio::time::sleep(ms(300)).await;
+        expect_granted(fixture.poll(&reader).await);
+    }
+}
