@@ -193,7 +193,6 @@ impl Error {
     /// Records that the failed request still took effect on the server. The caller must undo that
     /// effect.
     pub(crate) fn mark_request_applied(mut self) -> Self {
-        self.is_permanent = true;
         self.was_request_applied = true;
         self
     }

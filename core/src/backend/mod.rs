@@ -56,11 +56,8 @@ pub(crate) async fn reply_within<T>(
     with_timeout(timeout, request).await.unwrap_or_else(|| Err(Error::no_reply(timeout)))
 }
 
-/// Receives the events that a backend pushes, such as a grant.
+/// Receives the events that a backend pushes, such as a handover.
 pub(crate) trait EventSink: Send + Sync {
-    /// Called when the backend has granted the lock to this waiter.
-    fn on_granted(&self, owner: OwnerId, token: u64);
-
     /// Called when the state of the lock that this waiter wants may have changed. The waiter then
     /// polls the backend.
     fn on_lock_changed(&self, owner: OwnerId);

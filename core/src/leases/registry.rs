@@ -89,10 +89,6 @@ impl Registry {
 }
 
 impl EventSink for Registry {
-    fn on_granted(&self, owner: OwnerId, _: u64) {
-        self.on_lock_changed(owner);
-    }
-
     fn on_lock_changed(&self, owner: OwnerId) {
         if let Some(Entry::Waiter(inbox)) = self.entries().by_owner.get(&owner) {
             inbox.mark_lock_changed();

@@ -67,8 +67,6 @@ pub(crate) struct Queued {
     /// After a recent grant, a backend may report the rest of that grant's claim window instead.
     /// The waiter's poll then finds any later reservation before it expires.
     pub(crate) remaining: Option<Duration>,
-    /// A lower bound for the token of any grant made after this reply.
-    pub(crate) min_token: u64,
     /// True if no other waiter is known to be ahead in the queue.
     pub(crate) first: bool,
     /// True if the holder uses another library, so its release won't wake the waiter.

@@ -79,8 +79,6 @@ pub(crate) enum Event {
 /// A notification from the backend to one waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notification {
-    #[cfg(test)]
-    Granted(u64),
     /// The lock's state may have changed, so the waiter should poll the backend.
     Changed,
     /// The waiter was woken without a change to its lock, for example because its client is
@@ -259,8 +257,6 @@ impl WaitMachine {
             }
             Event::Reply(Ok(reply)) => self.on_reply(reply, now),
             Event::Reply(Err(error)) => self.on_error(error, now),
-            #[cfg(test)]
-            Event::Notification(Notification::Granted(_)) => None,
             Event::Notification(Notification::Changed) => {
                 self.owner.must_poll = true;
                 None
@@ -337,11 +333,13 @@ impl WaitMachine {
         let (mode, _) = self.owner.in_flight.take()?;
         if error.was_request_applied() {
             self.owner.leftover = Leftover::Unanswered;
-        } else if error.is_transient() {
+        }
+        if error.is_transient() {
             let delay = self.with_jitter(self.owner.backoff);
             self.on_unanswered_request(mode, error, now, delay);
             return None;
-        } else if !self.owner.is_queued
+        }
+        if !self.owner.is_queued
             && !self.owner.had_late_grant
             && self.owner.leftover == Leftover::Entry
         {

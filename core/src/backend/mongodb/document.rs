@@ -119,7 +119,6 @@ fn parse_acquire_outcome(
             // server at each expiry, and a poll is a write. `LockMonitor` detects the expiry with
             // cheaper reads.
             remaining: None,
-            min_token: 0,
             first: first == format!("{client}:{}", waiter.owner),
             foreign: false,
         })

@@ -37,7 +37,6 @@ pub(super) fn parse_acquire_reply(reply: &Value) -> Option<AcquireScriptReply> {
         (b"queued", [remaining, last_token, first, foreign]) => {
             let queued = Queued {
                 remaining: parse_pttl(remaining)?,
-                min_token: 0,
                 first: parse_flag(first)?,
                 foreign: parse_flag(foreign)?,
             };

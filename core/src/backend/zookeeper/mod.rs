@@ -239,12 +239,7 @@ impl ZooKeeperInner {
                         }
                         continue;
                     }
-                    AcquireReply::Queued(Queued {
-                        remaining: None,
-                        min_token: 0,
-                        first: false,
-                        foreign: false,
-                    })
+                    AcquireReply::Queued(Queued { remaining: None, first: false, foreign: false })
                 }
                 (NodeState::Granted(token), Some(heartbeat)) => {
                     let deadline = tokio::select! {

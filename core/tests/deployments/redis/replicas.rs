@@ -20,9 +20,9 @@ async fn g1_a_grant_that_no_replica_has_is_undone_and_reported() {
     let lock = lock(&client, "a", LONG_TTL);
     lock.acquire().await.unwrap().release().await.unwrap();
     pair.detach_replica();
-    for timeout in [None, Some(ms(0)), Some(LONG_TTL)] {
+    for timeout in [ms(0), ms(3_000)] {
         let start = Instant::now();
-        let error = lock.acquire_unless(timeout.into(), std::future::pending()).await.unwrap_err();
+        let error = lock.acquire_timeout(timeout).await.unwrap_err();
         assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}");
         assert!(error.to_string().contains("1 replica did not acknowledge"), "{error}");
         assert!(start.elapsed() < ms(3_900), "{:?}", start.elapsed());
@@ -31,8 +31,12 @@ async fn g1_a_grant_that_no_replica_has_is_undone_and_reported() {
         })
         .await;
     }
+    // A patient caller outlasts the replica's outage.
+    let waiting = tokio::spawn(async move { lock.acquire().await });
+    tokio::time::sleep(ms(2_500)).await;
+    assert!(!waiting.is_finished());
     pair.attach_replica();
-    lock.acquire().await.unwrap().release().await.unwrap();
+    expect_soon("the lease", waiting).await.unwrap().unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,7 +73,7 @@ async fn g1_a_handover_counts_only_after_a_poll_that_the_replicas_acknowledged()
     }
     let waiting = tokio::spawn({
         let lock = lock.clone();
-        async move { lock.acquire().await }
+        async move { lock.acquire_timeout(ms(8_000)).await }
     });
     wait_until("the waiter", || async { !client.inspect("a").await.unwrap().queue.is_empty() })
         .await;
@@ -94,7 +98,7 @@ async fn g7_a_release_does_not_wait_behind_the_grants_of_others() {
     let others: Vec<_> = (0..8)
         .map(|n| {
             let lock = lock(&client, &format!("other {n}"), LONG_TTL);
-            tokio::spawn(async move { lock.acquire().await.map(drop) })
+            tokio::spawn(async move { lock.acquire_timeout(ms(3_000)).await.map(drop) })
         })
         .collect();
     tokio::time::sleep(ms(100)).await;
