@@ -143,7 +143,8 @@ pub(crate) fn check_lost_lease(world: &World, call: &Call) {
 /// Checks the error of an acquire. `liveness.rs` checks that a lock was busy until a timeout.
 pub(crate) fn check_failed_acquire(world: &World, call: &Call, error: &Error) {
     let is_loss = matches!(error.kind(), ErrorKind::Lost | ErrorKind::Conflict);
-    if error.kind() == ErrorKind::Timeout || is_loss && explains_loss(world, call) {
+    let is_fenced = error.kind() == ErrorKind::Conflict && world.safety.borrow().may_tokens_fall();
+    if error.kind() == ErrorKind::Timeout || is_fenced || is_loss && explains_loss(world, call) {
         return;
     }
     let limit = |outage: &Outage| match (call.kind, call.timeout) {
