@@ -199,7 +199,12 @@ def restart_workers(run: Run) -> None:
     for pair in zip(run.workers[::2], run.workers[1::2], strict=True):
         for worker in pair:
             worker.close()
-        run.contend(run.start_pair())
+        successors = run.start_pair()
+        run.contend(successors)
+        for worker in successors:
+            name = f"ready-{worker.pid}"
+            worker.send(f"acquire {name}")
+            wait_until(name, partial(worker.has_reported, name, "released", "lost", "failed"))
         time.sleep(4)
     run.wait_for_turns()
 
