@@ -71,9 +71,6 @@ pub(crate) trait EventSink: Send + Sync {
 
     /// Called when a lease was force-released or its session has ended.
     fn on_revoked(&self, owner: OwnerId);
-
-    /// Returns true if this owner id belongs to an active waiter.
-    fn is_waiting(&self, owner: OwnerId) -> bool;
 }
 
 /// A store for locks. Each method sends one request, and the caller applies the timeout.

@@ -113,10 +113,6 @@ impl EventSink for Registry {
             held.mark_lost(LossReason::Revoked);
         }
     }
-
-    fn is_waiting(&self, owner: OwnerId) -> bool {
-        matches!(self.entries().by_owner.get(&owner), Some(Entry::Waiter(_)))
-    }
 }
 
 /// Holds the backend's pending notifications for one waiter, and wakes that waiter when one
