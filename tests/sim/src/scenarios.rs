@@ -18,6 +18,7 @@ const CLAIM_WINDOW: Duration = Duration::from_secs(1);
 /// Runs one scenario on healthy servers.
 pub(crate) async fn run(world: &Rc<World>) {
     match (pick(&[0, 1, 2]), world.plan.topology) {
+        (0, Topology::Quorum) if chance(0.5) => missed_releases(world).await,
         (0, _) => short_timeout(world).await,
         (1, _) => dead_waiter(world).await,
         (_, Topology::Quorum) => forgetful_majority(world).await,
@@ -130,6 +131,26 @@ async fn forgetful_majority(world: &Rc<World>) {
         rival.await;
     });
     holder.await;
+}
+
+/// Each server of a quorum misses one release in turn. The leftover votes don't block the lock.
+async fn missed_releases(world: &Rc<World>) {
+    trace!(world, "SCENARIO missed releases");
+    let (servers, prompt) = (world.plan.servers, world.plan.prompt());
+    let caller =
+        start(world, LockOptions::new().ttl(world.plan.longest_ttl()), async move |lock| {
+            for server in 0..servers {
+                let lease = lock.try_acquire().await.expect("all servers are up");
+                let lease = lease.expect("leftovers: old votes block a free lock");
+                sleep(prompt).await;
+                network::with_link(Process::current(), server, |link| {
+                    link.connections().iter().for_each(network::Connection::reset_at_next_request);
+                });
+                drop(lease);
+                sleep(prompt * 3).await;
+            }
+        });
+    caller.await;
 }
 
 /// Starts a process that runs `work` with a lock of its own client. The future awaits its end.

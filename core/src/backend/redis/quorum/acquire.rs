@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::QuorumInner;
+use super::backlog::Cleanup;
 use super::callers::Unanswered;
 use super::node::{Node, Vote, VoteState};
 use super::replies::{Replies, Wait};
@@ -178,7 +179,9 @@ impl Attempt<'_> {
             };
             let mut call = node.owner_call(&UNDO, self.waiter);
             call.arg(self.round).arg(tombstone);
-            async move { if is_refused && !tombstone { Ok(()) } else { node.run(&UNDO, &call).await } }
+            let cleanup =
+                Cleanup { owner: self.waiter.owner, round: self.round, script: &UNDO, call };
+            async move { if is_refused && !tombstone { Ok(()) } else { node.clean_up(cleanup).await } }
         };
         let wait = Wait { deadline: Instant::now().plus(GRACE), grace: GRACE };
         self.quorum.ask_all(wait, undo, |_| false).await;

@@ -32,6 +32,7 @@ use crate::protocol::owner::ClientId;
 use crate::token::Token;
 
 mod acquire;
+mod backlog;
 mod callers;
 mod inspect;
 mod lease;
@@ -107,6 +108,7 @@ impl Quorum {
                 redis,
                 longest_ttl_ms: whole_millis(settings.longest_ttl),
                 run_ids: run_ids.clone(),
+                backlog: Mutex::default(),
                 is_unreachable: AtomicBool::new(false),
             })
         };

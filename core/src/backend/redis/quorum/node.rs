@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redis::{Cmd, FromRedisValue, Value, from_redis_value};
 
+use super::backlog::{Backlog, Cleanup};
 use crate::backend::redis::error::ServerName;
 use crate::backend::redis::owner_value::{LockValue, owner_value};
 use crate::backend::redis::replies::newer_layout_error;
@@ -25,6 +26,7 @@ pub(super) struct Node {
     pub(super) redis: RedisInner,
     pub(super) longest_ttl_ms: u64,
     pub(super) run_ids: Arc<RunIds>,
+    pub(super) backlog: Mutex<Backlog>,
     pub(super) is_unreachable: AtomicBool,
 }
 
@@ -114,7 +116,9 @@ impl Node {
     ) -> Result<(VoteState, bool)> {
         let mut call = self.owner_call(&scripts::RELEASE, &waiter);
         call.arg(token.map_or(0, Token::get)).arg(whole_millis(cooldown)).arg(tombstone);
-        let (state, is_wanted): (String, bool) = self.run(&scripts::RELEASE, &call).await?;
+        let cleanup =
+            Cleanup { owner: waiter.owner, round: u64::MAX, script: &scripts::RELEASE, call };
+        let (state, is_wanted): (String, bool) = self.clean_up(cleanup).await?;
         Ok((self.parse_state(&state)?, is_wanted))
     }
 
