@@ -164,6 +164,11 @@ pub(crate) fn check_failure(
 ) {
     let outages = world.outages.borrow();
     let Some(last) = outages.last() else { return };
+    // A repeated release can't tell its outcome once the next holder's lease has expired (G8).
+    let is_unknown = error.to_string().contains("outcome unknown");
+    if is_unknown && last.may_end_lease(world.plan.ttl) && !last.ends_well_before(now()) {
+        return;
+    }
     let is_cause = |outage: &Outage| !outage.ends_well_before(limit(outage).max(now()));
     assert!(
         outages.iter().any(is_cause),
