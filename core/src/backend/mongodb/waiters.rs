@@ -150,16 +150,18 @@ impl WatchedLock {
     }
 
     fn schedule_read(&mut self, position: Position, has_stream: bool, now: Instant) {
+        let turns_passed = self.ahead.saturating_sub(position.ahead) / self.limit;
+        let time_per_turn = self.moved_at.until(now) / turns_passed.max(1);
         if std::mem::replace(&mut self.ahead, position.ahead) != position.ahead {
             self.moved_at = now;
         }
         let interval = if has_stream && self.wants_events() {
             READ_INTERVAL
         } else {
-            // Reads slow down while the queue stands still.
+            // Read again after half of the expected wait, so that a slow server gets fewer reads.
             let longest = READ_INTERVAL.min(MAX_INTERVAL_PER_TURN * self.turns());
             let shortest = MAX_READ_INTERVAL.min(MIN_INTERVAL_PER_TURN * self.turns());
-            (self.moved_at.until(now) / 2).min(longest).max(shortest)
+            (time_per_turn * self.turns() / 2).min(longest).max(shortest)
         };
         let until_poll = match self.time_until_poll(position) {
             // Leave the woken waiter time for its poll.

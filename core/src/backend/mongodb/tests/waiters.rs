@@ -49,3 +49,16 @@ fn g4_a_read_wakes_waiters_that_left_the_queue_and_one_waiter_after_an_expiry() 
         assert_eq!(table.finish_read(&reads[0], &snapshot, at(7)), woken);
     }
 }
+
+#[test]
+fn a_queue_that_moves_slowly_is_read_less_often() {
+    for (ahead, read_at) in [(19, 200), (27, 600)] {
+        let mut table = WaiterTable::default();
+        let position = |ahead| Position { ahead, expires_in_ms: 30_000 };
+        table.insert(&waiter("n", TTL), position(29), at(0));
+        let reads = table.begin_reads(at(100));
+        let snapshot = LockSnapshot { queued: Vec::new(), position: position(ahead) };
+        table.finish_read(&reads[0], &snapshot, at(100));
+        assert_eq!(table.next_read_at(), Some(at(read_at)));
+    }
+}
