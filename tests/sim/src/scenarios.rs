@@ -1,5 +1,6 @@
 //! Situations that random calls rarely reach. The seed still decides all delays and orders.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -89,25 +90,29 @@ async fn dead_waiter(world: &Rc<World>) {
 /// A waiter gets a busy lock even if its round trip is longer than the claim window.
 async fn slow_waiter(world: &Rc<World>) {
     trace!(world, "SCENARIO a slow waiter");
-    let patience = Duration::from_secs(40);
-    let (end, primary) = (now() + patience, world.servers().primary);
+    // Two turns in the queue take up to six slow round trips.
+    let (patience, primary) = (Duration::from_secs(15), world.servers().primary);
+    let is_done = Rc::new(Cell::new(false));
+    let should_stop = is_done.clone();
     let take_turns = async move |lock: Lock| {
-        while now() < end {
+        while !should_stop.get() {
             let _lease = lock.acquire().await.expect("all servers are up");
-            sleep(CLAIM_WINDOW).await;
+            // Short turns let a reservation expire before a regular poll finds it by chance.
+            sleep(CLAIM_WINDOW / 16).await;
         }
     };
-    let rivals = [(); 2].map(|()| start(world, LockOptions::new(), take_turns));
+    let rivals = [(); 2].map(|()| start(world, LockOptions::new(), take_turns.clone()));
     let waiter = start(world, LockOptions::new(), async move |lock| {
         // This lease opens the connections and loads the scripts while the link is still fast.
         drop(lock.acquire().await);
-        sleep(CLAIM_WINDOW * 2).await;
+        sleep(CLAIM_WINDOW).await;
         let delay = CLAIM_WINDOW.mul_f64(0.9);
         network::with_link(Process::current(), primary, |link| link.set_delay(delay));
-        let result = cancel_after(end - now(), lock.acquire()).await;
+        let result = cancel_after(patience, lock.acquire()).await;
         assert!(matches!(result, Some(Ok(_))), "slow waiter: got {result:?} within {patience:?}");
     });
     waiter.await;
+    is_done.set(true);
     join_all(rivals).await;
 }
 
