@@ -71,8 +71,10 @@ impl Phase<'_> {
         // The first of several names may be due for a renewal.
         let due = call.ttl.mul_f64(if call.names.len() == 1 { 0.98 } else { 0.65 });
         let Call { id, ttl, granted_for, .. } = *call;
+        // A try's deadline counts from its start (G2), even if a split vote took several rounds.
+        let rounds = (call.returned - call.began) * (call.kind == CallKind::Try).into();
         assert!(
-            granted_for + self.prompt >= due,
+            granted_for + rounds + self.prompt >= due,
             "short lease: #{id} began with {granted_for:?} of {ttl:?}"
         );
     }
