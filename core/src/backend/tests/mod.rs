@@ -45,9 +45,6 @@ struct Differences {
     expects_late_requests: bool,
     /// The backend has its own rules for the waiters of a client that has missed a claim.
     has_own_claim_rules: bool,
-    /// A queue of this length may turn a new waiter away, depending on the time of its last change.
-    /// Expired entries count too, because they stay until a grant passes them.
-    long_queue: usize,
     /// A lease has no expiry and no cooldown. The client learns of a change with a delay, and
     /// forgets a lease after its release.
     uses_sessions: bool,
@@ -59,7 +56,6 @@ impl Differences {
             notices_dead_clients: matches!(kind, File | ZooKeeper),
             expects_late_requests: matches!(kind, Redis | MongoDb),
             has_own_claim_rules: kind == MongoDb,
-            long_queue: if kind == MongoDb { 8 } else { usize::MAX },
             uses_sessions: kind.uses_sessions(),
         }
     }
@@ -96,8 +92,6 @@ struct Lock {
     released: BTreeSet<Token>,
     /// The reservations that have expired. They don't count as lost leases.
     unclaimed: BTreeSet<Token>,
-    /// The number of queue entries that have expired. The backend may still store them.
-    expired_entries: usize,
 }
 
 #[derive(Clone)]
@@ -206,10 +200,6 @@ impl Run<'_> {
 
     async fn acquire(&mut self, owner: OwnerId, mode: AcquireMode) -> Outcome {
         let waiter = self.waiters[&owner].clone();
-        let Lock { record, expired_entries, .. } = &self.locks[waiter.lock];
-        let may_be_crowded = record.queue.len() + expired_entries >= self.differences.long_queue
-            && record.queue.iter().all(|entry| entry.owner.id != owner);
-        let mode = if mode == Enqueue && may_be_crowded { Try } else { mode };
         let backend = self.log(&waiter, format!("{mode:?}"));
         let record = &mut self.locks[waiter.lock].record;
         let requester = Owner::new(&waiter.request, self.clients[waiter.client].0);
@@ -238,6 +228,8 @@ impl Run<'_> {
     async fn release(&mut self, owner: OwnerId) -> Outcome {
         let waiter = self.waiters[&owner].clone();
         let token = waiter.token.filter(|_| self.rng.u8(..8) > 0);
+        // A client that has missed its claim never got the token, so it can only withdraw.
+        let token = token.filter(|token| !self.locks[waiter.lock].unclaimed.contains(token));
         let has_cooldown =
             token.is_some() && !self.differences.uses_sessions && self.rng.u8(..8) == 0;
         let has_receipt = token.is_some_and(|token| self.has_newer_loss(waiter.lock, token));
@@ -305,12 +297,10 @@ impl Run<'_> {
                 return Ok(());
             }
             holder.until = now;
-            let is_forgotten = holder.is_reserved && !self.differences.has_own_claim_rules;
-            let token = is_forgotten.then_some(holder.token);
+            let token = holder.is_reserved.then_some(holder.token);
             self.locks[waiter.lock].unclaimed.extend(token);
         } else if let Some(entry) = record.queue.iter_mut().find(|entry| entry.owner.id == owner) {
             entry.alive_until = now;
-            self.locks[waiter.lock].expired_entries += 1;
             self.waiters.remove(&owner);
         }
         self.log(&waiter, "expires".to_owned());
@@ -481,7 +471,6 @@ async fn compare_with_the_table(store: Store) {
             tokens: BTreeMap::new(),
             released: BTreeSet::new(),
             unclaimed: BTreeSet::new(),
-            expired_entries: 0,
         });
         let mut run = Run {
             store: &store,

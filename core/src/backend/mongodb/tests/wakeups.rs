@@ -192,20 +192,12 @@ async fn g4_a_stream_that_falls_silent_is_replaced_slow() {
             "blockTimeMS": 10_000,
         },
     };
-    fixture
-        .mongo
-        .inner
-        .store
-        .database()
-        .client()
-        .database("admin")
-        .run_command(silence)
-        .await
-        .unwrap();
     let waiting = waiter("n", TTL);
     let _inbox = fixture.registry.add_waiter(waiting.owner);
     expect_queued(fixture.enqueue(&waiting).await);
     let cursor = wait_for_stream(&fixture).await;
+    let admin = fixture.mongo.inner.store.database().client().database("admin");
+    admin.run_command(silence).await.unwrap();
     wait_until("another stream", || async {
         streams(&fixture).await.iter().any(|stream| *stream != cursor)
     })
