@@ -55,7 +55,7 @@ MUTANTS = [
     ("simulated: a silent server delays a connect", QUORUM + "status.rs",
            "any(|status| !status.is_new)", "any(|_| false)"),
     ("simulated: a lease never gains a missing vote", QUORUM + "lease.rs",
-           "node.renew(&leases, true)", "node.renew(&leases, false)"),
+           '"gain"', '"keep"'),
     ("simulated: a server that misses a release keeps its vote", QUORUM + "backlog.rs",
            "MAX_ENTRIES: usize = 256", "MAX_ENTRIES: usize = 0"),
     ("simulated: the pause before a reconnect doubles", REDIS + "transport/manager.rs",

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use fencelock::{Client, Lease, LockOptions, LockState, Safety};
 
 use fencelock_testkit::Network;
+use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::RedisServer;
 
 use crate::common::{expect_soon, lock, ms, spawn_waiter, wait_until};
@@ -270,4 +271,28 @@ async fn g3_g4_a_server_whose_clock_steps_back_delays_no_handover() {
         other.inspect("a").await.unwrap().state == LockState::Free
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g6_a_renewal_takes_no_vote_for_a_lease_that_has_ended() {
+    let quorum = Quorum::start(3);
+    let (lease, _) = fixed_lease(&quorum.client().await, "a").await;
+    for server in &quorum.servers {
+        wait_until("its vote", || async { server.query::<bool>(&["DEL", "fencelock:a"]) }).await;
+    }
+    assert_eq!(lease.renew().await.unwrap_err().kind().code(), "LOST");
+    assert!(quorum.servers.iter().all(|server| !server.query::<bool>(&["EXISTS", "fencelock:a"])));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g2_a_lease_survives_connections_that_are_silently_dropped() {
+    let quorum = Quorum::start(3);
+    let proxies = Vec::from_iter(quorum.servers.iter().map(|server| Proxy::to(server.port())));
+    let hosts = Vec::from_iter(proxies.iter().map(Proxy::host)).join(",");
+    let client = Client::connect(&format!("redis-quorum://{hosts}/")).await.unwrap();
+    let lease = lock(&client, "a", ms(5_000)).acquire().await.unwrap();
+    tokio::time::sleep(ms(300)).await;
+    proxies.iter().for_each(Proxy::pause_connections);
+    tokio::time::sleep(ms(6_000)).await;
+    lease.release().await.unwrap();
 }

@@ -148,7 +148,7 @@ impl Attempt<'_> {
         }
         let raise = |node: Arc<Node>| {
             let renewal = [Renewal::new(self.waiter.clone(), token)];
-            async move { node.renew(&renewal, false).await.remove(0) }
+            async move { node.renew(&renewal, "store").await.remove(0) }
         };
         let is_stored =
             |states: &Replies<VoteState>| states.is_majority(|state| *state == VoteState::Kept);

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::{Mutex, Notify};
+
 use super::QuorumInner;
 use super::node::Node;
 use super::node::VoteState::{self, Gained, Kept, Missing, OutOfService, Released, Revoked};
 use super::replies::Replies;
+use crate::backend::reply_within;
 use crate::error::{Error, Result};
 use crate::protocol::messages::{LockRequest, ReleaseReply, RenewReply, Renewal};
 use crate::protocol::timing::Validity;
@@ -14,19 +17,20 @@ use crate::token::Token;
 
 impl QuorumInner {
     pub(super) async fn renew(&self, leases: Arc<[Renewal]>) -> Vec<Result<RenewReply>> {
-        let renew = |node: Arc<Node>| {
-            let leases = leases.clone();
-            async move {
-                let mut states = node.renew(&leases, true).await;
-                // A server that failed must not shorten the wait for the others.
-                let has_failed = states.iter().all(Result::is_err);
-                states.pop_if(|_| has_failed).transpose()?;
-                Ok(states)
-            }
-        };
+        let seen = Mutex::new(vec![Vec::new(); leases.len()]);
+        let round = Arc::new(RenewalRound {
+            leases: leases.clone(),
+            majority: self.majority(),
+            seen,
+            replied: Notify::new(),
+        });
+        // The timeout replaces a silent connection, which must happen before the deadline.
+        let longest_ttl = leases.iter().map(|lease| lease.waiter.ttl).max().unwrap_or_default();
+        let timeout = self.request_timeout.min(longest_ttl / 2);
+        let renew = |node| reply_within(timeout, round.clone().run(node));
         let outcome = |replies: &Replies<Vec<Result<VoteState>>>, lease: usize| {
             let states = replies.values().flat_map(|states| &states[lease]).copied();
-            if self.is_lost(states.clone()) {
+            if is_lost(states.clone(), self.majority()) {
                 return Some(RenewReply::Lost);
             }
             let votes = states.filter(|state| matches!(state, Kept | Gained)).count();
@@ -57,7 +61,7 @@ impl QuorumInner {
             let mut states = replies
                 .values()
                 .map(|&(state, _)| if state == Released && is_repeated { Kept } else { state });
-            !self.is_lost(states.clone()) && states.any(|state| state == Kept)
+            !is_lost(states.clone(), self.majority()) && states.any(|state| state == Kept)
         };
         let is_decided =
             |replies: &Replies<_>| replies.has_majority() && (token.is_none() || was_held(replies));
@@ -77,13 +81,63 @@ impl QuorumInner {
     pub(super) fn voter_grace(&self, ttl: Duration) -> Duration {
         (ttl / 8).min(self.request_timeout / 4)
     }
+}
 
-    /// Returns true if a lease was revoked, or a majority could have voted for another caller. A
-    /// majority that is out of service can't renew the lease either.
-    fn is_lost(&self, states: impl Iterator<Item = VoteState> + Clone) -> bool {
-        let count = |kinds: &[VoteState]| states.clone().filter(|s| kinds.contains(s)).count();
-        count(&[Revoked]) > 0
-            || count(&[Gained, Missing, Released]) >= self.majority()
-            || count(&[OutOfService]) >= self.majority()
+/// One renewal of a batch of leases on all servers.
+struct RenewalRound {
+    leases: Arc<[Renewal]>,
+    majority: usize,
+    /// The states of each lease's votes, as far as the servers have replied.
+    seen: Mutex<Vec<Vec<VoteState>>>,
+    replied: Notify,
+}
+
+impl RenewalRound {
+    /// Renews the votes of one server. A second request takes its missing votes, but only once
+    /// another server has shown that their leases still exist (guarantee G6).
+    async fn run(self: Arc<Self>, node: Arc<Node>) -> Result<Vec<Result<VoteState>>> {
+        let mut states = node.renew(&self.leases, "keep").await;
+        // A server that failed must not shorten the wait for the others.
+        let has_failed = states.iter().all(Result::is_err);
+        states.pop_if(|_| has_failed).transpose()?;
+        for (seen, state) in self.seen.lock().await.iter_mut().zip(&states) {
+            seen.extend(state.iter());
+        }
+        self.replied.notify_waiters();
+        let mut missing = Vec::new();
+        for (lease, state) in states.iter().enumerate() {
+            if matches!(state, Ok(Missing)) && self.exists(lease).await {
+                missing.push(lease);
+            }
+        }
+        if !missing.is_empty() {
+            let renewals = Vec::from_iter(missing.iter().map(|&lease| self.leases[lease].clone()));
+            for (lease, state) in missing.into_iter().zip(node.renew(&renewals, "gain").await) {
+                states[lease] = state;
+            }
+        }
+        Ok(states)
     }
+
+    /// Waits until a server has the lease's vote, or the lease is known to be lost.
+    async fn exists(&self, lease: usize) -> bool {
+        loop {
+            let replied = self.replied.notified();
+            let seen = self.seen.lock().await[lease].clone();
+            let is_lost = is_lost(seen.iter().copied(), self.majority);
+            if is_lost || seen.contains(&Kept) {
+                return !is_lost;
+            }
+            replied.await;
+        }
+    }
+}
+
+/// Returns true if a lease was revoked, or a majority could have voted for another caller. A
+/// majority that is out of service can't renew the lease either.
+fn is_lost(states: impl Iterator<Item = VoteState> + Clone, majority: usize) -> bool {
+    let count = |kinds: &[VoteState]| states.clone().filter(|s| kinds.contains(s)).count();
+    count(&[Revoked]) > 0
+        || count(&[Gained, Missing, Released]) >= majority
+        || count(&[OutOfService]) >= majority
 }

@@ -1,8 +1,8 @@
 -- Renews a vote, and raises its token.
--- ARGV: 2 ttl ms, 3 token, 4 longest ttl ms, 5 '1' if the lease has begun. A lease also takes a vote
---   that it lacks, so that it survives the loss of any minority
+-- ARGV: 2 ttl ms, 3 token, 4 longest ttl ms, 5 mode: 'store' before the lease begins, 'keep', or
+--   'gain' to take a missing vote too
 -- Returns {the vote's state or 'gained', run id}.
-local ttl, lease_token, is_lease = tonumber(ARGV[2]), tonumber(ARGV[3]), ARGV[5] == '1'
+local ttl, lease_token, mode = tonumber(ARGV[2]), tonumber(ARGV[3]), ARGV[5]
 
 read_status()
 if not run_id then
@@ -13,16 +13,16 @@ remove_waiter(caller)
 update_status(ARGV[4])
 
 local result = vote_state(lease_token)
-if result == 'missing' and is_lease and holder then
+if result == 'missing' and mode == 'gain' and holder then
   -- Waiters take a spare vote for a moment in each round. The mark keeps it for the next renewal.
   set_mark('reserved', ttl)
-elseif result == 'missing' and is_lease then
+elseif result == 'missing' and mode == 'gain' then
   redis.call('SET', LOCK, caller, 'PX', ttl)
   result = 'gained'
 end
 if result == 'kept' or result == 'gained' then
   extend(LOCK, ttl)
-  token, round = math.max(token, lease_token), is_lease and LAST_ROUND or round
+  token, round = math.max(token, lease_token), mode ~= 'store' and LAST_ROUND or round
   write_record()
 end
 return {result, run_id}
