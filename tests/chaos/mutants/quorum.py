@@ -16,7 +16,7 @@ MUTANTS = [
     ("quorum: a client's waiters pass each other", VOTE, " or mode == 'behind'", ""),
     # Leases
     ("quorum: one vote renews a lease", LEASE, "(votes >= self.majority())", "(votes >= 1)"),
-    ("quorum: a late undo removes a renewed vote", RENEW, "is_lease and LAST_ROUND or round", "round"),
+    ("quorum: a late undo removes a renewed vote", RENEW, "mode ~= 'store' and LAST_ROUND or round", "round"),
     ("quorum: waiters keep a spare vote from a lease", VOTE, " or has_mark('reserved')", ""),
     ("quorum: a lease gains a revoked vote", COMMON, "has_mark('revoked ' .. id)", "false"),
     ("quorum: a released lease gains a vote", COMMON, "released >= lease_token", "false"),

@@ -171,7 +171,6 @@ impl Redis {
             }
             ["INFO", ..] => Frame::Text(self.info()),
             ["PING"] => Frame::Text("PONG".into()),
-            ["DBSIZE"] => count(self.data.len()),
             ["SCAN", ..] => Frame::Array(vec![
                 Frame::Text("0".into()),
                 Frame::texts(self.data.keys().map(|key| &**key)),

@@ -100,7 +100,8 @@ impl QuorumNode {
     }
 
     fn renew(&mut self, owner: &str, token: u64, ttl: u64) -> String {
-        self.script::<(String, String)>(&scripts::quorum::RENEW, owner, (ttl, token, HOUR, true)).0
+        self.script::<(String, String)>(&scripts::quorum::RENEW, owner, (ttl, token, HOUR, "gain"))
+            .0
     }
 }
 
