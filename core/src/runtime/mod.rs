@@ -13,7 +13,7 @@ mod pending_releases;
 mod polling_alarm;
 #[cfg(not(unix))]
 mod portable;
-mod random;
+pub(crate) mod random;
 pub(crate) mod task;
 
 #[cfg(unix)]

@@ -15,7 +15,7 @@ impl ClientId {
     }
 }
 
-fn random_bytes<const N: usize>() -> [u8; N] {
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     match host::current() {
         Some(host) => host.fill_random(&mut bytes),

@@ -91,19 +91,34 @@ impl NodeWatch {
 /// Opens the connections of one session.
 pub(super) struct Connector {
     pub(super) options: zk::Connector,
-    pub(super) hosts: String,
+    /// The servers, in the order of the next attempts. The one in use is last.
+    pub(super) hosts: Vec<String>,
     pub(super) chroot: String,
     pub(super) certificates: Option<Arc<Certificates>>,
 }
 
 impl Connector {
     /// Tries each server once. Requests get no replies before [`keep_connected`] runs.
-    pub(super) async fn connect(&self) -> Result<Connection, RequestError> {
+    pub(super) async fn connect(&mut self) -> Result<Connection, RequestError> {
+        for _ in 1..self.hosts.len() {
+            match self.connect_to_next_host().await {
+                Err(RequestError::Unreachable(_)) => {}
+                result => return result,
+            }
+        }
+        self.connect_to_next_host().await
+    }
+
+    /// Gives the crate only one host. It would shuffle a list, and could then spend the rest of a
+    /// lease on the hung server that the session has just left.
+    async fn connect_to_next_host(&mut self) -> Result<Connection, RequestError> {
+        let host = self.hosts[0].clone();
+        self.hosts.rotate_left(1);
         let options = self.options.clone().with_fail_eagerly();
         let mut connecting = Box::pin(async {
             match &self.certificates {
-                Some(tls) => options.with_tls(tls.options()).secure_connect(&self.hosts).await,
-                None => options.connect(&self.hosts).await,
+                Some(tls) => options.with_tls(tls.options()).secure_connect(&host).await,
+                None => options.connect(&host).await,
             }
         });
         let task = IoTask::default();
@@ -120,7 +135,7 @@ impl Connector {
     }
 
     /// Tries the servers until one resumes the session. Returns `None` if the session has ended.
-    async fn resume(&self, id: zk::SessionId, timeout: Duration) -> Option<Connection> {
+    async fn resume(&mut self, id: zk::SessionId, timeout: Duration) -> Option<Connection> {
         loop {
             match self.connect().await {
                 // Some ZooKeeper-compatible servers start a new session instead.

@@ -25,6 +25,7 @@ use crate::config::passwords::Passwords;
 use crate::config::settings::Settings;
 use crate::error::Result;
 use crate::runtime::clock::Instant;
+use crate::runtime::random::random_bytes;
 
 /// The id of the process that started `zookeeper-client`'s reactor thread, or 0 before it starts.
 /// If the current process has a different id, it is a forked child and lacks that thread.
@@ -137,9 +138,12 @@ impl SessionConfig {
                 false => options.with_auth("digest", format!("{user}:{password}").as_bytes()),
             };
         }
-        let connector = Connector {
+        // A random order spreads the sessions over the servers.
+        let mut hosts = self.address.hosts.clone();
+        hosts.sort_by_cached_key(|_| random_bytes::<8>());
+        let mut connector = Connector {
             options,
-            hosts: self.address.hosts.join(","),
+            hosts,
             chroot: self.address.chroot.clone(),
             certificates: self.certificates.clone(),
         };

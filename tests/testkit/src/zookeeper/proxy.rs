@@ -118,6 +118,11 @@ impl ZooKeeperProxy {
         ZooKeeperProxy { proxy, script }
     }
 
+    /// Returns `host:port` of the proxy.
+    pub fn host(&self) -> String {
+        self.proxy.host()
+    }
+
     /// Returns the URL for clients. `suffix` is a path or a query.
     pub fn url(&self, suffix: &str) -> String {
         format!("zookeeper://{}/{suffix}", self.proxy.host())

@@ -169,3 +169,27 @@ async fn g7_an_idle_session_is_closed_and_one_in_use_is_not_slow() {
     let again = fixture.add_waiter(ms(4_000)).await;
     assert_ne!(fixture.heartbeat(&again).session.id(), session);
 }
+
+/// A hung server costs a connection timeout to detect. A lease can't afford a second one.
+#[tokio::test]
+async fn g2_a_reconnect_tries_the_failed_server_last() {
+    let proxies = [start_proxy(), start_proxy(), start_proxy()];
+    let [first, second, dead] = &proxies;
+    dead.set_rule(|_| Action::Close);
+    let hosts = proxies.each_ref().map(ZooKeeperProxy::host).join(",");
+    let _zookeeper = connect(&format!("zookeeper://{hosts}/")).await;
+    let (mut current, mut other) = match first.take_frames().is_empty() {
+        true => (second, first),
+        false => (first, second),
+    };
+    for _ in 0..20 {
+        current.take_frames();
+        current.close_connections();
+        wait_until("the sync on the other server", || async {
+            assert!(!current.take_requests().contains(&Op::Connect), "it tried the failed server");
+            other.take_requests().contains(&Op::Sync)
+        })
+        .await;
+        (current, other) = (other, current);
+    }
+}
