@@ -4,7 +4,7 @@
 //! gap. The others wait here, in order, and cost no request. These rules decide:
 //!
 //! - **The window.** A waiter stays here if the backend has queued more waiters of this client than
-//!   the lock's limit, or more than eight. Readers must enter together, so a thousand may queue.
+//!   the lock's limit, or more than eight. Readers must enter together, so 32 bursts may queue.
 //! - **Order.** A request waits for the reply to the one before, because requests can overtake each
 //!   other. Readers go in bursts. So do permits, until the backend queues one of them.
 //! - **Timeouts.** On a busy lock, a waiter whose time is almost up lets later waiters pass.
@@ -33,8 +33,8 @@ const SILENCE: Duration = Duration::from_secs(1);
 const MAX_TRY_DELAY: Duration = Duration::from_millis(250);
 /// The most queued permits next to which another one is sent.
 const MAX_WINDOW: usize = 8;
-/// The most queued readers. Each one polls, so an unlimited crowd would overload the backend.
-const MAX_READERS: usize = 1_000;
+/// The most queued readers, in bursts. Each reader polls, so more would overload the backend.
+const MAX_READER_BURSTS: usize = 32;
 /// The longest stay that counts in the average.
 const MAX_STAY: Duration = Duration::from_secs(1);
 
@@ -277,7 +277,7 @@ impl<T> LocalQueue<T> {
             }
         }
         if call.limit == NO_LIMIT || queued + leaving == 0 {
-            unanswered + leaving < burst && queued < MAX_READERS
+            unanswered + leaving < burst && queued < MAX_READER_BURSTS * usize::from(call.burst)
         } else {
             unanswered == 0 && queued + leaving <= MAX_WINDOW.min(limit)
         }

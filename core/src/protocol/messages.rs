@@ -27,8 +27,8 @@ pub(crate) struct LockRequest {
     /// [`NO_LIMIT`] for a shared one.
     pub(crate) limit: u32,
     pub(crate) metadata: OwnerMetadata,
-    /// True if this acquire has lost a queue entry before. Its claim window is then the whole waiter
-    /// ttl, so that a slow waiter doesn't starve.
+    /// True if this acquire has lost a queue entry before. Its claim window is then up to 6 s,
+    /// so that a slow waiter doesn't starve.
     pub(crate) missed_claim: bool,
 }
 

@@ -20,6 +20,7 @@ on_each_backend!(
     a_backlog_of_first_requests_holds_up_no_release_slow,
     a_deadlock_behind_a_crowd_is_found_by_its_own_client,
     g5_the_readers_of_a_client_enter_before_a_later_writer_slow,
+    g4_400_readers_behind_a_writer_are_all_served_slow,
     a_burst_of_short_calls_gets_all_free_names_slow,
     g4_waiters_that_are_never_polled_block_no_other_slow,
 );
@@ -210,6 +211,21 @@ async fn g5_the_readers_of_a_client_enter_before_a_later_writer_slow(fixture: Fi
     assert!(leases.iter().all(|lease| matches!(lease, Ok(Ok(_)))) && !writer.is_finished());
     drop(leases);
     let _lease = expect_soon("the writer", writer).await.unwrap();
+}
+
+async fn g4_400_readers_behind_a_writer_are_all_served_slow(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let Ok(shared) = client.lock_with("a", LockOptions::new().shared()) else {
+        return assert!(fixture.url.starts_with("redis-quorum:"));
+    };
+    let holder = lock(&other, "a", ms(30_000)).acquire().await.unwrap();
+    let readers = crowd(&shared, 400).into_iter().map(async |reader| {
+        reader.await.unwrap().unwrap().release().await.unwrap();
+    });
+    wait_until("100 readers", || async { other.inspect("a").await.unwrap().queue.len() >= 100 })
+        .await;
+    holder.release().await.unwrap();
+    expect_soon("all readers", join_all(readers)).await;
 }
 
 async fn a_burst_of_short_calls_gets_all_free_names_slow(fixture: Fixture) {

@@ -30,6 +30,7 @@ use self::error::{Deployment, RequestError};
 use self::fast_path::UncontendedCache;
 use self::monitor::LockMonitor;
 use self::store::Store;
+use self::throttle::Throttle;
 use self::ttl_index::TtlIndex;
 use crate::backend::{Backend, EventSink, ReplyFuture};
 use crate::config::settings::Settings;
@@ -60,6 +61,7 @@ mod renew;
 mod store;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod ttl_index;
 mod waiters;
 
@@ -96,6 +98,9 @@ struct MongoDbInner {
     /// Keeps connections free for renewals and releases. The client's request slots can't, because
     /// they don't count polls and don't know the size of the pool.
     ordinary_requests: Semaphore,
+    acquires: Throttle,
+    /// Releases have their own turns, so that they never wait for an acquire.
+    releases: Throttle,
     ttl_index: TtlIndex,
     request_timeout: Duration,
 }
@@ -140,6 +145,8 @@ impl MongoDb {
             monitor,
             ordinary_requests,
             uncontended: UncontendedCache::new(),
+            acquires: Throttle::default(),
+            releases: Throttle::default(),
             ttl_index: TtlIndex::default(),
             request_timeout,
         });
@@ -149,20 +156,15 @@ impl MongoDb {
         MongoDb { inner, runtime: Handle::current(), closed, background }
     }
 
-    /// Sends a request that must not take the last connections from renewals and releases.
-    fn send_ordinary<T, F>(&self, request: impl FnOnce(Arc<MongoDbInner>) -> F) -> ReplyFuture<T>
+    /// Sends a request that needs permits. A task returns them even if the caller stops polling.
+    fn send_in_task<T, F>(&self, request: impl FnOnce(Arc<MongoDbInner>) -> F) -> ReplyFuture<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let (inner, request) = (self.inner.clone(), Box::pin(request(self.inner.clone())));
-        let runtime = self.runtime.clone();
+        let (runtime, request) = (self.runtime.clone(), Box::pin(request(self.inner.clone())));
         Box::pin(async move {
-            // A task returns the permit even if the caller stops polling.
-            let task = AbortOnDropHandle::new(runtime.spawn(async move {
-                let _permit = inner.ordinary_requests.acquire().await;
-                request.await
-            }));
+            let task = AbortOnDropHandle::new(runtime.spawn(request));
             task.await.map_err(|error| {
                 Error::new(ErrorKind::Internal, "a request has panicked").with_source(error)
             })?
@@ -206,7 +208,11 @@ async fn wait_for_primary(store: &Store, is_direct: bool) -> Result<()> {
 impl Backend for MongoDb {
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply> {
         let waiter = waiter.clone();
-        self.send_ordinary(|inner| async move { inner.acquire(&waiter, mode).await })
+        self.send_in_task(|inner| async move {
+            let _turn = inner.acquires.turn(&waiter.name).await;
+            let _permit = inner.ordinary_requests.acquire().await;
+            inner.acquire(&waiter, mode).await
+        })
     }
 
     fn release(
@@ -218,12 +224,21 @@ impl Backend for MongoDb {
         let waiter = waiter.clone();
         // Stop tracking the waiter now, because the returned future may run much later.
         self.inner.monitor.waiters().remove(&waiter.name, waiter.owner);
-        let release = |inner: Arc<MongoDbInner>| async move {
+        let (name, is_exclusive) = (waiter.name.clone(), waiter.limit == 1);
+        let release = move |inner: Arc<MongoDbInner>| async move {
             inner.release(&waiter, token, tombstone, Duration::ZERO).await
         };
         match token {
-            Some(_) => Box::pin(release(self.inner.clone())),
-            None => self.send_ordinary(release),
+            Some(_) if is_exclusive => Box::pin(release(self.inner.clone())),
+            Some(_) => self.send_in_task(|inner| async move {
+                let _turn = inner.releases.turn(&name).await;
+                release(inner).await
+            }),
+            None => self.send_in_task(|inner| async move {
+                let _turn = inner.acquires.turn(&name).await;
+                let _permit = inner.ordinary_requests.acquire().await;
+                release(inner.clone()).await
+            }),
         }
     }
 
@@ -256,7 +271,10 @@ impl Backend for MongoDb {
 
     fn inspect(&self, name: &Name) -> ReplyFuture<LockInfo> {
         let name = name.clone();
-        self.send_ordinary(|inner| async move { inner.inspect(&name).await })
+        self.send_in_task(|inner| async move {
+            let _permit = inner.ordinary_requests.acquire().await;
+            inner.inspect(&name).await
+        })
     }
 
     fn list(&self) -> ReplyFuture<Vec<LockInfo>> {

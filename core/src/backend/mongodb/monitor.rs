@@ -10,12 +10,12 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use mongodb::bson::{Bson, Document, RawArrayBuf, rawdoc};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::document;
 use super::error::RequestError;
 use super::store::Store;
-use super::waiters::{LockSnapshot, Position, Read, WaiterTable};
+use super::waiters::{LockSnapshot, Position, READ_INTERVAL, Read, WaiterTable};
 use crate::backend::{EventSink, reply_within};
 use crate::name::Name;
 use crate::protocol::messages::LockRequest;
@@ -94,12 +94,15 @@ impl LockMonitor {
     }
 
     async fn read_due_locks(&self) {
-        let reads = self.waiters().begin_reads(Instant::now());
-        for reads in reads.chunks(MAX_NAMES_PER_READ) {
+        let due = self.waiters().begin_reads(Instant::now());
+        for reads in due.chunks(MAX_NAMES_PER_READ) {
             let reading = self.read(reads).map_err(|error| self.store.translate_error(&error));
             let mut snapshots = match reply_within(self.request_timeout, reading).await {
                 Ok(snapshots) => snapshots,
-                Err(error) => return tracing::debug!(%error, "cannot read the queues"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read the queues");
+                    return self.fall_back_to_polls(&due).await;
+                }
             };
             for read in reads {
                 let snapshot = snapshots.remove(read.name.as_str()).unwrap_or_default();
@@ -108,6 +111,15 @@ impl LockMonitor {
             }
         }
         self.waiters_changed.notify_waiters();
+    }
+
+    /// Wakes the waiters of failed reads, because only their own requests tell them of an outage.
+    async fn fall_back_to_polls(&self, reads: &[Read]) {
+        for read in reads {
+            self.wake(&read.name, read.owners.iter().copied().collect());
+        }
+        // The pause limits the polls if only reads fail.
+        sleep(READ_INTERVAL).await;
     }
 
     async fn read(&self, reads: &[Read]) -> Result<HashMap<String, LockSnapshot>, RequestError> {

@@ -29,6 +29,8 @@ pub(super) const MAX_WAITERS: i32 = 1024;
 const MAX_LEASES: i64 = 1024;
 /// The maximum time that a lock stays reserved for a waiter, unless it has missed a claim before.
 pub(super) const MAX_CLAIM_WINDOW_MS: i64 = 1_000;
+/// The same after a missed claim. A waiter that dies then blocks the lock for this long.
+const LONG_CLAIM_WINDOW_MS: i64 = 6_000;
 /// The maximum time that a waiter stays queued without polling the server. It is long enough for
 /// one poll interval plus the election of a new primary.
 const MAX_WAITER_TTL_MS: i64 = 25_000;
@@ -83,7 +85,7 @@ pub(super) fn acquire(waiter: &LockRequest, client: ClientId, mode: AcquireMode)
     static TEMPLATE: ForkSafeLazy<PipelineTemplate> = ForkSafeLazy::new(|| {
         PipelineTemplate::new(enqueue_stages(), dequeue_unless_waiting_stages())
     });
-    let window = if waiter.missed_claim { MAX_WAITER_TTL_MS } else { MAX_CLAIM_WINDOW_MS };
+    let window = if waiter.missed_claim { LONG_CLAIM_WINDOW_MS } else { MAX_CLAIM_WINDOW_MS };
     TEMPLATE.with_parameters(rawdoc! {
         "_owner": waiter.owner.to_string(),
         "_key": owner_key(waiter.owner),

@@ -12,7 +12,7 @@ use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::Instant;
 
 /// The usual time between two reads. A waiter that misses an event still has time for its claim.
-const READ_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between two reads at the end of a long queue, or after a failure.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The limits of the time between two reads without events, for each turn that a waiter is away.
@@ -43,7 +43,7 @@ pub(super) struct LockSnapshot {
 /// A read that has begun. Its result says nothing about later waiters.
 pub(super) struct Read {
     pub(super) name: Name,
-    owners: HashSet<OwnerId>,
+    pub(super) owners: HashSet<OwnerId>,
     has_stream: bool,
 }
 

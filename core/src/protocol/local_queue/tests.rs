@@ -251,13 +251,13 @@ fn g5_a_pause_of_the_process_keeps_the_order_and_sends_no_crowd() {
 }
 
 #[test]
-fn g5_the_backend_queues_a_thousand_readers() {
+fn g5_the_backend_queues_32_bursts_of_readers() {
     let mut crowd = Crowd::new();
     crowd.wait(10_000, NO_LIMIT);
-    for number in 0..999 {
+    for number in 0..2_047 {
         assert_eq!(crowd.reach(number, Stage::Queued), sent([number + 64]));
     }
-    assert_eq!(crowd.reach(999, Stage::Queued), []);
+    assert_eq!(crowd.reach(2_047, Stage::Queued), []);
 }
 
 #[test]

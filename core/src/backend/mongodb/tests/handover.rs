@@ -62,7 +62,7 @@ async fn g1_the_claim_window_starts_at_the_waiters_last_heartbeat() {
             expect_queued(fixture.enqueue(&waiter("n", TTL)).await);
         }
         let document = fixture.document().await;
-        assert_eq!(time(lease(&document, &waiting), "u"), seen + 25_000);
+        assert_eq!(time(lease(&document, &waiting), "u"), seen + 6_000);
     }
 }
 

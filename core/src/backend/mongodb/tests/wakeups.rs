@@ -358,3 +358,28 @@ async fn g4_a_cooldown_wakes_the_first_waiter() {
     fixture.withdraw(&first).await;
     assert_eq!(field().await, expected(&second, &first));
 }
+
+#[tokio::test]
+async fn a_failed_read_wakes_each_waiter_once_slow() {
+    let fixture = Fixture::new().await;
+    fixture.hold(LONG_TTL).await;
+    let hello =
+        fixture.mongo.inner.store.database().run_command(doc! { "hello": 1 }).await.unwrap();
+    let (_, port) = hello.get_str("me").unwrap().split_once(':').unwrap();
+    let proxy = Proxy::to(port.parse().unwrap());
+    let url = format!("mongodb://{}/?directConnection=true", proxy.host());
+    let (target, _) = BackendUrl::parse(&url).unwrap();
+    let mut settings = settings(&fixture.collection);
+    settings.request_timeout = ms(1_000);
+    let other = MongoDb::connect(&target, &settings, fixture.registry.clone()).await.unwrap();
+    let mut inboxes = Vec::new();
+    for waiting in [0; 2].map(|_| waiter("n", TTL)) {
+        inboxes.push(fixture.registry.add_waiter(waiting.owner));
+        retry_request(|| other.acquire(&waiting, AcquireMode::Enqueue)).await.unwrap();
+    }
+    proxy.cut();
+    for inbox in &inboxes {
+        assert_eq!(next_notice(inbox).await, Notification::Changed);
+    }
+    assert_eq!(other.inner.monitor.waiters().next_read_at(), None);
+}
