@@ -79,7 +79,10 @@ async fn assert_no_lease_is_lost(url: &str, mut rotate: impl FnMut(u32)) {
         block_in_place(|| rotate(round));
         let before = turns.load(Ordering::Relaxed);
         wait_until("more turns", || async { turns.load(Ordering::Relaxed) > before + 10 }).await;
-        wait_until("a renewal", || async { held.renew().await.is_ok() || !held.is_held() }).await;
+        // On ZooKeeper, one renewal doesn't restore the deadline, so slow restarts would add up.
+        let has_recovered =
+            || async { held.renew().await.is_ok() && held.remaining() > ms(19_000) };
+        wait_until("a renewal", || async { has_recovered().await || !held.is_held() }).await;
         assert!(held.is_held(), "round {round}");
         assert!(workers.try_join_next().is_none(), "a worker failed in round {round}");
     }

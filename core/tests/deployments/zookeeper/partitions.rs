@@ -75,6 +75,7 @@ async fn g1_a_holder_at_a_leader_without_its_quorum_is_lost_in_time() {
     let holder = lock(&holding, "a", TTL).acquire().await.unwrap();
     let waiting = queue_behind_holder(&other).await;
     tokio::time::sleep(TTL).await;
+    assert!(holder.is_held(), "the lease ended before the fault");
     ensemble.isolate(leader);
     assert_lost_before_the_next_grant(holder, waiting).await;
 }
@@ -89,6 +90,7 @@ async fn g1_a_holder_whose_server_is_frozen_is_lost_in_time() {
     let holder = lock(&holding, "a", TTL).acquire().await.unwrap();
     let waiting = queue_behind_holder(&other).await;
     tokio::time::sleep(TTL).await;
+    assert!(holder.is_held(), "the lease ended before the fault");
     ensemble.members[follower].freeze();
     assert_lost_before_the_next_grant(holder, waiting).await;
 }
@@ -102,19 +104,7 @@ async fn g2_a_lease_and_a_waiter_outlive_the_death_of_the_leader() {
     let holder = lock(&client, "a", ttl).acquire().await.unwrap();
     let waiting = spawn_waiter(&client, &lock(&client, "a", ttl)).await;
     ensemble.members[leader].kill();
-    // On a busy machine, an election takes longer than one call waits. The longer it takes, the
-    // more rarely the client library tries to reconnect.
-    ensemble.leader_after(leader);
-    let other = lock(&client, "b", ttl);
-    let elected = async {
-        loop {
-            match other.acquire().await {
-                Ok(lease) => return lease,
-                Err(error) => assert_eq!(error.kind().code(), "UNAVAILABLE", "{error}"),
-            }
-        }
-    };
-    let lease = expect_soon("another lease", elected).await;
+    let lease = expect_soon("another lease", lock(&client, "b", ttl).acquire()).await.unwrap();
     assert!(holder.is_held() && lease.token() > holder.token());
     holder.release().await.unwrap();
     expect_soon("the handover", waiting).await.unwrap().release().await.unwrap();
