@@ -64,4 +64,8 @@ MUTANTS = [
      "self.awake_at[0] < local.due", "now < local.due"),
     ("client: a local waiter takes an outage for a busy lock", CORE + "protocol/timeouts.rs",
      "contact.failure.is_none() && ", ""),
+    ("client: the pause before a reconnect doubles", CORE + "backend/redis/transport/manager.rs",
+     "self.delay * 9 / 8", "self.delay * 2"),
+    ("client: a renewal waits 2 s on a dead connection", CORE + "leases/watchdog.rs",
+     "timeout.min(ttl / 2)", "timeout.min(ttl * 100)"),
 ]

@@ -14,7 +14,10 @@ MUTANTS = [
     ("quorum: a failed round keeps its votes", LUA + "undo.lua", "redis.call('DEL', LOCK)", ""),
     ("quorum: a busy client never gives way", COMMON, "since + TURN <= now", "false"),
     ("quorum: a client's waiters pass each other", VOTE, " or mode == 'behind'", ""),
+    ("quorum: a try gives up at a split vote", ACQUIRE, "self.resolve_split_vote().await;", ""),
     # Leases
+    ("quorum: a lease never gains a missing vote", LEASE, '"gain"', '"keep"'),
+    ("quorum: a renewal brings an ended lease back", LEASE, '"keep"', '"gain"'),
     ("quorum: one vote renews a lease", LEASE, "(votes >= self.majority())", "(votes >= 1)"),
     ("quorum: a late undo removes a renewed vote", RENEW, "mode ~= 'store' and LAST_ROUND or round", "round"),
     ("quorum: waiters keep a spare vote from a lease", VOTE, " or has_mark('reserved')", ""),
@@ -38,7 +41,9 @@ MUTANTS = [
     ("quorum: the wait never counts from the restart", ACQUIRE, "quorum.count_waits_from_restarts().await;", ""),
     ("quorum: uptime counts after a flush", SERVICE, "if use_uptime and data_losses() == '' then", "if use_uptime then"),
     ("quorum: uptime counts although a server is silent", ACQUIRE, "reachable() == quorum.nodes.len()", "reachable() > 0"),
+    ("quorum: a silent server delays a connect", QUORUM + "status.rs", "any(|status| !status.is_new)", "any(|_| false)"),
     # Releases
+    ("quorum: a server that misses a release keeps its vote", QUORUM + "backlog.rs", "MAX_ENTRIES: usize = 256", "MAX_ENTRIES: usize = 0"),
     ("quorum: no tombstone", RELEASE, "if ARGV[4] == '1' then", "if ARGV[4] == '2' then"),
     ("quorum: a vote has no cooldown", RELEASE, "if holder == caller and cooldown > 0 then", "if false then"),
     ("quorum: a release wakes no waiter of its client", LEASE, "if !is_wanted &&", "if false &&"),

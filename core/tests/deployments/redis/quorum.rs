@@ -296,3 +296,19 @@ async fn g2_a_lease_survives_connections_that_are_silently_dropped() {
     tokio::time::sleep(ms(6_000)).await;
     lease.release().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g3_a_majority_knows_the_token_before_the_lease_begins() {
+    let mut quorum = Quorum::start(3);
+    let client = quorum.client().await;
+    quorum.servers[2].kill();
+    let (first, _) = fixed_lease(&client, "a").await;
+    first.release().await.unwrap();
+    let record = quorum.servers[0].query::<Vec<String>>(&["KEYS", "*~fl1:t:*"]).remove(0);
+    let ahead = first.token().get() + 3_600_000_000;
+    quorum.servers[0].query::<()>(&["SET", &record, &format!("{ahead} 0 0 0")]);
+    let (lease, _) = fixed_lease(&client, "a").await;
+    assert!(lease.token().get() > ahead);
+    let stored: String = quorum.servers[1].query(&["GET", &record]);
+    assert!(stored.starts_with(&lease.token().get().to_string()), "{stored}");
+}
