@@ -33,7 +33,8 @@ def _trace() -> str | None:
     trace: Any = sys.modules.get("opentelemetry.trace")
     if trace is None:
         return None
-    with suppress(Exception):  # tracing never fails an acquire
+    # Another thread may still be importing the module. A signal handler's error must pass.
+    with suppress(AttributeError):
         span = trace.get_current_span().get_span_context()
         if span.is_valid:
             return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"
@@ -46,7 +47,7 @@ def link(lease: _native.Lease) -> None:
     held_in = None if trace is None else lease.waited_for
     if held_in is None:
         return
-    with suppress(Exception):
+    with suppress(AttributeError):
         _, trace_id, span_id, flags = (int(part, 16) for part in held_in.split("-"))
         context = trace.SpanContext(trace_id, span_id, True, trace.TraceFlags(flags))
         trace.get_current_span().add_link(context)
