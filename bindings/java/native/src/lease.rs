@@ -1,14 +1,16 @@
 //! The native methods of `NativeLease`.
 
 use fencelock::{Error, ErrorKind};
+use fencelock_shared::duration::TTL_RANGE;
 use fencelock_shared::handles::{self, HandleTarget};
 use fencelock_shared::operation::{Lease, wait_for_loss};
 use fencelock_shared::panic;
 use jni::EnvUnowned;
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JClass, JLongArray};
-use jni::sys::{jboolean, jlong};
+use jni::sys::{jboolean, jint, jlong};
 
+use crate::bytes;
 use crate::call::{begin, cancellable, get, run_sync};
 
 /// Writes the token of each name, in the order of the names.
@@ -105,10 +107,13 @@ extern "system" fn Java_dev_fencelock_Native_renew<'l>(
     _: JClass<'l>,
     call_id: jlong,
     handle: jlong,
+    seconds: jlong,
+    nanos: jint,
     out: JLongArray<'l>,
 ) -> JByteArray<'l> {
     begin(&mut env, &out, call_id, |_, cancelled| {
-        Ok(cancellable(cancelled, get::<Lease>(handle)?.renew(None)))
+        let ttl = bytes::time(seconds, nanos, "ttl", TTL_RANGE)?;
+        Ok(cancellable(cancelled, get::<Lease>(handle)?.renew(ttl)))
     })
 }
 

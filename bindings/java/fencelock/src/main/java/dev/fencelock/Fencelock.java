@@ -220,9 +220,31 @@ public final class Fencelock implements AutoCloseable {
      * @throws CancelledException if the thread is interrupted
      */
     public LockInfo inspect(String name) {
+        return Json.read(await(startInspect(name)).details(), LockInfo.class);
+    }
+
+    private Call.Start startInspect(String name) {
         byte[] text = Arguments.utf8(Objects.requireNonNull(name, "name"), "name");
-        byte[] json = await((callId, out) -> Native.inspect(callId, handle, text, out)).details();
-        return Json.read(json, LockInfo.class);
+        return (callId, out) -> Native.inspect(callId, handle, text, out);
+    }
+
+    /** Implements {@link NamedLock#isLocked} for one name. {@code own} is the thread's lease, or null. */
+    boolean isLocked(String name, NativeLease own) {
+        try {
+            LockInfo info = Json.read(Call.await(startInspect(name)).details(), LockInfo.class);
+            if (own != null) {
+                own.reportIfMissing(info);
+            }
+            return info.state() != LockInfo.State.FREE;
+        } catch (UnavailableException outage) {
+            // An exception would skip a guarded unlock, and the watchdog would keep the lock forever.
+            if (own != null && own.reportHeld()) {
+                return true;
+            }
+            throw outage;
+        } finally {
+            Cleanable.keepReachable(this);
+        }
     }
 
     /**

@@ -1,6 +1,7 @@
 package dev.fencelock;
 
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -9,6 +10,9 @@ import java.util.concurrent.CompletableFuture;
 /**
  * Counts the holds of each thread and name of one client. Two lock objects of one name share the
  * same count.
+ *
+ * <p>A thread may never unlock a lost lease, so a new lease can replace the lost one. The lost lease
+ * returns after the new one's release, because an outer call may still have a hold on it.
  *
  * <p>Looking up a hold and releasing it allocate nothing, because a program without memory must
  * still be able to unlock.
@@ -47,20 +51,30 @@ final class HoldRegistry {
         private final NativeLease lease;
         private final List<Hold> holds = new ArrayList<>(1);
 
-        private OwnedLease(Object owner, NativeLease lease) {
-            this.owner = owner;
+        /** For each name, the lost lease that this one has replaced, or null. */
+        private final OwnedLease[] replaced;
+
+        private OwnedLease(NativeLease lease) {
+            this.owner = lease.thread == null ? lease : lease.thread;
             this.lease = lease;
+            this.replaced = new OwnedLease[lease.scope.names().size()];
         }
 
-        private Hold newest() {
-            return holds.get(holds.size() - 1);
+        private Hold newest(LockScope scope, boolean forUnlock) {
+            for (int i = holds.size() - 1; i >= 0; i--) {
+                Hold hold = holds.get(i);
+                if (hold.limit == scope.limit() && hold.forUnlock == forUnlock) {
+                    return hold;
+                }
+            }
+            return null;
         }
 
         /** Returns true if the lease has ended and no thread is expected to unlock it. */
         private boolean isStale() {
-            boolean awaitsUnlock =
-                    owner instanceof Thread && ((Thread) owner).isAlive() && !lease.fixed;
-            return !awaitsUnlock && !lease.isHeld();
+            boolean mayBeForgotten = lease.fixed || lease.wasEndReported();
+            boolean awaitsUnlock = lease.thread != null && lease.thread.isAlive() && !mayBeForgotten;
+            return !awaitsUnlock && !lease.isHeld() && lease.transactions.get() == 0;
         }
     }
 
@@ -174,10 +188,9 @@ final class HoldRegistry {
     private boolean closed;
 
     /**
-     * Returns one more hold if the current thread holds the lock, or else null. A fixed
-     * lease that has ended doesn't count, so its thread can acquire the lock anew.
+     * Returns one more hold if the current thread holds the lock, or else null.
      *
-     * @throws LockLostException if the thread has lost the lock
+     * @throws LockLostException if a lost lease still {@link NativeLease#bindsThread binds the thread}
      */
     synchronized Hold reenter(LockScope scope, boolean forUnlock) {
         OwnedLease owned = ofThisThread(scope);
@@ -205,14 +218,14 @@ final class HoldRegistry {
         if (owned.lease.isHeld()) {
             return true;
         }
-        if (owned.lease.isLost() && !owned.lease.fixed) {
+        if (owned.lease.bindsThread()) {
             owned.lease.check();
         }
         return false;
     }
 
-    /** Adds the first hold on a new lease, for the current thread or for no thread. */
-    synchronized Hold register(NativeLease lease, boolean ofThread, boolean forUnlock) {
+    /** Adds the first hold on a new lease. */
+    synchronized Hold register(NativeLease lease, boolean forUnlock) {
         if (closed) {
             lease.abandon();
             throw new ClosedException("lock \"" + lease.name + "\": the client is closed");
@@ -220,10 +233,15 @@ final class HoldRegistry {
         if (leases.size() >= nextSweepSize) {
             sweep();
         }
-        OwnedLease owned = new OwnedLease(ofThread ? Thread.currentThread() : lease, lease);
+        OwnedLease owned = new OwnedLease(lease);
         Hold hold = new Hold(owned, forUnlock, lease.scope.limit());
-        for (String name : lease.scope.names()) {
-            leases.put(new Key().with(name, owned.owner), owned);
+        for (int i = 0; i < owned.replaced.length; i++) {
+            OwnedLease lost = leases.put(new Key().with(lease.scope.names().get(i), owned.owner), owned);
+            owned.replaced[i] = lost;
+            if (lost != null) {
+                // Otherwise a job that lets each lease expire would keep them all.
+                Arrays.fill(lost.replaced, null);
+            }
         }
         return hold;
     }
@@ -233,42 +251,46 @@ final class HoldRegistry {
         List<String> names = owned.lease.scope.names();
         for (int i = 0; i < names.size(); i++) {
             lookupKey.with(names.get(i), owned.owner);
-            if (leases.get(lookupKey) == owned) {
+            if (leases.get(lookupKey) != owned) {
+                continue;
+            }
+            OwnedLease lost = owned.replaced[i];
+            if (lost == null || lost.holds.isEmpty()) {
                 leases.remove(lookupKey);
+            } else {
+                leases.replace(lookupKey, lost);
             }
         }
     }
 
-    /** Returns the current thread's latest hold, or null. */
-    synchronized Hold latest(LockScope scope) {
+    /** Returns the current thread's lease, even a lost one, or null. */
+    synchronized NativeLease lease(LockScope scope) {
         OwnedLease owned = ofThisThread(scope);
-        return owned == null ? null : owned.newest();
+        return owned == null ? null : owned.lease;
     }
 
     /**
      * Returns the hold that {@code unlock} releases. This is the current thread's newest hold
-     * from {@code lock}. If there is none, it is a hold that a {@code RustLock} would otherwise
-     * release.
+     * from {@code lock}, even on a replaced lease. If there is none, it is a hold that a {@code
+     * RustLock} would otherwise release.
      */
     synchronized Hold holdToUnlock(LockScope scope) {
         OwnedLease owned = ofThisThread(scope);
         if (owned == null) {
             return null;
         }
-        Hold other = null;
-        for (int i = owned.holds.size() - 1; i >= 0; i--) {
-            Hold hold = owned.holds.get(i);
-            if (hold.limit == scope.limit() && hold.forUnlock) {
-                return hold;
-            }
-            other = hold.limit == scope.limit() && other == null ? hold : other;
+        Hold hold = owned.newest(scope, true);
+        OwnedLease lost = owned.replaced[owned.lease.scope.names().indexOf(scope.name())];
+        if (hold == null && lost != null) {
+            hold = lost.newest(scope, true);
         }
-        return other;
+        return hold == null ? owned.newest(scope, false) : hold;
     }
 
-    synchronized int count(LockScope scope) {
+    /** Returns the number of holds that the current thread's next acquire would join. */
+    synchronized int depth(LockScope scope) {
         OwnedLease owned = ofThisThread(scope);
-        return owned == null ? 0 : owned.holds.size();
+        return owned == null || !owned.lease.bindsThread() ? 0 : owned.holds.size();
     }
 
     /** Rejects all new leases and returns true, unless a lease is held. */

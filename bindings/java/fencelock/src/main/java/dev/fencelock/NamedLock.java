@@ -34,6 +34,11 @@ import javax.sql.DataSource;
  * client counts the holds of each thread and name, so two objects of one name share the same count.
  * Threads of one JVM exclude each other in the same way as threads of different JVMs.
  *
+ * <p>A thread that has found out about a loss starts afresh, even without {@link #unlock}. It finds
+ * out from a {@link LockLostException}, from {@link #lost}, or from a query such as {@link
+ * #isHeldByCurrentThread}. Its earlier holds stay lost, so releasing them throws. Inside a fenced
+ * transaction of the lost lock, each acquire throws {@link LockLostException}.
+ *
  * <p>A fixed lock ({@link LockOptions#renew renew(false)}) ends after its ttl. Its thread can then
  * acquire it anew, even without {@link #unlock}.
  *
@@ -56,9 +61,9 @@ public final class NamedLock implements Lock, TransactionRunner {
     /** The value for a missing limit. */
     private static final int LIMIT_NOT_SET = Integer.MIN_VALUE;
 
-    private final Fencelock client;
     private final String name;
-    private final boolean fixed;
+    private final LockOptions options;
+    final Fencelock client;
     final LockScope scope;
     final long handle;
 
@@ -68,7 +73,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     NamedLock(Fencelock client, LockScope scope, LockOptions options) {
         this.client = client;
         this.scope = scope;
-        this.fixed = !options.renew;
+        this.options = options;
         this.timeout = options.timeout;
         byte[][] names = new byte[scope.names().size()][];
         for (int i = 0; i < names.length; i++) {
@@ -115,7 +120,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @throws LockTimeoutException if the lock has a timeout, and that time is over
      * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
      *     behind
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     public RustLock acquire() {
         return acquireWithTimeout(null);
@@ -129,7 +134,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @throws LockTimeoutException if the timeout expires
      * @throws CancelledException if the thread is interrupted; its flag is set, and nothing is left
      *     behind
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      * @throws InvalidArgumentException if the timeout is negative or too long
      */
     public RustLock acquire(Duration timeout) {
@@ -167,7 +172,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      *
      * @return one hold, which its {@link RustLock#close} releases; or nothing
      * @throws CancelledException if the thread is interrupted
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     public Optional<RustLock> tryAcquire() {
         if (client.holdRegistry.wouldWaitForItself(scope)) {
@@ -200,7 +205,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * LockOptions#timeout timeout}. The method never returns without the lock.
      *
      * @throws LockTimeoutException if the lock has a timeout, and that time is over
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
     public void lock() {
@@ -215,7 +220,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @throws LockTimeoutException if the lock has a timeout, and that time is over
      * @throws InterruptedException if the thread is interrupted, or was before; nothing is left
      *     behind
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
     public void lockInterruptibly() throws InterruptedException {
@@ -227,7 +232,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * queues.
      *
      * @return true if this thread holds the lock now
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
     public boolean tryLock() {
@@ -249,7 +254,7 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @return true if this thread holds the lock now
      * @throws InterruptedException if the thread is interrupted, or was before; nothing is left
      *     behind
-     * @throws LockLostException if this thread holds the lock already, and has lost it
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
      */
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
@@ -259,6 +264,38 @@ public final class NamedLock implements Lock, TransactionRunner {
         } catch (LockTimeoutException e) {
             return false;
         }
+    }
+
+    /**
+     * Waits like {@link #tryLock(long, TimeUnit)}, for a lock that expires after {@code leaseTime}.
+     * As in Redisson, the watchdog doesn't renew that lock, and you needn't unlock it.
+     *
+     * <p>If this thread already holds a fixed lock, the call {@link #renew(Duration) extends} it to
+     * {@code leaseTime} from now. A nested call never turns the watchdog on or off.
+     *
+     * @param waitTime the longest wait; zero or less makes one attempt, which can succeed
+     * @param leaseTime 100 ms to 24 h; zero or less, usually -1, for the lock's own ttl with renewals
+     * @param unit the unit of both times
+     * @return true if this thread holds the lock now
+     * @throws InterruptedException if the thread is interrupted, or was before; it gets no hold
+     * @throws InvalidArgumentException if {@code leaseTime} is not allowed as this lock's ttl
+     * @throws LockLostException if this thread has lost the lock, and hasn't found out yet
+     */
+    public boolean tryLock(long waitTime, long leaseTime, TimeUnit unit) throws InterruptedException {
+        if (leaseTime <= 0) {
+            return new NamedLock(client, scope, options.renew(true)).tryLock(waitTime, unit);
+        }
+        Duration ttl = Duration.ofNanos(unit.toNanos(leaseTime));
+        NamedLock fixed = new NamedLock(client, scope, options.ttl(ttl).renew(false));
+        NativeLease own = client.holdRegistry.lease(scope);
+        if (own != null && own.fixed && own.isHeld()) {
+            try {
+                Call.awaitInterruptibly(own.startRenew(ttl));
+            } catch (LockLostException expired) {
+                // The thread acquires the lock anew.
+            }
+        }
+        return fixed.tryLock(waitTime, unit);
     }
 
     private static Duration toTimeout(long time, TimeUnit unit) {
@@ -309,6 +346,19 @@ public final class NamedLock implements Lock, TransactionRunner {
         throw new UnsupportedOperationException("a distributed lock has no conditions");
     }
 
+    /**
+     * Asks the backend whether any thread or process holds this name, or one of several names.
+     * Readers and a running {@link LockOptions#minHold minHold} count too. An interrupt doesn't end
+     * the call. The result may be outdated when you get it, so guard work with {@link #tryLock()}.
+     *
+     * @return false if the lock is free
+     * @throws UnavailableException if the backend does not reply, unless this thread holds the lock
+     */
+    public boolean isLocked() {
+        NativeLease own = client.holdRegistry.lease(scope);
+        return scope.names().stream().anyMatch(each -> client.isLocked(each, own));
+    }
+
     // The hold of the current thread.
 
     /**
@@ -318,17 +368,17 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @return false also if the lock was lost
      */
     public boolean isHeldByCurrentThread() {
-        HoldRegistry.Hold latest = client.holdRegistry.latest(scope);
-        return latest != null && latest.lease().isHeld();
+        NativeLease own = client.holdRegistry.lease(scope);
+        return own != null && own.reportHeld();
     }
 
     /**
      * Returns the number of holds that this thread has not released yet.
      *
-     * @return zero if it does not hold the lock
+     * @return zero if it does not hold the lock, or has lost it
      */
     public int holdCount() {
-        return client.holdRegistry.count(scope);
+        return isHeldByCurrentThread() ? client.holdRegistry.depth(scope) : 0;
     }
 
     /**
@@ -360,7 +410,17 @@ public final class NamedLock implements Lock, TransactionRunner {
      * @throws IllegalMonitorStateException if this thread does not hold the lock
      */
     public void renew() {
-        lease().renew();
+        lease().renew(null);
+    }
+
+    /**
+     * Extends this thread's lock like {@link #renew()}; see {@link RustLock#renew(Duration)}.
+     *
+     * @param ttl the time from now, 100 ms to 24 h
+     * @throws InvalidArgumentException for other times
+     */
+    public void renew(Duration ttl) {
+        lease().renew(Objects.requireNonNull(ttl, "ttl"));
     }
 
     /**
@@ -374,11 +434,11 @@ public final class NamedLock implements Lock, TransactionRunner {
     }
 
     private NativeLease lease() {
-        HoldRegistry.Hold latest = client.holdRegistry.latest(scope);
-        if (latest == null) {
+        NativeLease own = client.holdRegistry.lease(scope);
+        if (own == null) {
             throw notHeld();
         }
-        return latest.lease();
+        return own;
     }
 
     private IllegalMonitorStateException notHeld() {
@@ -474,8 +534,9 @@ public final class NamedLock implements Lock, TransactionRunner {
     private HoldRegistry.Hold register(Call.Reply reply, boolean ofThread, boolean forUnlock) {
         try {
             Tracing.link(reply.value());
-            NativeLease lease = new NativeLease(scope, reply.value(), fixed);
-            return client.holdRegistry.register(lease, ofThread, forUnlock);
+            Thread thread = ofThread ? Thread.currentThread() : null;
+            NativeLease lease = new NativeLease(scope, reply.value(), !options.renew, thread);
+            return client.holdRegistry.register(lease, forUnlock);
         } catch (Error e) {
             // The program never gets this lock, so nothing else would release it.
             Native.freeLease(reply.value());

@@ -144,7 +144,7 @@ final class Native {
 
     static native byte[] check(long lease, long[] out);
 
-    static native byte[] renew(long callId, long lease, long[] out);
+    static native byte[] renew(long callId, long lease, long seconds, int nanos, long[] out);
 
     static native byte[] release(long callId, long lease, boolean endsBlock, long[] out);
 

@@ -14,6 +14,9 @@ public final class NativeFence implements AutoCloseable {
     private final Collection<String> names;
     private final long handle;
 
+    /** The lease of the latest write, or null. */
+    private NativeLease lease;
+
     private NativeFence(Collection<String> names, long owner, boolean isLease, TransactionOptions options) {
         long seconds = Arguments.seconds(options.timeout);
         int nanos = Arguments.nanos(options.timeout);
@@ -64,6 +67,7 @@ public final class NativeFence implements AutoCloseable {
     }
 
     public String[] write(RustLock held, String database, int start) {
+        setLease(held.lease());
         byte[] dialect = Arguments.utf8(database, "database");
         return action((callId, out) -> Native.fenceWrite(handle, held.lease().handle(), dialect, start, out));
     }
@@ -86,7 +90,18 @@ public final class NativeFence implements AutoCloseable {
     /** Frees the native memory. Closing twice is fine. */
     @Override
     public void close() {
+        setLease(null);
         Native.freeFence(handle);
+    }
+
+    private void setLease(NativeLease next) {
+        if (lease != null) {
+            lease.transactions.decrementAndGet();
+        }
+        lease = next;
+        if (next != null) {
+            next.transactions.incrementAndGet();
+        }
     }
 
     private static String[] action(Call.Start event) {

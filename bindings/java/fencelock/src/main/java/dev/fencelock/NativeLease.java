@@ -6,6 +6,7 @@ import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /** A lease of the core. {@link HoldRegistry} counts the holds on it. */
 final class NativeLease {
@@ -16,6 +17,12 @@ final class NativeLease {
     /** True if the lease ends at its ttl. */
     final boolean fixed;
 
+    /** The thread that can acquire the lease again, or null. */
+    final Thread thread;
+
+    /** The number of open transactions that carry the token. */
+    final AtomicInteger transactions = new AtomicInteger();
+
     /** The fencing token of each name. */
     private final long[] tokens;
 
@@ -24,11 +31,15 @@ final class NativeLease {
     private final Cleanable cleanable;
     private CompletableFuture<Void> lost;
 
-    NativeLease(LockScope scope, long handle, boolean fixed) {
+    /** True once the thread has found out that the lease has ended. */
+    private volatile boolean endReported;
+
+    NativeLease(LockScope scope, long handle, boolean fixed, Thread thread) {
         this.scope = scope;
         this.name = scope.name();
         this.handle = handle;
         this.fixed = fixed;
+        this.thread = thread;
         this.tokens = new long[scope.names().size()];
         Native.tokens(handle, tokens);
         this.token = tokens[0];
@@ -94,11 +105,36 @@ final class NativeLease {
         return !cleanup.released && Native.isLost(handle);
     }
 
+    /** Does the same as {@link #isHeld}, for a result that the program gets to see. */
+    boolean reportHeld() {
+        boolean held = isHeld();
+        if (!held && Thread.currentThread() == thread) {
+            endReported = true;
+        }
+        return held;
+    }
+
+    boolean wasEndReported() {
+        return endReported;
+    }
+
+    /**
+     * Returns true if the thread's next acquire must not ask for a new lease. After a loss, the thread
+     * must find out first, unless it chose a lease that expires. Its transaction must also end first,
+     * because the next holder may be waiting for that transaction.
+     */
+    boolean bindsThread() {
+        return isHeld() || (isLost() && (transactions.get() > 0 || !(fixed || endReported)));
+    }
+
     Duration remaining() {
-        return cleanup.released ? Duration.ZERO : Duration.ofNanos(Native.remaining(handle));
+        return reportHeld() ? Duration.ofNanos(Native.remaining(handle)) : Duration.ZERO;
     }
 
     void check() {
+        if (reportHeld()) {
+            return;
+        }
         if (!cleanup.released) {
             try {
                 Call.now((callId, out) -> Native.check(handle, out));
@@ -139,6 +175,7 @@ final class NativeLease {
         ended.whenComplete(
                 (nothing, error) -> {
                     if (error == null) {
+                        endReported = true;
                         future.complete(null);
                     } else {
                         future.cancel(false);
@@ -148,11 +185,34 @@ final class NativeLease {
         return future;
     }
 
-    void renew() {
+    /** Extends the lease to {@code ttl} from now, or to its own ttl for null. */
+    void renew(Duration ttl) {
         if (cleanup.released) {
             check();
         }
-        Call.awaitOrCancel((callId, out) -> Native.renew(callId, handle, out));
+        try {
+            Call.awaitOrCancel(startRenew(ttl));
+        } catch (LockLostException lost) {
+            reportHeld();
+            throw lost;
+        }
+    }
+
+    /** Ends the lease if the backend no longer has it, so that its thread can't acquire it again. */
+    void reportIfMissing(LockInfo info) {
+        Long own = tokens().get(info.name());
+        if (reportHeld() && info.holders().stream().noneMatch(holder -> own.equals(holder.token()))) {
+            try {
+                // The core only believes its own requests.
+                Call.await(startRenew(null));
+            } catch (LockLostException lost) {
+                reportHeld();
+            }
+        }
+    }
+
+    Call.Start startRenew(Duration ttl) {
+        return (callId, out) -> Native.renew(callId, handle, Arguments.seconds(ttl), Arguments.nanos(ttl), out);
     }
 
     /**

@@ -4,6 +4,7 @@ import dev.fencelock.jdbc.JdbcTransaction;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 
@@ -105,7 +106,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @return false once the lock is lost or released
      */
     public boolean isHeld() {
-        return !hold.isReleased() && lease.isHeld();
+        return !hold.isReleased() && lease.reportHeld();
     }
 
     /**
@@ -114,7 +115,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @return false while you hold the lock, and after you released it
      */
     public boolean isLost() {
-        return lease.isLost();
+        return !lease.reportHeld() && lease.isLost();
     }
 
     /**
@@ -133,10 +134,7 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @throws LockLostException if the lock was lost or released
      */
     public void check() {
-        if (hold.isReleased()) {
-            throw new LockLostException("lock \"" + name() + "\": you have released it");
-        }
-        lease.check();
+        unreleasedLease().check();
     }
 
     /**
@@ -149,10 +147,25 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
      * @throws CancelledException if the thread is interrupted; the lock may have been extended
      */
     public void renew() {
+        unreleasedLease().renew(null);
+    }
+
+    /**
+     * Extends the lock like {@link #renew()}, but to {@code ttl} from now. It never shortens the
+     * lock, and never extends it beyond its {@code maxHold}.
+     *
+     * @param ttl 100 ms to 24 h
+     * @throws InvalidArgumentException for other times
+     */
+    public void renew(Duration ttl) {
+        unreleasedLease().renew(Objects.requireNonNull(ttl, "ttl"));
+    }
+
+    private NativeLease unreleasedLease() {
         if (hold.isReleased()) {
-            check();
+            throw new LockLostException("lock \"" + name() + "\": you have released it");
         }
-        lease.renew();
+        return lease;
     }
 
     /**
@@ -225,6 +238,6 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
     @Override
     public String toString() {
         return "RustLock[" + name() + ", token=" + Long.toUnsignedString(token())
-                + (isHeld() ? ", held]" : ", not held]");
+                + (!hold.isReleased() && lease.isHeld() ? ", held]" : ", not held]");
     }
 }

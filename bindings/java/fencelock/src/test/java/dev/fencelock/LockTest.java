@@ -341,10 +341,8 @@ class LockTest {
         assertThrows(LockLostException.class, lock::renew);
         lost.get(20, TimeUnit.SECONDS);
         assertFalse(lock.isHeldByCurrentThread());
-        assertEquals(2, lock.holdCount());
+        assertEquals(0, lock.holdCount());
         assertThrows(LockLostException.class, lock::check);
-        assertThrows(LockLostException.class, lock::lock, "entering again");
-        assertThrows(LockLostException.class, lock::tryLock);
         assertThrows(LockLostException.class, again::close);
         assertThrows(LockLostException.class, lock::unlock);
         assertThrows(IllegalMonitorStateException.class, lock::unlock);

@@ -4,6 +4,7 @@ import dev.fencelock.CancelledException;
 import dev.fencelock.FencelockException;
 import dev.fencelock.NamedLock;
 import dev.fencelock.NativeFence;
+import dev.fencelock.Reentry;
 import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
 import java.sql.Connection;
@@ -186,7 +187,7 @@ public final class Fence implements AutoCloseable {
         }
         Duration timeLeft = machine().timeLeft();
         held = timeLeft == null ? namedLock.acquire() : namedLock.acquire(timeLeft);
-        if (namedLock.holdCount() > 1) {
+        if (Reentry.depth(namedLock) > 1) {
             // The thread had the lock before, so another attempt would get the same lease.
             addMachineForLease();
         }

@@ -2,6 +2,7 @@ package dev.fencelock.spring;
 
 import dev.fencelock.FencelockException;
 import dev.fencelock.NamedLock;
+import dev.fencelock.Reentry;
 import dev.fencelock.RustLock;
 import dev.fencelock.TransactionOptions;
 import dev.fencelock.jdbc.Fence;
@@ -101,7 +102,7 @@ final class LockedCall {
     private NamedLock nextLock(List<String> missing) {
         for (String name : missing) {
             NamedLock lock = locks.lock(Collections.singletonList(name), settings.options);
-            if (lock.holdCount() > 0) {
+            if (Reentry.depth(lock) > 0) {
                 return lock;
             }
         }

@@ -1,0 +1,17 @@
+package dev.fencelock;
+
+/**
+ * Detects nested calls. This class is public only for the package {@code dev.fencelock.jdbc} and the
+ * Spring starter, and can change in any release.
+ */
+public final class Reentry {
+    private Reentry() {}
+
+    /**
+     * Returns the number of holds that this thread's next acquire would join. Unlike {@link
+     * NamedLock#holdCount}, this doesn't count as reporting a loss to the program.
+     */
+    public static int depth(NamedLock lock) {
+        return lock.client.holdRegistry.depth(lock.scope);
+    }
+}

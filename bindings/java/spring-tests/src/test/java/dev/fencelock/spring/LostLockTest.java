@@ -1,0 +1,68 @@
+package dev.fencelock.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.fencelock.Fencelock;
+import dev.fencelock.LockLostException;
+import dev.fencelock.NamedLock;
+import dev.fencelock.RustLock;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+
+/** Methods on a thread that has lost their lock. */
+class LostLockTest {
+    private final App app = new App().beans(Jobs.class).start();
+    private final Jobs jobs = app.bean(Jobs.class);
+    private final NamedLock lock = app.bean(Fencelock.class).lock("job");
+    private final List<String> runs = new ArrayList<>();
+
+    static class Jobs {
+        @Locked("job")
+        public void run(Runnable body) {
+            body.run();
+        }
+    }
+
+    @AfterEach
+    void stop() {
+        app.close();
+    }
+
+    /** Ends this thread's lease. Only another thread finds out. */
+    private void lose() {
+        RustLock held = lock.acquire();
+        app.other().forceRelease("job");
+        Runnable notice =
+                () -> {
+                    assertThrows(LockLostException.class, held::renew);
+                    assertThrows(LockLostException.class, held::close);
+                };
+        CompletableFuture.runAsync(notice, work -> new Thread(work).start()).join();
+    }
+
+    @Test
+    void aNestedCallReportsTheLossOnceAndTheOuterCallFails() {
+        Runnable outer =
+                () -> {
+                    lose();
+                    assertThrows(LockLostException.class, () -> jobs.run(() -> runs.add("unaware")));
+                    jobs.run(() -> runs.add("afresh"));
+                };
+        assertThrows(LockLostException.class, () -> jobs.run(outer));
+        jobs.run(() -> runs.add("next"));
+        assertThat(runs).containsExactly("afresh", "next");
+    }
+
+    @Test
+    void aMethodRunsAfterASkippedUnlock() {
+        lock.lock();
+        lose();
+        assertThat(lock.isHeldByCurrentThread()).isFalse();
+        jobs.run(lock::check);
+        assertThat(lock.isLocked()).isFalse();
+    }
+}
