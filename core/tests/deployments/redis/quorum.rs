@@ -312,3 +312,19 @@ async fn g3_a_majority_knows_the_token_before_the_lease_begins() {
     let stored: String = quorum.servers[1].query(&["GET", &record]);
     assert!(stored.starts_with(&lease.token().get().to_string()), "{stored}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_a_distant_server_outvotes_a_leftover_vote() {
+    let quorum = Quorum::start(3);
+    let proxies = Vec::from_iter(quorum.servers.iter().map(|server| Proxy::to(server.port())));
+    let client = client_at(proxies.iter().map(Proxy::host)).await;
+    fixed_lease(&client, "a").await.0.release().await.unwrap();
+    let has_voted =
+        async || !quorum.servers[0].query::<Vec<String>>(&["KEYS", "*~fl1:t:*"]).is_empty();
+    wait_until("the first server's vote", has_voted).await;
+    quorum.servers[0].query::<()>(&["SET", "fencelock:a", "leftover"]);
+    proxies[2].delay(ms(100));
+    let (lease, _) = expect_soon("the lock", fixed_lease(&client, "a")).await;
+    assert_eq!(quorum.servers[0].query::<String>(&["GET", "fencelock:a"]), "leftover");
+    assert!(quorum.servers[2].query::<String>(&["GET", "fencelock:a"]).contains(&lease.owner()));
+}

@@ -86,6 +86,7 @@ impl Attempt<'_> {
         if mode == AcquireMode::Try {
             self.resolve_split_vote().await;
         }
+        self.ask_slow_servers(mode).await;
         if let Some(token) = winning_token(&self.votes) {
             self.store_on_majority(token).await?;
             Ok(AcquireReply::Granted(token, Validity::FullTtl))
@@ -141,6 +142,29 @@ impl Attempt<'_> {
         }
     }
 
+    /// Repeats a split round with enough time for the slow servers, if an old vote is in the way.
+    /// A rival would have given that vote back by now, so it may be left over from an ended lease.
+    async fn ask_slow_servers(&mut self, mode: AcquireMode) {
+        let nodes = self.quorum.nodes.iter().filter(|node| self.votes.0[node.index].is_none());
+        let latency_ms = nodes.map(|node| node.latency_ms.load(Ordering::Relaxed)).max();
+        let grace = Duration::from_millis(latency_ms.unwrap_or(0) * 2)
+            .min(self.oldest_vote() / 2)
+            .min(self.quorum.voter_grace(self.waiter.ttl));
+        let has_time = grace * 2 < Instant::now().until(self.wait.deadline);
+        let has_vote = self.votes.values().any(|vote| matches!(vote, Vote::Granted(_)));
+        if grace > self.wait.grace && has_time && has_vote && is_split(&self.votes) {
+            self.wait.grace = grace;
+            self.run_round(mode).await;
+        }
+    }
+
+    /// Returns the age of the oldest vote that another caller has got.
+    fn oldest_vote(&self) -> Duration {
+        let age =
+            |vote: &Vote| if let Vote::Refused { age, .. } = vote { Some(*age) } else { None };
+        self.votes.values().filter_map(age).max().unwrap_or_default()
+    }
+
     /// Makes sure that a majority knows the token, so that the next lease gets a higher one.
     async fn store_on_majority(&self, token: Token) -> Result<()> {
         if self.votes.is_majority(|vote| *vote == Vote::Granted(token)) {
@@ -160,9 +184,7 @@ impl Attempt<'_> {
     /// Returns a random delay. It grows with slow rounds, which collide more often, and with the age
     /// of the lease. It doesn't grow with the caller's own wait, because that would favor newcomers.
     fn backoff(&self, round_time: Duration) -> Duration {
-        let age =
-            |vote: &Vote| if let Vote::Refused { age, .. } = vote { Some(*age) } else { None };
-        let age = self.votes.values().filter_map(age).max().unwrap_or_default();
+        let age = self.oldest_vote();
         let range = (MIN_BACKOFF_RANGE + round_time * 2 + age / 4).min(MAX_BACKOFF_RANGE);
         MIN_BACKOFF + OwnerId::random().jitter(range.min(self.waiter.ttl / 4))
     }

@@ -110,6 +110,7 @@ impl Quorum {
                 run_ids: run_ids.clone(),
                 backlog: Mutex::default(),
                 is_unreachable: AtomicBool::new(false),
+                latency_ms: 0.into(),
             })
         };
         let inner = Arc::new(QuorumInner {

@@ -1,6 +1,6 @@
 //! The requests to one server of a quorum.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::backend::redis::{RedisInner, whole_millis};
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::messages::{LockRequest, Renewal};
-use crate::runtime::clock::with_timeout;
+use crate::runtime::clock::{Instant, with_timeout};
 use crate::token::Token;
 
 /// The last run id of each server, and that server's name.
@@ -28,6 +28,8 @@ pub(super) struct Node {
     pub(super) run_ids: Arc<RunIds>,
     pub(super) backlog: Mutex<Backlog>,
     pub(super) is_unreachable: AtomicBool,
+    /// The time that the last vote took, or 0 if it failed.
+    pub(super) latency_ms: AtomicU64,
 }
 
 /// The reply to a request for a vote.
@@ -69,7 +71,10 @@ impl Node {
     pub(super) async fn vote(&self, waiter: &LockRequest, round: u64, mode: &str) -> Result<Vote> {
         let mut call = self.owner_call(&scripts::VOTE, waiter);
         call.arg(whole_millis(waiter.ttl)).arg(self.longest_ttl_ms).arg(round).arg(mode);
+        let start = Instant::now();
         let reply = self.run(&scripts::VOTE, &call).await;
+        let latency_ms = if reply.is_ok() { whole_millis(start.until(Instant::now())) } else { 0 };
+        self.latency_ms.store(latency_ms, Ordering::Relaxed);
         self.log_reachability(reply.as_ref().err());
         let (result, run_id, number, holder): (String, String, u64, Vec<u8>) = reply?;
         self.check_identity(&run_id)?;
