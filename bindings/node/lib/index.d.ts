@@ -366,12 +366,14 @@ export class Lease implements AsyncDisposable, Disposable {
   check(): void
 
   /**
-   * Sets the lease to a full ttl from now. You need it only with `renew: false`.
+   * Extends the lease to `ttl` milliseconds from now, by default the lock's ttl. It never shortens
+   * the lease, nor extends it beyond `maxHold`. You need it only with `renew: false`.
    *
    * Rejects with LockLostError when the lock is no longer yours, and with ClosedError. Rejects with
-   * UnavailableError after an outage of 30 s; the lease then lasts until its deadline.
+   * UnavailableError after an outage of 30 s; the lease then lasts until its deadline. Rejects
+   * with InvalidArgumentError if `ttl` is below 100 ms or above 24 h.
    */
-  renew(): Promise<void>
+  renew(ttl?: number): Promise<void>
 
   /**
    * Runs a database transaction under this lease, which may have several.

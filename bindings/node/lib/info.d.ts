@@ -15,7 +15,7 @@ export interface LockInfo {
   state: 'free' | 'held' | 'cooldown' | 'foreign'
   /** The owner id of the holder. A foreign holder has its own value here. */
   owner: string | null
-  /** The fencing token of the lease; null for a foreign holder. */
+  /** The fencing token of the lease; null for a foreign holder. In JSON, it's a string. */
   token: bigint | null
   /** Milliseconds since the acquire; null if unknown. */
   heldMs: number | null

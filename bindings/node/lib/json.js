@@ -10,8 +10,15 @@ function fromJson(json) {
     if (value === null || Array.isArray(value)) return value
     if (name === 'token') return BigInt(value)
     if (typeof value !== 'object') return value
-    return Object.fromEntries(Object.entries(value).map(([key, field]) => [camelCase(key), field]))
+    const fields = Object.entries(value).map(([key, field]) => [camelCase(key), field])
+    const object = Object.fromEntries(fields)
+    return object.token ? Object.defineProperty(object, 'toJSON', { value: toJSON }) : object
   })
+}
+
+/** Writes the token as a string, because `JSON.stringify` rejects a BigInt. */
+function toJSON() {
+  return { ...this, token: String(this.token) }
 }
 
 module.exports = { fromJson }

@@ -1,6 +1,7 @@
 'use strict'
 
 const { inspect } = require('node:util')
+const check = require('./arguments.js')
 const { bridge, call, callSync, completion, warn } = require('./calls.js')
 const { ClosedError, ForkedError, LockLostError, UnavailableError } = require('./errors.js')
 
@@ -64,8 +65,9 @@ class Lease {
     callSync(() => this.#native.check())
   }
 
-  async renew() {
-    await call(() => this.#native.renew(bridge))
+  async renew(ttl) {
+    if (ttl !== undefined && ttl !== null) check.number(ttl, 'ttl')
+    await call(() => this.#native.renew(bridge, ttl))
   }
 
   async transaction(target, body, options) {

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use fencelock::{Error, ErrorKind, fence};
 use fencelock_shared::operation::wait_for_loss;
-use fencelock_shared::{operation, panic};
+use fencelock_shared::{javascript, operation, panic};
 use napi::Env;
 use napi::bindgen_prelude::BigInt;
 use napi_derive::napi;
@@ -109,10 +109,16 @@ impl Lease {
         held.map_err(|e| to_native_error(&e))
     }
 
-    /// Sets the lease to a full ttl.
+    /// Extends the lease to `ttl` milliseconds from now, or to the lock's ttl.
     #[napi(catch_unwind)]
-    pub fn renew(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
-        bridge.run(env, false, Call::new(self.lease.renew(None)))
+    pub fn renew(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        ttl: Option<f64>,
+    ) -> Result<CallResult, NativeError> {
+        let ttl = javascript::ttl(ttl).map_err(|e| to_native_error(&e))?;
+        bridge.run(env, false, Call::new(self.lease.renew(ttl)))
     }
 
     /// Releases the lock.

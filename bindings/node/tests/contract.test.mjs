@@ -110,6 +110,20 @@ onEach(BACKENDS, 'g2 renewing sets a fixed lease to a full ttl', async (t, url, 
   await lease.release()
 })
 
+onEach(BACKENDS, 'g2 a renewal takes a ttl, and never shortens a lease', async (t, url, name) => {
+  const [client] = await clients(t, url)
+  const lease = await client.lock(name, { renew: false }).acquire()
+  for (const ttl of [0, 99, -1, Number.NaN, Number.POSITIVE_INFINITY, '600000', { ttl: 500 }]) {
+    await assert.rejects(lease.renew(ttl), fencelock.InvalidArgumentError)
+  }
+  await lease.renew(600_000)
+  await lease.renew(100)
+  await sleep(150)
+  // On ZooKeeper, the guaranteed time ends with the session's.
+  assert.ok(url.startsWith('zookeeper') ? lease.held : lease.remaining > 300_000)
+  await lease.release()
+})
+
 onEach(SLOW, 'g2 the watchdog renews, max_hold ends that', async (t, url, name) => {
   const [client] = await clients(t, url)
   const lease = await client.lock(name, { ttl: 1200, maxHold: 2700 }).acquire()
@@ -136,6 +150,8 @@ onEach(BACKENDS, 'inspect and list show the holder and who waits', async (t, url
   const info = await client.inspect(name)
   assert.deepEqual([info.name, info.state, info.owner], [name, 'held', lease.owner])
   assert.deepEqual([info.token, info.metadata], [lease.token, 'the holder'])
+  const json = JSON.parse(JSON.stringify(info))
+  assert.deepEqual([json.token, json.holders[0].token], [`${lease.token}`, `${lease.token}`])
   // ZooKeeper can't report until when a session holds the lock.
   const known = !url.startsWith('zookeeper')
   assert.ok(known ? info.ttlLeftMs > 0 && info.ttlLeftMs <= 30_000 : info.ttlLeftMs === null)

@@ -73,6 +73,15 @@ pub fn timeout(millis: Option<f64>) -> Result<Option<Duration>> {
     Ok(limit)
 }
 
+/// Converts the ttl of a renewal, if one is given.
+///
+/// # Errors
+///
+/// `InvalidArgument` for a value that is no time.
+pub fn ttl(millis: Option<f64>) -> Result<Option<Duration>> {
+    time(millis, "ttl", duration::TTL_RANGE)
+}
+
 /// Reads the word with which `lib/fence/` names the start of a fence.
 ///
 /// # Errors

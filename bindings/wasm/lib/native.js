@@ -210,8 +210,8 @@ class Lease extends Handle {
     this.call('check')
   }
 
-  renew() {
-    return this.begin('renew')
+  renew(_, ttl) {
+    return this.begin('renew', [time(ttl)])
   }
 
   release(_, isBlocking, endsBlock) {

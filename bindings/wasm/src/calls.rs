@@ -51,7 +51,7 @@ pub(crate) enum Call {
 
     State((Handle,)),
     Check((Handle,)),
-    Renew(CallId, Handle),
+    Renew(CallId, Handle, Timeout),
     Release(CallId, Handle),
     ReleaseAfterBlock(CallId, Handle),
     SkipMinHold((Handle,)),
@@ -138,7 +138,12 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             json!({ "held": lease.is_held(), "lost": lease.is_lost(), "remaining": remaining })
         }
         Call::Check((of,)) => lease(of).check()?.into(),
-        Call::Renew(id, of) => begin_on(id, of, async |it: &Lease| it.renew().await),
+        Call::Renew(id, of, ttl) => {
+            match javascript::ttl(ttl.as_deref().map(javascript::number))? {
+                Some(ttl) => begin_on(id, of, async move |it: &Lease| it.renew_for(ttl).await),
+                None => begin_on(id, of, async |it: &Lease| it.renew().await),
+            }
+        }
         Call::Release(id, of) => begin_on(id, of, async |it: &Lease| it.release().await),
         Call::ReleaseAfterBlock(id, of) => {
             begin_on(id, of, async |it: &Lease| it.release_after_block().await)
