@@ -28,8 +28,9 @@ impl Name {
             return Ok(Name(name.into()));
         };
         let shown: String = name.chars().take(40).collect();
+        let cut = if shown.len() < name.len() { "…" } else { "" };
         Err(Error::invalid(format!(
-            "lock name {shown:?} {reason}; expected 1 to {MAX_NAME_BYTES} bytes of UTF-8 without NUL, not beginning with `~fl`"
+            "lock name {shown:?}{cut} {reason}; expected 1 to {MAX_NAME_BYTES} bytes of UTF-8 without NUL, not beginning with `~fl`"
         )))
     }
 

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::config::settings::{SentinelCredentials, Settings, TlsFiles};
@@ -12,6 +13,8 @@ use crate::protocol::messages::NO_LIMIT;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const TTL_RANGE: RangeInclusive<Duration> = Duration::from_millis(100)..=DAY;
+/// A renewed lease needs no long ttl, so a longer one is probably meant in milliseconds.
+const LONGEST_USUAL_TTL: Duration = Duration::from_secs(3600);
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const MAX_TEXT_BYTES: usize = 256;
 const MAX_LIMIT: u32 = 1_000_000;
@@ -183,7 +186,18 @@ impl LockOptions {
                 check_text_option(option, text)?;
             }
         }
+        self.warn_once_about_long_ttl();
         Ok(self)
+    }
+
+    fn warn_once_about_long_ttl(&self) {
+        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+        if self.renew && self.ttl > LONGEST_USUAL_TTL && !HAS_WARNED.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                minutes = self.ttl.as_secs() / 60,
+                "after a crash, this ttl blocks the lock for over an hour; check the unit"
+            );
+        }
     }
 
     /// Returns the maximum number of concurrent holders that this lock allows, including itself.

@@ -269,7 +269,7 @@ fn without_driver_state(text: &str) -> String {
     };
     let servers: Vec<_> = topology.split("{ Address: ").skip(1).filter_map(describe).collect();
     if servers.is_empty() {
-        return "no server belongs to the URL's replicaSet".to_owned();
+        return "no server belongs to the URL's replicaSet; correct that name, or omit it for a standalone server".to_owned();
     }
     servers.join("; ")
 }

@@ -68,7 +68,7 @@ impl Ensemble {
             RequestError::NoAuth => Error::new(
                 ErrorKind::AuthFailed,
                 format!(
-                    "{self} denied a permission; locks need READ, CREATE and DELETE on the lock's node, and CREATE on its parent if that node is missing"
+                    "{self} denied a permission; locks need READ, CREATE and DELETE on the lock's node, and CREATE on its parent if that node is missing. ZooKeeper accepts any digest password, so also check that the client that created the node had the same password"
                 ),
             ),
             RequestError::AuthFailed => Error::new(

@@ -35,11 +35,11 @@ pub enum Dialect {
 impl FromStr for Dialect {
     type Err = Error;
 
-    /// Parses `postgresql`, `mysql`, `mariadb`, `sqlite`, `h2` or `mongodb`. Any other name is
-    /// `Unsupported`.
+    /// Parses `postgresql`, `postgres`, `mysql`, `mariadb`, `sqlite`, `h2` or `mongodb`. Any other
+    /// name is `Unsupported`.
     fn from_str(name: &str) -> Result<Self> {
         match name {
-            "postgresql" => Ok(Dialect::Postgresql),
+            "postgresql" | "postgres" => Ok(Dialect::Postgresql),
             "mysql" => Ok(Dialect::Mysql),
             "mariadb" => Ok(Dialect::Mariadb),
             "sqlite" => Ok(Dialect::Sqlite),
