@@ -64,11 +64,6 @@ def test_g1_killing_fencelock_ends_the_command_and_frees_a_file_lock(tmp_path: P
     assert [path.name for path in tmp_path.glob("locks/wake-*")] == []
 
 
-def test_without_a_url_the_command_uses_files_of_the_user(name: str) -> None:
-    assert int(command("run", name, "--", "cmd", "/c", "echo %FENCELOCK_TOKEN%")) > 0
-    assert [*TOOLS.glob("wine/drive_c/users/*/AppData/Local/fencelock/last-token")]
-
-
 def test_g3_file_tokens_rise_although_the_clock_was_set_back(tmp_path: Path) -> None:
     future = int((time.time() + 86_400) * 1e6)
     (tmp_path / "last-token").write_text(f"{future}\n")

@@ -5,28 +5,29 @@ use std::env::{self, VarError};
 use fencelock::{Client, ClientOptions};
 
 use crate::exit::{CliError, USAGE};
-use crate::system::local_file_url;
 
 const URL_VARIABLE: &str = "FENCELOCK_URL";
+const EXAMPLES: &str = "such as redis://host/, or file:///var/tmp/fencelock for one machine";
 
-/// Returns the URL from the option, else from the environment, else for files of this machine.
+/// Returns the URL from the option, else from the environment.
+///
+/// There is no default. A job that has lost its URL would otherwise exclude no other host.
 pub(crate) fn url(option: Option<String>) -> Result<String, CliError> {
     let (url, origin) = match option {
         Some(url) => (url, "--url"),
         None => match env::var(URL_VARIABLE) {
             Ok(url) => (url, URL_VARIABLE),
-            Err(VarError::NotPresent) => return local_file_url(),
+            Err(VarError::NotPresent) => {
+                let text = format!("no URL given; set --url or {URL_VARIABLE}, {EXAMPLES}");
+                return Err(CliError::new(USAGE, text));
+            }
             Err(VarError::NotUnicode(_)) => {
                 return Err(CliError::new(USAGE, format!("{URL_VARIABLE} is not UTF-8")));
             }
         },
     };
-    // An empty URL is usually a secret that wasn't filled in. The script wants a lock between
-    // hosts, so a lock on this machine alone would be the worst result.
     if url.is_empty() {
-        let text =
-            format!("{origin} is empty; give a URL, or omit it to use files of this machine");
-        return Err(CliError::new(USAGE, text));
+        return Err(CliError::new(USAGE, format!("{origin} is empty; give a URL, {EXAMPLES}")));
     }
     if url.get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case("memory:")) {
         return Err(CliError::new(

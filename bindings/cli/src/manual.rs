@@ -62,8 +62,14 @@ const PROCESSES: &[(&str, &str)] = &[
 ];
 
 const EXAMPLES: &[(&str, &str)] = &[
-    ("fencelock run nightly -- ./backup", "one backup of this user at a time, on this machine"),
-    ("fencelock run -n nightly -- ./backup", "skip this one if the last is still running"),
+    (
+        "fencelock run --url file:///var/tmp/fencelock nightly -- ./backup",
+        "one backup at a time, on this machine",
+    ),
+    (
+        "fencelock run -n nightly -- ./backup",
+        "with FENCELOCK_URL set: skip this one if the last is still running",
+    ),
     (
         "FENCELOCK_URL=redis://db/ fencelock run -w 10 -E 99 nightly -- ./backup",
         "one backup of all hosts at a time; exit code 99 if the lock is not free within ten seconds",

@@ -21,9 +21,8 @@ use crate::time;
 pub(crate) struct Options {
     /// URL of the locks: redis://host/, mongodb://host/, zookeeper://host/, file:///dir
     ///
-    /// The default is the environment variable FENCELOCK_URL. Without it, fencelock uses files of
-    /// this machine and user: /var/tmp/fencelock-UID. All users of the machine can see a command
-    /// line, so a URL with a password belongs in FENCELOCK_URL.
+    /// The default is the environment variable FENCELOCK_URL. One of the two is required. All users
+    /// of the machine can see a command line, so a URL with a password belongs in FENCELOCK_URL.
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
 

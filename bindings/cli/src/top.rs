@@ -9,7 +9,7 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, Ke
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Modifier, Style, Stylize};
 use ratatui::text::Line;
-use ratatui::widgets::{Paragraph, Row, Table, TableState};
+use ratatui::widgets::{Paragraph, Row, Table, TableState, Wrap};
 use ratatui::{DefaultTerminal, Frame};
 
 use crate::exit::{CliError, Exit, SUCCESS};
@@ -18,6 +18,7 @@ use crate::output::{self, escape};
 use crate::{connect, inspect, time};
 
 const HEADER: [&str; 6] = ["NAME", "WAITING", "LONGEST", "HELD", "HOLDER", "NEXT"];
+const COLUMN_SPACING: u16 = 2;
 /// The longest delay between a key press and its effect.
 const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -69,15 +70,52 @@ fn plain_table(locks: &[LockInfo]) -> String {
         std::iter::once(HEADER.map(str::to_owned)).chain(locks.iter().map(cells)).collect();
     let widths: Vec<_> = widths(&rows);
     let line = |row: &[String; 6]| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width - display_width(cell)));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
 }
 
 fn widths(rows: &[[String; 6]]) -> Vec<usize> {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let width = |column: usize| rows.iter().map(|row| display_width(&row[column])).max();
     (0..HEADER.len()).map(|column| width(column).unwrap_or(0)).collect()
+}
+
+fn display_width(text: &str) -> usize {
+    Line::raw(text).width()
+}
+
+/// Narrows the columns to fit a screen: first HOLDER and NEXT, and then NAME. If that isn't enough,
+/// drops columns from the right.
+fn fit(mut widths: Vec<usize>, screen: usize) -> Vec<usize> {
+    let spacing = usize::from(COLUMN_SPACING);
+    let is_too_wide = |widths: &[usize]| {
+        widths.iter().map(|width| width + spacing).sum::<usize>() > screen + spacing
+    };
+    for columns in [4..6, 0..1] {
+        while is_too_wide(&widths)
+            && let Some(widest) = widths[columns.clone()].iter_mut().max()
+            && *widest > "HOLDER".len()
+        {
+            *widest -= 1;
+        }
+    }
+    while is_too_wide(&widths) {
+        widths.pop();
+    }
+    widths
+}
+
+/// Cuts the text to a width, and marks the cut.
+fn truncate(mut text: String, width: usize) -> String {
+    if display_width(&text) <= width {
+        return text;
+    }
+    while display_width(&text) >= width && text.pop().is_some() {}
+    text + "…"
 }
 
 /// The state of the screen.
@@ -189,17 +227,19 @@ impl TopScreen {
         let [head, body, foot] =
             Layout::vertical([Constraint::Length(1), Constraint::Min(1), Constraint::Length(1)])
                 .areas(frame.area());
-        frame.render_widget(Line::from(self.summary()).bold(), head);
+        let line = |text| Line::from(truncate(text, head.width.into()));
+        frame.render_widget(line(self.summary()).bold(), head);
         match self.detail_of.clone() {
             Some(name) => {
                 let lock = self.locks.iter().find(|lock| lock.name == name);
                 let free = || format!("{} is free now\n", escape(&name));
-                frame.render_widget(Paragraph::new(lock.map_or_else(free, inspect::text)), body);
+                let details = Paragraph::new(lock.map_or_else(free, inspect::text));
+                frame.render_widget(details.wrap(Wrap { trim: false }), body);
             }
             None => self.draw_table(frame, body),
         }
         let keys = match &self.error {
-            Some(error) => Line::from(escape(error)).red(),
+            Some(error) => line(escape(error)).red(),
             None if self.is_typing => Line::from(format!("/{}_", escape(&self.filter))),
             None => Line::from("q quit   / filter   ↑↓ Enter one lock   Esc back").dim(),
         };
@@ -220,11 +260,18 @@ impl TopScreen {
         let rows: Vec<_> = self.visible().into_iter().map(cells).collect();
         let mut all = vec![HEADER.map(str::to_owned)];
         all.extend(rows.iter().cloned());
-        let widths = widths(&all).into_iter().map(|width| Constraint::Max(width as u16));
-        let table = Table::new(rows.into_iter().map(Row::new), widths)
-            .header(Row::new(HEADER).style(Style::new().add_modifier(Modifier::UNDERLINED)))
+        let widths = fit(widths(&all), body.width.into());
+        let row = |cells: [String; 6]| {
+            Row::new(cells.into_iter().zip(&widths).map(|(cell, width)| truncate(cell, *width)))
+        };
+        let columns = widths.iter().map(|width| Constraint::Length(*width as u16));
+        let table = Table::new(rows.into_iter().map(row), columns)
+            .header(
+                row(HEADER.map(str::to_owned))
+                    .style(Style::new().add_modifier(Modifier::UNDERLINED)),
+            )
             .row_highlight_style(Style::new().reversed())
-            .column_spacing(2);
+            .column_spacing(COLUMN_SPACING);
         frame.render_stateful_widget(table, body, &mut self.selected);
     }
 }
@@ -241,7 +288,11 @@ mod tests {
     }
 
     fn shown(screen: &mut TopScreen) -> String {
-        let mut terminal = Terminal::new(TestBackend::new(100, 12)).unwrap();
+        shown_at(screen, 100)
+    }
+
+    fn shown_at(screen: &mut TopScreen, width: u16) -> String {
+        let mut terminal = Terminal::new(TestBackend::new(width, 12)).unwrap();
         terminal.draw(|frame| screen.draw(frame)).unwrap();
         terminal.backend().to_string()
     }
@@ -261,6 +312,29 @@ mod tests {
         client.close();
         waiting.join().unwrap();
         screen
+    }
+
+    #[test]
+    fn a_name_is_cut_last_and_never_without_a_mark() {
+        let mut screen = screen();
+        screen.locks[0].name = "product/123456".into();
+        screen.locks[0].holders[0].metadata = Some("order-service-7f9c6d5b8-x2k9p".repeat(4));
+        screen.locks[0].queue[0].metadata = screen.locks[0].holders[0].metadata.clone();
+        for width in 6..=120 {
+            let text = shown_at(&mut screen, width);
+            let name = text.lines().nth(2).unwrap().split(['"', ' ']).nth(1).unwrap();
+            assert!(name == "product/123456" || width < 70 && name.ends_with('…'), "{text}");
+        }
+        assert_eq!(shown_at(&mut screen, 80).lines().nth(2).unwrap().matches('…').count(), 2);
+        assert_eq!(truncate("商品/一二三".into(), 8), "商品/一…");
+    }
+
+    #[test]
+    fn the_details_show_a_long_name_in_full() {
+        let mut screen = screen();
+        screen.locks[0].name = "§".repeat(150);
+        press(&mut screen, KeyCode::Enter);
+        assert_eq!(shown(&mut screen).matches('§').count(), 150);
     }
 
     #[test]

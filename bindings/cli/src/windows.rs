@@ -22,7 +22,7 @@ use windows_sys::Win32::System::JobObjects::{
 };
 use windows_sys::Win32::System::Threading::CREATE_SUSPENDED;
 
-use crate::exit::{CliError, Exit, LOST, USAGE};
+use crate::exit::{CliError, Exit, LOST};
 use crate::output;
 use crate::run::{ChildOutcome, spawn};
 
@@ -150,12 +150,4 @@ pub(crate) fn exit_for(status: ExitStatus) -> Exit {
 /// Ends this process with a code beyond 255.
 pub(crate) fn exit_by(signal: Signal) -> ExitCode {
     std::process::exit(signal.0)
-}
-
-/// Returns the URL for files of this user on this machine.
-pub(crate) fn local_file_url() -> Result<String, CliError> {
-    let folder = std::env::var("LOCALAPPDATA").map_err(|_| {
-        CliError::new(USAGE, "LOCALAPPDATA is not set; give a URL with --url or FENCELOCK_URL")
-    })?;
-    Ok(format!("file:///{}/fencelock", folder.replace('%', "%25").replace('#', "%23")))
 }

@@ -101,12 +101,6 @@ fn code_for_signal(signal: i32) -> u8 {
     SIGNAL_BASE.saturating_add(u8::try_from(signal).unwrap_or(u8::MAX))
 }
 
-/// Returns the URL for files of this machine. It is the same in a shell, in cron and in a service.
-/// The files are not below /tmp, because many services have a private /tmp.
-pub(crate) fn local_file_url() -> Result<String, CliError> {
-    Ok(format!("file:///var/tmp/fencelock-{}", rustix::process::geteuid().as_raw()))
-}
-
 #[cfg(test)]
 mod tests {
     #[test]

@@ -12,11 +12,42 @@ fn plain(args: &[&str], url: Option<&str>) -> Finished {
 }
 
 #[test]
-fn without_a_url_locks_are_kept_in_files_of_this_machine() {
-    let name = Fixture::file().name();
-    let script = "ls -d /var/tmp/fencelock-$(id -u)";
-    let finished = plain(&["run", &name, "--", "sh", "-c", script], None);
-    assert_eq!(finished.code(), 0, "{finished:?}");
+fn without_a_url_each_command_fails_and_names_the_cure() {
+    let commands = [
+        "run a echo ran",
+        "inspect a",
+        "ls",
+        "wait a",
+        "break --yes a",
+        "top --once",
+        "deadlocks",
+        "doctor",
+    ];
+    for command in commands {
+        let finished = plain(&Vec::from_iter(command.split(' ')), None);
+        assert_eq!((finished.code(), &*finished.output), (64, ""), "{finished:?}");
+        assert!(finished.errors.contains("set --url or FENCELOCK_URL"), "{finished:?}");
+    }
+}
+
+#[test]
+fn a_ttl_that_looks_like_milliseconds_gets_a_warning() {
+    let fixture = Fixture::file();
+    let errors = |ttl| plain(&["run", "--ttl", ttl, "a", "true"], Some(&fixture.url)).errors;
+    assert!(errors("30000").contains("check the unit"), "{}", errors("30000"));
+    assert_eq!(errors("3600"), "");
+}
+
+#[test]
+fn an_error_marks_the_cut_in_a_name_that_is_too_long() {
+    let finished = plain(&["inspect", &"a".repeat(5_000)], Some(&Fixture::file().url));
+    assert!(finished.errors.contains("aaa\"…"), "{finished:?}");
+}
+
+#[test]
+fn postgres_is_another_name_of_postgresql() {
+    let table = |database| plain(&["fence", database], None).output;
+    assert_eq!(table("postgres"), table("postgresql"));
 }
 
 #[test]
@@ -48,7 +79,7 @@ fn g10_invalid_arguments_are_rejected_before_any_io() {
         (&["frobnicate"], None, 64, "frobnicate"),
         (&["run", "--grace", "x", "a", "true"], None, 64, "--grace"),
         (&["man", "nosuch"], None, 64, "nosuch"),
-        (&["run", "a", "--max-hld", "5m", "true"], None, 64, "options go before NAME"),
+        (&["run", "a", "--max-hld", "5m", "true"], nowhere, 64, "options go before NAME"),
         (&["redis://u:geheim@h/", "run"], None, 64, "(a URL)"),
     ] {
         plain(args, url).assert_failed(code, why);
