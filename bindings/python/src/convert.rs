@@ -14,8 +14,8 @@ use crate::interpreter;
 
 pub(crate) const MAX_HOLD: &str = "a time longer than ttl, or None";
 
-/// Converts a number of seconds. It rejects a bool, because `acquire(timeout=False)` has a
-/// different meaning in other libraries.
+/// Converts a number of seconds or a timedelta. It rejects a bool, because `acquire(timeout=False)`
+/// has a different meaning in other libraries.
 pub(crate) fn seconds(
     value: &Bound<'_, PyAny>,
     what: &str,
@@ -28,7 +28,9 @@ pub(crate) fn seconds(
         Ok(number) => number,
         // An int that is too large for a float is still a number.
         Err(error) if error.is_instance_of::<PyOverflowError>(value.py()) => f64::INFINITY,
-        Err(_) => return Err(wrong_type(value, what, "a number of seconds")),
+        Err(_) => interpreter::call(value.py(), "timedelta_seconds", (value,))?
+            .extract::<Option<f64>>()?
+            .ok_or_else(|| wrong_type(value, what, "a number of seconds"))?,
     };
     Ok(duration::from_seconds(number, what, expected)?)
 }

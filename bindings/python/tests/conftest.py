@@ -30,6 +30,7 @@ SLOW_FILES = [
         "cancel",
         "django",
         "django_databases",
+        "eventlet",
         "exit",
         "fork",
         "gevent",

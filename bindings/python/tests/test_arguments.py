@@ -98,7 +98,7 @@ def test_g10_other_options(client: Client) -> None:
     with pytest.raises(InvalidArgument, match="metadata"):
         client.lock("a", metadata="x" * 1000)
     with pytest.raises(TypeError):
-        client.lock("a").acquire(5)  # type: ignore[call-arg]
+        client.lock("a").acquire(5)  # type: ignore[call-overload]
 
 
 BAD_NAMES = ["", "a\0b", "~fl", "~flame", "x" * 1025, "é" * 513, "\ud800"]
@@ -190,4 +190,10 @@ def test_g10_async_calls_check_as_well(client: Client) -> None:
     with pytest.raises(InvalidArgument):
         client.lock("a").acquire_async(timeout=-1).send(None)
     with pytest.raises(TypeError):
-        client.lock("a").acquire_async(timeout="5").send(None)  # type: ignore[arg-type]
+        client.lock("a").acquire_async(timeout="5").send(None)  # type: ignore[call-overload]
+
+
+def test_g10_a_password_argument_names_the_cure_and_never_shows() -> None:
+    with pytest.raises(TypeError, match=r"in the URL.*password_file") as error:
+        fencelock.connect("redis://127.0.0.1:1/", password="hunter2")  # type: ignore[call-arg]
+    assert "hunter2" not in str(error.value)

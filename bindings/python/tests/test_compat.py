@@ -6,11 +6,14 @@ import signal
 import subprocess
 import sys
 import tarfile
+import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import fakeredis
 import pytest
 import redis
 import redis.asyncio
@@ -20,6 +23,16 @@ from fencelock.compat import RedisLock
 from support import HANG_TIMEOUT, Program, RedisServer, freeze, wait_until
 
 TESTS = "tests/test_lock.py"
+# One test of redis-py expects a lock to expire inside `with`, so it runs with `renew=False`.
+PLUGIN = """
+import functools, fencelock.compat, pytest, redis.lock
+redis.lock.Lock = fencelock.compat.RedisLock
+
+@pytest.fixture(autouse=True)
+def without_renewal(request, monkeypatch):
+    if request.node.name == "test_context_manager_not_raise_on_release_lock_not_owned_error":
+        monkeypatch.setattr(request.module, "Lock", functools.partial(redis.lock.Lock, renew=False))
+"""
 DAY = 24 * 3600
 
 
@@ -40,9 +53,7 @@ def test_redis_pys_own_tests_pass(own_redis: RedisServer, tmp_path: Path) -> Non
     with tarfile.open(tmp_path / f"redis-{version}.tar.gz") as archive:
         tests = [m for m in archive if m.name.startswith(f"redis-{version}/tests/")]
         archive.extractall(tmp_path, tests, filter="data")
-    (tmp_path / "replaced.py").write_text(
-        "import fencelock.compat, redis.lock\nredis.lock.Lock = fencelock.compat.RedisLock\n"
-    )
+    (tmp_path / "replaced.py").write_text(PLUGIN)
     pytest_options = ["-rA", "-p", "replaced", "-p", "no:cacheprovider"]
     run = subprocess.run(
         [sys.executable, "-m", "pytest", *pytest_options, f"--redis-url={own_redis.url}", TESTS],
@@ -211,13 +222,62 @@ def test_other_clients_are_rejected(client: object) -> None:
         RedisLock(client, "a")
 
 
-def test_fakeredis_is_rejected() -> None:
-    class FakeConnection(redis.Connection):
-        __module__ = "fakeredis._connection"
+def test_with_fakeredis_it_locks_in_the_fake_and_connects_nowhere(name: str) -> None:
+    fake = fakeredis.FakeRedis(port=1)
+    with RedisLock(fake, name, timeout=600) as lock:
+        assert lock.owned() and fake.exists(name)
+        assert not RedisLock(fake, name).acquire(blocking_timeout=0.01)
+    assert not fake.exists(name)
 
-    pool = redis.ConnectionPool(connection_class=FakeConnection)
-    with pytest.raises(TypeError, match=r"can't use fakeredis; use redis\.lock\.Lock"):
-        RedisLock(redis.Redis(connection_pool=pool), "a")
+
+def is_renewing() -> bool:
+    return any(thread.name == "fencelock-renewal" for thread in threading.enumerate())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_fake", [False, True])
+def test_g2_a_block_is_renewed_and_a_bare_acquire_only_on_request(
+    server: redis.Redis, name: str, is_fake: bool
+) -> None:
+    server = fakeredis.FakeRedis() if is_fake else server
+
+    def lock(suffix: str, **options: Any) -> RedisLock:
+        return RedisLock(server, name + suffix, timeout=3, raise_on_release_error=False, **options)
+
+    bare, asked = lock("bare"), lock("asked", renew=True)
+    assert bare.acquire() and asked.acquire(token="job-1")
+    with lock("block") as block, lock("fixed", renew=False) as fixed, lock("long") as extended:
+        extended.extend(600)
+        time.sleep(4)
+        assert [each.owned() for each in (block, asked, bare, fixed)] == [True, True, False, False]
+        assert server.ttl(extended.name) > 300
+    asked.do_release("job-1")
+    wait_until(lambda: not is_renewing())
+
+
+@pytest.mark.slow
+def test_g2_renewals_survive_an_error_and_never_touch_another_holder(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    backend = fakeredis.FakeServer()
+    fake = fakeredis.FakeRedis(server=backend, retry=None)
+    with pytest.raises(redis.exceptions.LockNotOwnedError), RedisLock(fake, "a", timeout=1):
+        fake.set("a", "theirs")
+        backend.connected = False
+        wait_until(lambda: "a renewal failed" in caplog.text)
+        backend.connected = True
+        wait_until(lambda: 'lock "a": lost' in caplog.text)
+    assert (fake.get("a"), fake.ttl("a")) == (b"theirs", -1)
+
+
+def test_g7_renewals_end_with_the_block_even_if_its_release_never_runs(name: str) -> None:
+    class Interrupted(RedisLock):
+        def release(self) -> None:
+            raise TimeoutError
+
+    with pytest.raises(TimeoutError), Interrupted(fakeredis.FakeRedis(), name, timeout=600):
+        assert is_renewing()
+    wait_until(lambda: not is_renewing())
 
 
 @pytest.mark.parametrize("key", [b"\xff", "", "x" * 1025], ids=["bytes", "empty", "long"])

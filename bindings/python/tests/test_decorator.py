@@ -4,6 +4,8 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -86,3 +88,95 @@ def test_functions_that_would_run_after_the_release_are_rejected(client: Client,
             client.lock(name)(function)
     with pytest.raises(TypeError, match="decorate the `async def` itself"):
         client.lock(name)(wrapped)()
+
+
+@pytest.fixture
+def local() -> Iterator[Client]:
+    with fencelock.connect("memory:") as client:
+        yield client
+
+
+def held(client: Client) -> list[str]:
+    return sorted(info.name for info in client.list())
+
+
+def test_the_arguments_fill_the_name(local: Client) -> None:
+    class Shop:
+        region = "eu"
+
+        @local.lock("{{tag}}/{self.region}/{order.id:03}/{step}/{rest[by]}", metadata="kept")
+        def ship(self, order: object, step: str = "pack", **rest: str) -> list[str]:
+            assert local.list()[0].metadata == "kept"
+            return held(local)
+
+    order = SimpleNamespace(id=7)
+    assert Shop().ship(order, by="air") == ["{tag}/eu/007/pack/air"]
+    assert Shop().ship(step="{x}", order=order, by="sea") == ["{tag}/eu/007/{x}/sea"]
+
+
+def test_all_kinds_of_decorators_fill_their_names(local: Client) -> None:
+    @local.lock_all(["account/{source}", "account/{target}"])
+    async def transfer(source: int, target: int) -> list[str]:
+        return held(local)
+
+    @local.rlock("tree/{root}").skip_if_locked
+    def walk(root: int, depth: int) -> list[str] | None:
+        return walk(root, depth - 1) if depth else held(local)
+
+    @local.lock("product/{pk}").transaction(MagicMock())
+    def sell(pk: int) -> str:
+        return fencelock.current_lease().name
+
+    assert asyncio.run(transfer(2, 1)) == ["account/1", "account/2"]
+    assert asyncio.run(transfer(1, 1)) == ["account/1"]
+    assert walk(1, 3) == ["tree/1"]
+    assert sell(5) == "product/5"
+
+
+@pytest.mark.parametrize("bad", ["{id}", "{}", "{0}", "{pk", "pk}", "{pk!x}", "{pk:{width}}"])
+def test_g10_a_bad_field_fails_the_decoration_but_is_literal_in_a_block(
+    local: Client, bad: str
+) -> None:
+    lock = local.lock(bad)
+    with pytest.raises(fencelock.InvalidArgument, match=r"parameters \(pk\).*literal braces"):
+        lock(lambda pk: None)
+    with lock:
+        assert held(local) == [bad]
+
+
+@pytest.mark.parametrize("order", [object(), (1, object())])
+def test_g1_a_memory_address_is_no_name(local: Client, order: object) -> None:
+    with pytest.raises(fencelock.InvalidArgument, match="Name an attribute"):
+        local.lock("order/{order}")(lambda order: None)(order)
+
+
+def job(lock: fencelock.Lock, body: Callable[[], object], is_async: bool) -> Callable[..., object]:
+    """Returns a blocking function that runs the body in a job that skips."""
+
+    @lock.skip_if_locked
+    async def run(pk: int) -> object:
+        return body()
+
+    return (lambda pk: asyncio.run(run(pk))) if is_async else lock.skip_if_locked(lambda pk: body())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_job_is_skipped_only_while_its_own_name_is_locked(
+    client: Client, other: Client, name: str, is_async: bool
+) -> None:
+    run = job(client.lock(name + "/{pk}"), lambda: "ran", is_async)
+    with other.lock(f"{name}/1"):
+        assert (run(1), run(2)) == (None, "ran")
+    assert run(1) == "ran"
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_skipping_hides_neither_a_timeout_of_the_body_nor_an_outage(
+    local: Client, is_async: bool
+) -> None:
+    with pytest.raises(fencelock.LockTimeout):
+        job(local.lock("a"), local.lock("a", timeout=0).acquire, is_async)(1)
+    with fencelock.connect("redis://127.0.0.1:1/", lazy=True, connect_timeout=0.2) as gone:
+        for timeout in None, 0.05:
+            with pytest.raises(fencelock.Unavailable):
+                job(gone.lock("a", timeout=timeout), list, is_async)(1)

@@ -10,6 +10,7 @@ monkey.patch_all()
 import os, sys, time, warnings
 warnings.simplefilter("ignore", DeprecationWarning)  # fork with threads; that is what we test
 import gevent
+from gevent.util import wrap_errors
 import fencelock
 url, name = sys.argv[1:]
 client = fencelock.connect(url)
@@ -34,6 +35,12 @@ rlock = client.rlock(name)
 with rlock, rlock:
     assert gevent.spawn(rlock.try_acquire).get() is None
     assert not gevent.spawn(lambda: rlock.held).get()
+""",
+    "a greenlet releases only its own lease": """
+lease = lock.acquire()
+assert isinstance(gevent.spawn(wrap_errors(Exception, lock.release)).get(), fencelock.NotOwner)
+assert lease.held
+lock.release()
 """,
     "a wait that gevent ends leaves nothing": """
 with lock:

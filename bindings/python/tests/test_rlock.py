@@ -208,3 +208,61 @@ def test_g1_a_reader_never_waits_for_itself(client: Client, other: Client, name:
     with writer as lease, reader as again:
         assert lease.token == again.token
         assert other.lock(name, shared=True).try_acquire() is None
+
+
+def lose_unnoticed(client: Client, lease: fencelock.Lease) -> None:
+    """Ends the lease. The client finds out, but the lease's owner doesn't."""
+    client.force_release(lease.name)
+    with ThreadPoolExecutor(1) as pool:
+        assert isinstance(pool.submit(lease.renew).exception(), LockLost)
+
+
+def expect_loss(call: Callable[[], object]) -> None:
+    with pytest.raises(LockLost):
+        call()
+
+
+REPORTS: dict[str, Callable[[fencelock.RLock, fencelock.Lease], object]] = {
+    "lock.held": lambda lock, _: lock.held,
+    "lease.held": lambda _, lease: lease.held,
+    "remaining": lambda _, lease: lease.remaining,
+    "is_set": lambda _, lease: lease.lost.is_set(),
+    "wait": lambda _, lease: lease.lost.wait(),
+    "check": lambda _, lease: expect_loss(lease.check),
+    "renew": lambda _, lease: expect_loss(lease.renew),
+    "release": lambda lock, _: expect_loss(lock.release),
+    "acquire": lambda lock, _: expect_loss(lock.acquire),
+}
+
+
+@pytest.mark.parametrize("report", REPORTS)
+def test_an_owner_that_has_seen_its_loss_starts_afresh(report: str) -> None:
+    with fencelock.connect("memory:") as client:
+        lock = client.rlock("a")
+        outer = lock.acquire()
+        lock.acquire()
+        lose_unnoticed(client, outer)
+        REPORTS[report](lock, outer)
+        for _ in range(3):
+            assert lock.acquire().token > outer.token
+            assert lock.held and not outer.held
+            lock.release()
+            assert not lock.locked()
+        with pytest.raises(LockLost):
+            lock.release()  # the outer code didn't have the lock all the time
+
+
+def test_a_task_starts_afresh_after_its_block_has_lost_the_lock() -> None:
+    async def main(client: Client) -> None:
+        lock = client.rlock("a")
+        with pytest.raises(LockLost):
+            async with lock as lease, lock:
+                lose_unnoticed(client, lease)
+                assert not lock.held
+                with pytest.raises(LockLost):
+                    await lock.acquire_async()
+        async with lock:
+            assert lock.held
+
+    with fencelock.connect("memory:") as client:
+        asyncio.run(main(client))

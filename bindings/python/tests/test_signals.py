@@ -83,7 +83,11 @@ def hold_block(_: Lock, rlock: RLock) -> None:
         pass
 
 
-@pytest.mark.parametrize("block", [lock_block, rlock_block, lease_block, hold_block])
+def skipping_job(lock: Lock, _: RLock) -> None:
+    lock.skip_if_locked(lambda: None)()
+
+
+@pytest.mark.parametrize("block", [lock_block, rlock_block, lease_block, hold_block, skipping_job])
 def test_g7_a_handler_that_raises_at_any_moment_of_a_block_leaves_nothing(
     block: Callable[[Lock, RLock], None],
 ) -> None:

@@ -1,22 +1,37 @@
-"""The context manager and decorator that ``Lock`` and ``RLock`` share."""
+"""The methods, context manager and decorator that ``Lock`` and ``RLock`` share."""
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import inspect
-import threading
-from collections.abc import Callable, Iterable, Iterator
+import logging
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, cast
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Final,
+    Literal,
+    NoReturn,
+    ParamSpec,
+    TypeAlias,
+    TypeVar,
+    overload,
+)
 
-from ._errors import InvalidArgument
+from ._caller import current_owner
+from ._errors import InvalidArgument, LockTimeout, NotOwner
 from ._exit_guard import guarded_exit, pending_exit
+from ._template import NameTemplate
 
 if TYPE_CHECKING:
     from ._lease import Lease
+    from ._lock import Lock
+
+_log = logging.getLogger("fencelock")
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -31,25 +46,7 @@ class UseLockTimeout:
 
 LOCK_TIMEOUT: Final = UseLockTimeout()
 
-
-_this_thread = threading.local()
-
-
-def current_owner() -> object:
-    """Returns an object that identifies the running task, or the thread if no task runs.
-
-    The system reuses the id of a dead thread. ``threading`` then gives the same object to both
-    threads if it started neither of them. So a thread-local object distinguishes them. Greenlets
-    may share the thread-local object, but never the one of ``threading``.
-    """
-    try:
-        task = asyncio.current_task()
-    except RuntimeError:
-        task = None
-    if task is not None:
-        return task
-    return threading.current_thread(), vars(_this_thread).setdefault("itself", object())
-
+Timeout: TypeAlias = float | timedelta | UseLockTimeout | None
 
 _kept: ContextVar[tuple[tuple[object, object, Lease], ...]] = ContextVar(
     "fencelock_kept", default=()
@@ -114,31 +111,155 @@ class Block:
         """The name of the lock."""
         return self._name
 
-    def acquire(self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT) -> Lease:
-        """Waits for the lock."""
-        raise NotImplementedError
+    @overload
+    def acquire(self, blocking: Literal[True] | None = None, timeout: Timeout = ...) -> Lease: ...
+    @overload
+    def acquire(self, blocking: bool, timeout: Timeout = ...) -> Lease | Literal[False]: ...
 
-    async def acquire_async(
-        self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT
-    ) -> Lease:
-        """Waits for the lock."""
-        raise NotImplementedError
+    def acquire(
+        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
+    ) -> Lease | Literal[False]:
+        """Waits for the lock, without the GIL, and returns the lease. Ctrl-C works.
+
+        ``blocking=False`` works like ``try_acquire``, but returns False if the lock is busy.
+
+        ``timeout`` in seconds or as a timedelta: 0 = one attempt, None = wait forever, default =
+        the lock's own. Next to ``blocking``, -1 means None, as in ``threading``. The first attempt
+        always gets its reply, within the request timeout. Apart from that, the call returns within
+        ``timeout`` + 50 ms.
+
+        Raises LockTimeout where ``threading`` returns False after a wait. Raises AuthFailed,
+        Conflict, Unsupported, Closed, InvalidArgument. Raises Unavailable when an outage lasts
+        until the timeout, or for 30 s without one. A failed acquire leaves nothing behind.
+
+        In a coroutine, this blocks the event loop, so use ``async with`` there. It never waits for
+        a task of the same loop, but raises InvalidArgument at once.
+        """
+        timeout = self._check_timeout(blocking, timeout)
+        if blocking is False:
+            return self.try_acquire() or False
+        return self._acquire(timeout)
+
+    @overload
+    def acquire_async(
+        self, blocking: Literal[True] | None = None, timeout: Timeout = ...
+    ) -> Coroutine[Any, Any, Lease]: ...
+    @overload
+    def acquire_async(
+        self, blocking: bool, timeout: Timeout = ...
+    ) -> Coroutine[Any, Any, Lease | Literal[False]]: ...
+
+    # This can't be an `async def`. Up to Python 3.11, `wait_for` runs a coroutine in a new task,
+    # and that task would own the lock.
+    def acquire_async(
+        self, blocking: bool | None = None, timeout: Timeout = LOCK_TIMEOUT
+    ) -> Coroutine[Any, Any, Lease | Literal[False]]:
+        """``acquire`` for asyncio. The owner is the task that calls it.
+
+        It never blocks the loop. A cancelled call leaves nothing behind.
+        """
+        timeout = self._check_timeout(blocking, timeout)
+        if blocking is False:
+            return self._lease_or_false(current_owner())
+        return self._acquire_async(current_owner(), timeout)
+
+    async def _lease_or_false(self, owner: object) -> Lease | Literal[False]:
+        return await self._try_acquire_async(owner) or False
+
+    def _check_timeout(self, blocking: object, timeout: Timeout) -> Timeout:
+        """Returns the timeout of an acquire, after a check that it agrees with ``blocking``."""
+        if isinstance(timeout, timedelta):
+            timeout = timeout.total_seconds()
+        elif blocking is not None and timeout == -1:
+            timeout = None
+        if blocking is not None and not isinstance(blocking, bool):
+            raise TypeError(
+                f'lock "{self._name}": blocking must be True or False, not {blocking!r}. '
+                "To limit the wait, pass `timeout=`"
+            )
+        if blocking is False and timeout not in (LOCK_TIMEOUT, None, 0):
+            raise InvalidArgument(f'lock "{self._name}": pass either blocking=False or a timeout')
+        return timeout
+
+    def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
+        """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
+        return self._try_acquire_async(current_owner())
+
+    def release(self) -> None:
+        """Undoes the latest acquire of the current task or thread.
+
+        Raises NotOwner, a RuntimeError, if there is none. To release from another task or thread,
+        use the lease. The other errors are those of ``Lease.release``.
+        """
+        self._lease_to_release().release()
+
+    def release_async(self) -> Coroutine[Any, Any, None]:
+        """``release`` for asyncio. If it is cancelled, it continues in the background."""
+        return self._lease_to_release().release_async()
+
+    def _lease_to_release(self) -> Lease:
+        leases = self._unreleased(current_owner())
+        if not leases:
+            raise NotOwner(
+                f'lock "{self._name}": this task or thread does not hold it through this object. '
+                "To release it elsewhere, keep the result of acquire(), and call its release()"
+            )
+        leases[-1]._released_depth = len(leases)
+        return leases[-1]
 
     def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
         """Decorates a function, ``def`` or ``async def``. Each call runs in its own block.
 
         ::
 
-            @client.lock("nightly")
-            def report(): ...
+            @client.lock("order/{order.id}")
+            def ship(order): ...
+
+        The arguments of each call fill the name's fields, as in ``str.format``. Write ``{{`` and
+        ``}}`` for literal braces. Only decorators fill fields. Decorating raises InvalidArgument if
+        a field names no parameter, and TypeError for a generator.
         """
+        return self._decorate(function, skips=False)
+
+    @overload
+    def skip_if_locked(  # type: ignore[overload-overlap]
+        self, function: Callable[Arguments, Coroutine[Any, Any, Result]]
+    ) -> Callable[Arguments, Coroutine[Any, Any, Result | None]]: ...
+    @overload
+    def skip_if_locked(
+        self, function: Callable[Arguments, Result]
+    ) -> Callable[Arguments, Result | None]: ...
+
+    def skip_if_locked(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Decorates a function as the lock itself does, but a call returns None if it's busy.
+
+        ::
+
+            @client.lock("order/{order_id}", max_hold=600).skip_if_locked
+            def ship(order_id): ...
+
+        A call only waits if the lock has a ``timeout``. It logs a skip at the level INFO. It still
+        raises Unavailable in an outage, and all errors of the function.
+        """
+        native = self._plain_lock()._native
+        lock = self._derive(native.names, timeout=native.timeout or 0)
+        return lock._decorate(function, skips=True)
+
+    def _decorate(self, function: Callable[..., Any], skips: bool) -> Callable[..., Any]:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"lock {self._name}: a generator can't be decorated, use a block in it")
+        lock_for = self._for_calls_of(function)
 
         @functools.wraps(function)
-        def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
-            with self:
-                result = function(*args, **kwargs)
+        def locked(*args: Any, **kwargs: Any) -> Any:
+            lock, lease, result = lock_for(args, kwargs), None, None
+            try:
+                with lock as lease:
+                    result = function(*args, **kwargs)
+            except LockTimeout as error:
+                if lease is not None or not skips:
+                    raise
+                _log.info("%s; the call is skipped", error)
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError(
@@ -148,18 +269,56 @@ class Block:
             return result
 
         @functools.wraps(function)
-        async def locked_async(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Any:
-            async with self:
-                return await cast(Any, function(*args, **kwargs))
+        async def locked_async(*args: Any, **kwargs: Any) -> Any:
+            lock, lease = lock_for(args, kwargs), None
+            try:
+                async with lock as lease:
+                    return await function(*args, **kwargs)
+            except LockTimeout as error:
+                if lease is not None or not skips:
+                    raise
+                _log.info("%s; the call is skipped", error)
 
-        chosen: Any = locked_async if inspect.iscoroutinefunction(function) else locked
-        return cast(Callable[Arguments, Result], chosen)
+        return locked_async if inspect.iscoroutinefunction(function) else locked
+
+    def _for_calls_of(self, function: Callable[..., object]) -> Callable[[Any, Any], Block]:
+        """Returns a function that finds the lock for the arguments of a call."""
+        names = self._plain_lock()._native.names
+        if not any("{" in name or "}" in name for name in names):
+            return lambda args, kwargs: self
+        templates = [NameTemplate(name, function) for name in names]
+        return lambda args, kwargs: self._derive([each.fill(args, kwargs) for each in templates])
+
+    def try_acquire(self) -> Lease | None:
+        """Makes one attempt."""
+        raise NotImplementedError
+
+    def _acquire(self, timeout: Timeout) -> Lease:
+        raise NotImplementedError
+
+    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
+        raise NotImplementedError
+
+    async def _try_acquire_async(self, owner: object) -> Lease | None:
+        raise NotImplementedError
+
+    def _unreleased(self, owner: object) -> Sequence[Lease]:
+        """Returns the leases that the owner has yet to release, oldest first."""
+        raise NotImplementedError
+
+    def _derive(self, names: list[str], **changed_options: Any) -> Block:
+        """Returns a lock of the same kind and options, with other names."""
+        raise NotImplementedError
+
+    def _plain_lock(self) -> Lock:
+        raise NotImplementedError
 
     def __enter__(self) -> Lease:
         statement = pending_exit(self)
         lease = None
         try:
             lease = self.acquire()
+            lease._has_block = True
             if statement is not None:
                 statement.when_dropped = functools.partial(self._release_if_held, lease)
             self._open.append((current_owner(), lease))
@@ -211,7 +370,12 @@ class Block:
                 "use `with lock.acquire() as lease:` where blocks move"
             )
         self._open.remove(blocks[-1])
-        return blocks[-1][1]
+        owner, lease = blocks[-1]
+        # The body may have called `lock.release()` and `lock.acquire()`, as `Condition.wait` does.
+        depth = lease._released_depth
+        if depth and len(leases := self._unreleased(owner)) >= depth:
+            return leases[depth - 1]
+        return lease
 
     def _release_if_held(self, lease: Lease) -> None:
         """Cleans up after a block, if a signal handler interrupted its end."""

@@ -2,10 +2,11 @@
 
 import logging
 import threading
+from datetime import timedelta
 
 from ._errors import from_code
 
-__all__ = ["from_code", "is_daemon", "is_main_thread", "log"]
+__all__ = ["from_code", "is_daemon", "is_main_thread", "log", "timedelta_seconds"]
 
 
 def is_daemon() -> bool:
@@ -21,3 +22,8 @@ def is_main_thread() -> bool:
 def log(level: int, message: str) -> None:
     """Writes a message of the core to the log."""
     logging.getLogger("fencelock").log(level, "%s", message)
+
+
+def timedelta_seconds(value: object) -> float | None:
+    """Returns the seconds of a timedelta, and None for any other value."""
+    return value.total_seconds() if isinstance(value, timedelta) else None

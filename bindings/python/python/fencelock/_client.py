@@ -3,6 +3,7 @@
 import builtins
 import math
 from collections.abc import Coroutine, Iterable
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, TypedDict
 
@@ -16,15 +17,15 @@ from ._wait import wait
 
 
 class ClientOptions(TypedDict, total=False):
-    """Options of ``connect``. Times are in seconds.
+    """Options of ``connect``. Times are seconds or timedeltas.
 
     An option that is missing or None comes from the URL (``fl.prefix=…``,
     ``fl.connect_timeout_ms=…``), or has its default.
     """
 
-    connect_timeout: float | None
+    connect_timeout: float | timedelta | None
     """The limit for connecting, and for an acquire that never gets a reply. Default 5."""
-    request_timeout: float | None
+    request_timeout: float | timedelta | None
     """The limit for one request. Default 2."""
     lazy: bool | None
     """True: ``connect`` returns at once, and the first request connects. Use it for a service that
@@ -33,7 +34,7 @@ class ClientOptions(TypedDict, total=False):
     """Redis: the text before the name in the key. Default ``fencelock:``."""
     replicas: int | None
     """Redis: the number of replicas that must confirm a lease before it counts. Default 0."""
-    longest_ttl: float | None
+    longest_ttl: float | timedelta | None
     """Experimental Redis quorum: the longest ttl of a lock, equal on all clients. Default 30."""
     collection: str | None
     """MongoDB: the collection with the locks. Default ``fencelock.locks``."""
@@ -57,18 +58,18 @@ class ClientOptions(TypedDict, total=False):
 
 
 class LockOptions(TypedDict, total=False):
-    """Options of ``lock``, ``rlock`` and ``lock_all``. Times are in seconds."""
+    """Options of ``lock``, ``rlock`` and ``lock_all``. Times are seconds or timedeltas."""
 
-    ttl: float
+    ttl: float | timedelta
     """The time for which the backend keeps a lease without renewal, 100 ms to 24 h. Default 30."""
-    timeout: float | None
+    timeout: float | timedelta | None
     """Limits the wait of ``acquire``, a block, a decorator and ``transaction``. Default None:
     forever. 0 = one attempt. A ``timeout`` of the call overrides it. ``try_acquire`` ignores it."""
     renew: bool
     """False = a fixed lease. It ends after ``ttl`` unless you call ``lease.renew()``."""
-    max_hold: float | None
+    max_hold: float | timedelta | None
     """The longest time for which a lease may be held, for holders that may hang."""
-    min_hold: float | None
+    min_hold: float | timedelta | None
     """The shortest time for which the name stays taken after the acquire. An earlier release still
     returns at once. Use it for a short job that all servers start at the same time: only one of
     them runs it."""
@@ -102,6 +103,11 @@ async def connect_async(url: str | None = None, **options: Unpack[ClientOptions]
 
 
 def _connect_call(url: str | None, options: ClientOptions) -> _native.Call:
+    if options.keys() & {"username", "password"}:
+        raise TypeError(
+            "connect() takes the login in the URL, as in redis://user:password@host/. Escape the "
+            'password with urllib.parse.quote(password, safe=""), or pass `password_file=`'
+        )
     return _native.Client.connect(url, _check_option_names("connect", options, ClientOptions))
 
 
@@ -129,6 +135,8 @@ class Client:
     def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
         """Creates a lock. No I/O. ``options``: see ``LockOptions``.
 
+        The name is literal text. Only a decorator fills fields such as ``{order_id}``.
+
         Raises InvalidArgument, or Unsupported if the backend lacks an option.
         """
         return self._lock("lock", [name], options)
@@ -152,7 +160,7 @@ class Client:
 
     def _lock(self, function: str, names: builtins.list[str], options: LockOptions) -> Lock:
         given = _check_option_names(function, options, LockOptions)
-        return Lock(self._native, self._native.lock(names, given))
+        return Lock(self._native, names, given)
 
     def inspect(self, name: str) -> LockInfo:
         """Returns the state of one name in the backend.

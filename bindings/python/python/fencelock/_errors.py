@@ -61,9 +61,9 @@ class InvalidArgument(FencelockError, ValueError):
 
 
 class NotOwner(InvalidArgument, RuntimeError):
-    """A task or thread released an :class:`RLock` that it doesn't hold.
+    """A task or thread released a lock that it doesn't hold.
 
-    It is a ``RuntimeError``, because ``threading.RLock`` raises one.
+    It is a ``RuntimeError``, because the locks of ``threading`` raise one.
     """
 
 

@@ -3,8 +3,9 @@
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from datetime import timedelta
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _native
 from ._aio import bridge, no_op, register_lease, run, run_uncancellable, running_loop
@@ -26,9 +27,10 @@ class Lost:
     A released lease can't be lost later, so its waits end with False.
     """
 
-    __slots__ = ("_name", "_watch")
+    __slots__ = ("_name", "_on_report", "_watch")
 
-    def __init__(self, native: _native.Lease) -> None:
+    def __init__(self, native: _native.Lease, on_report: Callable[[], None] = lambda: None) -> None:
+        self._on_report = on_report
         # An object that only watches a lease must not keep the lease alive.
         self._watch = native.watch
         self._name = native.name
@@ -38,20 +40,25 @@ class Lost:
 
         It never becomes False again. Raises Forked in a forked child.
         """
-        return self._watch.is_lost()
+        return self._report(self._watch.is_lost())
 
-    def wait(self, timeout: float | None = None) -> bool:
+    def wait(self, timeout: float | timedelta | None = None) -> bool:
         """Waits until the lease is lost. That happens by its deadline, even if the server doesn't
         reply.
 
         ``timeout`` in seconds, None = wait forever. Returns True if the lease was lost. Returns
         False if the time is over, or the lease was released. Raises InvalidArgument, Forked.
         """
-        return bool(wait(self._watch.wait_lost(timeout)))
+        return self._report(wait(self._watch.wait_lost(timeout)))
 
     async def wait_async(self) -> bool:
         """``wait`` for asyncio. Cancel-safe."""
-        return bool(await run(self._watch.wait_lost(None)))
+        return self._report(await run(self._watch.wait_lost(None)))
+
+    def _report(self, is_lost: bool) -> bool:
+        if is_lost:
+            self._on_report()
+        return is_lost
 
     def __repr__(self) -> str:
         return f"<fencelock.Lost of {self._name!r}>"
@@ -64,17 +71,22 @@ class Lease(Transactional):
     ``async``.
 
     Dropping the lease doesn't release the lock, because the work under the lock may still be
-    running. You get a warning with the name of the lock. The lock then stays held until you close
-    its client. With ``renew=False`` or ``max_hold``, it also ends by itself.
+    running. You get a warning once ``lock.release()`` can't reach the lease either. The lock then
+    stays held until you close its client. With ``renew=False`` or ``max_hold``, it also ends by
+    itself.
 
     A lease can't stop your code between a check and the next write. Pass ``token`` along with the
     write.
     """
 
-    __slots__ = ("__weakref__", "_body", "_native")
+    __slots__ = ("__weakref__", "_body", "_has_block", "_is_released", "_native", "_released_depth")
 
     def __init__(self, native: _native.Lease) -> None:
         self._body: _CancelOnLoss | None = None
+        self._has_block = False
+        self._is_released = False
+        # The number of the owner's leases when `lock.release()` chose this one, else 0.
+        self._released_depth = 0
         self._native = native
         register_lease(self)
 
@@ -138,7 +150,7 @@ class Lease(Transactional):
         """
         self._native.check()
 
-    def renew(self, ttl: float | None = None) -> None:
+    def renew(self, ttl: float | timedelta | None = None) -> None:
         """Sets the lease to a full ttl from now. You need it only with ``renew=False``.
 
         ``ttl`` in seconds, None = the lock's own. A lease that already lasts longer is not
@@ -149,7 +161,7 @@ class Lease(Transactional):
         """
         wait(self._native.renew(ttl))
 
-    async def renew_async(self, ttl: float | None = None) -> None:
+    async def renew_async(self, ttl: float | timedelta | None = None) -> None:
         """``renew`` for asyncio. A cancelled call may still extend the lease."""
         await run(self._native.renew(ttl))
 
@@ -183,7 +195,9 @@ class Lease(Transactional):
 
     def _release_call(self, ends_block: bool) -> _native.Call | None:
         """Returns the call that releases this lease, or None if nothing is left to do."""
-        return self._native.release(ends_block)
+        call = self._native.release(ends_block)
+        self._is_released = True
+        return call
 
     def _abandon(self) -> None:
         """Releases the lease in the background, without an error for the caller."""
@@ -191,6 +205,7 @@ class Lease(Transactional):
 
     def _enter_task(self) -> None:
         """Makes the loss of the lease cancel the current task from now on."""
+        self._has_block = True
         self._body = _CancelOnLoss(self._native)
 
     def __enter__(self) -> Self:
@@ -199,6 +214,7 @@ class Lease(Transactional):
             if statement is not None:
                 statement.when_dropped = self._release_if_held
             self.check()
+            self._has_block = True
             return self
         except BaseException:
             self._release_if_held()
@@ -246,6 +262,16 @@ class Lease(Transactional):
             _handle_release_error(error, exc)
         finally:
             self._release_if_held()  # for a task that is collected after its loop has ended
+
+    if not TYPE_CHECKING:  # type checkers must still report the mistake
+
+        def __await__(self):
+            """Releases the lease of a mistaken ``await lock.acquire()``, and raises TypeError."""
+            with self:
+                raise TypeError(
+                    f'lock "{self.name}": a lease can\'t be awaited, so it was released. '
+                    "Write `await lock.acquire_async()` or `async with lock:`"
+                )
 
     def _check_lost(self) -> None:
         try:

@@ -1,12 +1,14 @@
 """A name plus options."""
 
+import functools
+import weakref
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
-from ._block import LOCK_TIMEOUT, Block, UseLockTimeout, check_not_kept
-from ._caller import caller, link
+from ._block import LOCK_TIMEOUT, Block, Timeout, check_not_kept
+from ._caller import caller, current_owner, link
 from ._errors import InvalidArgument
 from ._info import LockInfo, from_json
 from ._lease import Lease, wait_for_lease
@@ -35,41 +37,42 @@ class Lock(Block, Transactional):
 
     ``Client.lock`` returns it. You can use it repeatedly, and share it between threads and tasks,
     which then exclude each other. It isn't reentrant; ``Client.rlock`` is.
+
+    ``acquire`` and ``release`` work as in ``threading``, with two exceptions. A wait that times out
+    raises LockTimeout. Only the task or thread that has acquired this object can release it.
     """
 
-    __slots__ = ("__dict__", "__weakref__", "_client", "_native")
+    __slots__ = ("__dict__", "__weakref__", "_client", "_leases", "_native", "_options")
 
-    def __init__(self, client: _native.Client, native: _native.Lock) -> None:
-        super().__init__(native.name)
+    def __init__(self, client: _native.Client, names: list[str], options: dict[str, Any]) -> None:
         self._client = client
-        self._native = native
+        self._options = options
+        self._native = client.lock(names, options)
+        # The leases of each owner. A forgotten lease warns when its owner or this object is gone.
+        self._leases: weakref.WeakKeyDictionary[object, list[Lease]] = weakref.WeakKeyDictionary()
+        super().__init__(self._native.name)
 
-    def acquire(self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT) -> Lease:
-        """Waits for the lock, without the GIL. Ctrl-C works.
+    def _derive(self, names: list[str], **changed_options: Any) -> "Lock":
+        return Lock(self._client, names, self._options | changed_options)
 
-        ``timeout`` in seconds: 0 = one attempt, None = wait forever, default = the lock's own. The
-        first attempt always gets its reply, within the request timeout. Apart from that, the call
-        returns within ``timeout`` + 50 ms.
+    def _acquire(self, timeout: Timeout) -> Lease:
+        return self._wait(timeout, functools.partial(self._add_lease, current_owner()))
 
-        Raises LockTimeout, AuthFailed, Conflict, Unsupported, Closed, InvalidArgument. Raises
-        Unavailable when an outage lasts until the timeout, or for 30 s without one. A failed
-        acquire leaves nothing behind.
+    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
+        return wrap_and_link(
+            await self._wait_async(timeout), functools.partial(self._add_lease, owner)
+        )
 
-        In a coroutine, this blocks the event loop, so use ``async with`` there. It never waits for
-        a task of the same loop, but raises InvalidArgument at once.
-        """
-        return self._wait(timeout, Lease)
+    def _add_lease(self, owner: object, native: _native.Lease) -> Lease:
+        """Wraps a new lease of the owner, and forgets the owner's leases that have ended."""
+        lease = Lease(native)
+        self._leases[owner] = [old for old in self._leases.get(owner, ()) if old.held] + [lease]
+        return lease
 
-    async def acquire_async(
-        self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT
-    ) -> Lease:
-        """``acquire`` for asyncio. It never blocks the loop. A cancelled call leaves nothing
-        behind."""
-        return wrap_and_link(await self._wait_async(timeout), Lease)
+    def _unreleased(self, owner: object) -> list[Lease]:
+        return [lease for lease in self._leases.get(owner, ()) if not lease._is_released]
 
-    def _wait(
-        self, timeout: float | UseLockTimeout | None, make: Callable[[_native.Lease], Wrapped]
-    ) -> Wrapped:
+    def _wait(self, timeout: Timeout, make: Callable[[_native.Lease], Wrapped]) -> Wrapped:
         call = self._acquire_call(timeout)
         is_one_attempt = (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) == 0
         if is_one_attempt or not used_by_running_loop(self.name):
@@ -82,10 +85,10 @@ class Lock(Block, Transactional):
             )
         return lease
 
-    def _wait_async(self, timeout: float | UseLockTimeout | None) -> Awaitable[_native.Lease]:
+    def _wait_async(self, timeout: Timeout) -> Awaitable[_native.Lease]:
         return run(self._acquire_call(timeout), self._name)
 
-    def _acquire_call(self, timeout: float | UseLockTimeout | None) -> _native.Call:
+    def _acquire_call(self, timeout: Timeout) -> _native.Call:
         if (self._native.timeout if timeout is LOCK_TIMEOUT else timeout) != 0:
             check_not_kept(self._client, self._native)
         return self._native_for_call().acquire(timeout is LOCK_TIMEOUT, timeout, *caller())
@@ -102,16 +105,17 @@ class Lock(Block, Transactional):
 
         It never queues. Raises the errors of ``acquire``, except LockTimeout.
         """
-        return wait_for_lease(self._try_acquire_call(), wrap_optional(Lease))
+        wrap = wrap_optional(functools.partial(self._add_lease, current_owner()))
+        return wait_for_lease(self._try_acquire_call(), wrap)
 
-    async def try_acquire_async(self) -> Lease | None:
-        """``try_acquire`` for asyncio. Cancel-safe."""
-        return wrap_optional(Lease)(await run(self._try_acquire_call()))
+    async def _try_acquire_async(self, owner: object) -> Lease | None:
+        wrap = wrap_optional(functools.partial(self._add_lease, owner))
+        return wrap(await run(self._try_acquire_call()))
 
     def _native_for_fence(self) -> _native.Lock:
         return self._native
 
-    def _lock_for_fence(self) -> "Lock":
+    def _plain_lock(self) -> "Lock":
         return self
 
     def locked(self) -> bool:

@@ -2,14 +2,17 @@
 
 import functools
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from datetime import timedelta
 from typing import Any
 
 from . import _native
 from ._aio import run
-from ._block import LOCK_TIMEOUT, Block, UseLockTimeout, current_owner
-from ._errors import InvalidArgument, LockLost, NotOwner
-from ._lease import Lease, wait_for_lease
+from ._block import Block, Timeout
+from ._caller import current_owner
+from ._errors import FencelockError, InvalidArgument, LockLost
+from ._lease import Lease, Lost, wait_for_lease
 from ._lock import Lock, wrap_and_link, wrap_optional
 from ._transactional import Transactional
 
@@ -17,12 +20,15 @@ from ._transactional import Transactional
 class OwnedLease:
     """One lease of one owner, and the open holds on it."""
 
-    __slots__ = ("holds", "limit", "native")
+    __slots__ = ("holds", "is_loss_reported", "limit", "native", "replaced")
 
     def __init__(self, native: _native.Lease, limit: float) -> None:
         self.native = native
         self.limit = limit
         self.holds: list[Hold] = []
+        self.is_loss_reported = False
+        # The owner's lost lease before this one. Releasing its holds must still raise LockLost.
+        self.replaced: OwnedLease | None = None
 
 
 class OwnedLeases:
@@ -39,6 +45,9 @@ class OwnedLeases:
     def reenter(self, name: str, owner: object, renewed: bool) -> "Hold | None":
         """Adds a hold if the owner has the lock. Raises LockLost if the owner has lost it.
 
+        An owner that knows of the loss may never release, so it starts afresh. An open block always
+        releases, so the loss counts until that block ends.
+
         The owner may have let a lease without renewal expire, so that isn't a loss. A lease that
         was released because a signal handler raised isn't a loss either.
         """
@@ -46,14 +55,19 @@ class OwnedLeases:
         if owned is None:
             return None
         if not owned.native.held:
-            if renewed and owned.native.watch.is_lost():
+            is_over = owned.is_loss_reported and not any(hold._has_block for hold in owned.holds)
+            if renewed and owned.native.watch.is_lost() and not is_over:
+                owned.is_loss_reported = True
                 owned.native.check()
             return None
         return self._add(name, owner, owned)
 
     def add_first(self, name: str, owner: object, limit: float, native: _native.Lease) -> "Hold":
         """Adds the first hold on a new lease."""
-        return self._add(name, owner, OwnedLease(native, limit))
+        owned, earlier = OwnedLease(native, limit), self.find(name, owner)
+        if earlier is not None and earlier.native.watch.is_lost():
+            owned.replaced, earlier.replaced = earlier, None
+        return self._add(name, owner, owned)
 
     def would_self_deadlock(self, name: str, owner: object, limit: float) -> bool:
         """Returns True if the owner's present lease would exclude the new one, so that it waits for
@@ -87,13 +101,15 @@ class OwnedLeases:
             return False
         if self._by_owner.get((name, owner)) is owned:
             self._by_owner.pop((name, owner), None)
+            if owned.replaced is not None and owned.replaced.holds:
+                self._by_owner[name, owner] = owned.replaced
         return True
 
 
 class Hold(Lease):
     """One hold on a reentrant lock. Releasing this lease releases exactly this hold, once."""
 
-    __slots__ = ("_is_released", "_last", "_lock_owner", "_owned", "_owned_leases")
+    __slots__ = ("_last", "_lock_owner", "_owned", "_owned_leases")
 
     def __init__(
         self, owned_leases: OwnedLeases, name: str, owner: object, owned: OwnedLease
@@ -101,22 +117,51 @@ class Hold(Lease):
         self._owned_leases = owned_leases
         self._owned = owned
         self._lock_owner = owner
-        self._is_released = False
         self._last = False
         super().__init__(owned.native)
 
     @property
     def held(self) -> bool:
-        return not self._is_released and super().held
+        if self._is_released:
+            return False
+        is_held = super().held
+        if not is_held:
+            self._note_reported_loss()
+        return is_held
+
+    @property
+    def lost(self) -> Lost:
+        return Lost(self._native, self._note_reported_loss)
 
     @property
     def remaining(self) -> float:
-        return 0.0 if self._is_released else super().remaining
+        return super().remaining if self.held else 0.0
 
     def check(self) -> None:
         if self._is_released:
             raise LockLost(f"lock {self.name}: this hold was released")
-        super().check()
+        with self._reporting_loss():
+            super().check()
+
+    def renew(self, ttl: float | timedelta | None = None) -> None:
+        with self._reporting_loss():
+            super().renew(ttl)
+
+    async def renew_async(self, ttl: float | timedelta | None = None) -> None:
+        with self._reporting_loss():
+            await super().renew_async(ttl)
+
+    @contextmanager
+    def _reporting_loss(self) -> Iterator[None]:
+        try:
+            yield
+        except LockLost:
+            self._note_reported_loss()
+            raise
+
+    def _note_reported_loss(self) -> None:
+        if current_owner() is self._lock_owner:
+            self._owned.is_loss_reported = True
 
     def _release_call(self, ends_block: bool) -> _native.Call | None:
         if not self._is_released:
@@ -126,7 +171,8 @@ class Hold(Lease):
             )
             self._is_released = True
             if not self._last:
-                self._native.check()
+                with self._reporting_loss():
+                    self._native.check()
                 return None
             return release
         return self._native.release(ends_block) if self._last else None
@@ -134,6 +180,12 @@ class Hold(Lease):
     def _abandon(self) -> None:
         if self._release_call(ends_block=True) is not None:
             self._native.abandon()
+
+    def _release_if_held(self) -> None:
+        # The hold of a lost lease must end with its block too.
+        if self._native.held or not self._is_released:
+            with suppress(FencelockError):
+                self._abandon()
 
 
 class RLock(Block, Transactional):
@@ -144,6 +196,13 @@ class RLock(Block, Transactional):
 
     Each ``acquire`` returns a lease that releases exactly this hold, once. Dropping the lease
     releases nothing. You can still call ``release`` on the lock, or close the client.
+
+    After a loss, an acquire raises LockLost inside a block of the lost lease. Elsewhere it starts
+    afresh once the owner has seen the loss, for example through ``held`` or a LockLost. With
+    ``renew=False``, it always starts afresh. Releasing a lost hold raises LockLost.
+
+    An acquire raises InvalidArgument if the owner holds a shared lease and wants an exclusive one,
+    because it would wait for itself.
     """
 
     __slots__ = ("__dict__", "__weakref__", "_limit", "_lock", "_owned_leases", "_renewed")
@@ -155,26 +214,15 @@ class RLock(Block, Transactional):
         self._renewed = renewed
         self._limit = limit
 
-    def acquire(self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT) -> Lease:
-        """Waits for the lock like ``Lock.acquire``. Succeeds at once if the current owner holds the
-        lock.
+    def _derive(self, names: list[str], **changed_options: Any) -> "RLock":
+        lock = self._lock._derive(names, **changed_options)
+        return RLock(lock, self._owned_leases, self._renewed, self._limit)
 
-        Raises LockLost if the current owner has lost a lease of this name. With ``renew=False``, it
-        acquires the lock again instead. Raises InvalidArgument if the owner holds a shared lease
-        and wants an exclusive one, because it would wait for itself.
-        """
+    def _acquire(self, timeout: Timeout) -> Lease:
         owner = current_owner()
         return self._reenter(owner) or self._lock._wait(timeout, self._first_hold(owner))
 
-    # This can't be an `async def`. Up to Python 3.11, `wait_for` runs a coroutine in a new task,
-    # and that task would own the lock.
-    def acquire_async(
-        self, *, timeout: float | UseLockTimeout | None = LOCK_TIMEOUT
-    ) -> Coroutine[Any, Any, Lease]:
-        """``acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
-        return self._acquire_async(current_owner(), timeout)
-
-    async def _acquire_async(self, owner: object, timeout: float | UseLockTimeout | None) -> Lease:
+    async def _acquire_async(self, owner: object, timeout: Timeout) -> Lease:
         wrap = self._first_hold(owner)
         return self._reenter(owner) or wrap_and_link(await self._lock._wait_async(timeout), wrap)
 
@@ -186,10 +234,6 @@ class RLock(Block, Transactional):
             return None
         wrap = wrap_optional(self._first_hold(owner))
         return self._reenter(owner) or wait_for_lease(self._lock._try_acquire_call(), wrap)
-
-    def try_acquire_async(self) -> Coroutine[Any, Any, Lease | None]:
-        """``try_acquire`` for asyncio. Cancel-safe. The owner is the task that calls it."""
-        return self._try_acquire_async(current_owner())
 
     async def _try_acquire_async(self, owner: object) -> Lease | None:
         if self._owned_leases.would_self_deadlock(self.name, owner, self._limit):
@@ -211,32 +255,17 @@ class RLock(Block, Transactional):
     @property
     def held(self) -> bool:
         """True while the current task or thread holds the lock. No I/O."""
-        owned = self._owned_leases.find(self.name, current_owner())
-        return owned is not None and owned.native.held
+        return any(hold.held for hold in self._unreleased(current_owner()))
 
-    def release(self) -> None:
-        """Releases the current owner's latest hold.
-
-        Raises NotOwner, a RuntimeError, if the current task or thread has none. The other errors
-        are those of ``Lease.release``.
-        """
-        self._latest_hold().release()
-
-    def release_async(self) -> Coroutine[Any, Any, None]:
-        """``release`` for asyncio. If it is cancelled, it continues in the background."""
-        return self._latest_hold().release_async()
-
-    def _latest_hold(self) -> Lease:
-        owned = self._owned_leases.find(self.name, current_owner())
-        if owned is None:
-            raise NotOwner(f"lock {self.name}: this task or thread does not hold it")
-        return owned.holds[-1]
+    def _unreleased(self, owner: object) -> list[Hold]:
+        owned = self._owned_leases.find(self.name, owner)
+        return [] if owned is None else owned.holds.copy()
 
     def _native_for_fence(self) -> _native.Lock | _native.Lease:
         owned = self._owned_leases.find(self.name, current_owner())
         return owned.native if owned is not None and owned.native.held else self._lock._native
 
-    def _lock_for_fence(self) -> Lock:
+    def _plain_lock(self) -> Lock:
         return self._lock
 
     def locked(self) -> bool:

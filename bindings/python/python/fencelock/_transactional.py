@@ -7,6 +7,7 @@ types also work where a library isn't installed.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar, overload
 
 from ._python310 import Unpack
@@ -22,7 +23,7 @@ T_co = TypeVar("T_co", covariant=True)
 class TransactionOptions(TypedDict, total=False):
     """Options of ``transaction``."""
 
-    timeout: float | None
+    timeout: float | timedelta | None
     evict_stale: bool
     commit: bool
     refresh: bool
@@ -63,9 +64,13 @@ class Transactional:
 
     __slots__ = ()
 
-    def _lock_for_fence(self) -> Any:
+    def _plain_lock(self) -> Any:
         """Returns the ``Lock`` that a transaction acquires, or None if this is a lease."""
         return None
+
+    def _for_calls_of(self, function: Callable[..., object]) -> Callable[[Any, Any], object]:
+        """Returns a function that finds the lock or lease for the arguments of a call."""
+        return lambda args, kwargs: self
 
     @overload
     def transaction(

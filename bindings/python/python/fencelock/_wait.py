@@ -1,8 +1,9 @@
-"""Waits for calls, on a thread or in a greenlet of gevent. Other greenlets continue meanwhile."""
+"""Waits for calls, on a thread or in a greenlet. Under gevent and eventlet, the others continue."""
 
 import importlib
 import os
 import sys
+from collections.abc import Callable
 from typing import Any
 
 from . import _native
@@ -10,48 +11,98 @@ from . import _native
 
 def wait(call: _native.Call) -> Any:
     """Makes the call and waits for its result. An exception during the wait ends the call."""
+    # Another thread may still be importing these modules.
     is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
-    if is_patched is None or not is_patched("threading"):
-        return call.wait()
-    hub = importlib.import_module("gevent").get_hub()
-    bridge = vars(hub).get("_fencelock")
-    if bridge is None or bridge.process != os.getpid():
-        bridge = hub._fencelock = _HubBridge(hub)
-    return bridge.wait(call)
+    if is_patched is not None and is_patched("threading"):
+        return _GeventBridge.of(importlib.import_module("gevent").get_hub()).wait(call)
+    is_patched = getattr(sys.modules.get("eventlet.patcher"), "is_monkey_patched", None)
+    if is_patched is not None and (is_patched("thread") or is_patched("socket")):
+        hub = importlib.import_module("eventlet.hubs").get_hub()
+        # A signal handler may run in the hub itself, which can't yield.
+        if importlib.import_module("eventlet").getcurrent() is not hub.greenlet:
+            return _EventletBridge.of(hub).wait(call)
+    return call.wait()
 
 
 class _HubBridge:
-    """Delivers the results of calls to one hub of gevent, which runs the greenlets of a thread."""
+    """Delivers the results of calls to one hub, which runs the greenlets of a thread."""
 
     def __init__(self, hub: Any) -> None:
         self.process = os.getpid()
         self._hub = hub
-        self._new_waiter = importlib.import_module("gevent.hub").Waiter
         self._waiters: dict[int, Any] = {}
         self._completions = _native.Completions()
-        self._watcher = hub.loop.io(self._completions.fileno(), 1)
-        self._watcher.start(self._deliver)
+
+    @classmethod
+    def of(cls, hub: Any) -> "_HubBridge":
+        bridge: _HubBridge | None = vars(hub).get("_fencelock")
+        if bridge is None or bridge.process != os.getpid():
+            bridge = hub._fencelock = cls(hub)
+        return bridge
 
     def wait(self, call: _native.Call) -> Any:
-        waiter = self._new_waiter(self._hub)
+        waiter, suspend = self._new_waiter()
         call_id = call.start(self._completions)
         self._waiters[call_id] = waiter
         try:
-            return waiter.get()
+            return suspend()
         except BaseException:
             if self._waiters.pop(call_id, None) is not None:
                 call.cancel()
             raise
 
+    def _new_waiter(self) -> tuple[Any, Callable[[], Any]]:
+        """Returns an object with ``switch`` and ``throw``, and a function that waits for either."""
+        raise NotImplementedError
+
     def _deliver(self) -> None:
         if self.process != os.getpid():
-            self._watcher.stop()  # a forked child must not take its parent's results
-            return
+            return  # a forked child must not take its parent's results
         for call_id, value, error in self._completions.drain():
             waiter = self._waiters.pop(call_id, None)
             if waiter is None:
                 continue  # the wait has ended; dropping a lease in the result releases it
-            if error is None:
-                waiter.switch(value)
-            else:
-                waiter.throw(error)
+            self._wake(waiter, value, error)
+
+    def _wake(self, waiter: Any, value: object, error: BaseException | None) -> None:
+        if error is None:
+            waiter.switch(value)
+        else:
+            waiter.throw(error)
+
+
+class _GeventBridge(_HubBridge):
+    def __init__(self, hub: Any) -> None:
+        super().__init__(hub)
+        self._watcher = hub.loop.io(self._completions.fileno(), 1)
+        self._watcher.start(self._deliver)
+
+    def _new_waiter(self) -> tuple[Any, Callable[[], Any]]:
+        waiter = importlib.import_module("gevent.hub").Waiter(self._hub)
+        return waiter, waiter.get
+
+    def _deliver(self) -> None:
+        if self.process != os.getpid():
+            self._watcher.stop()
+        super()._deliver()
+
+
+class _EventletBridge(_HubBridge):
+    def __init__(self, hub: Any) -> None:
+        super().__init__(hub)
+        descriptor = self._completions.fileno()
+        hub.mark_as_reopened(descriptor)
+        # A forked child keeps this listener, because it shares the hub's epoll with its parent.
+        hub.add(hub.READ, descriptor, lambda _: self._deliver(), lambda _: None, None)
+
+    def _new_waiter(self) -> tuple[Any, Callable[[], Any]]:
+        return importlib.import_module("eventlet").getcurrent(), self._hub.switch
+
+    def _wake(self, waiter: Any, value: object, error: BaseException | None) -> None:
+        try:
+            super()._wake(waiter, value, error)
+        except self._hub.SYSTEM_EXCEPTIONS:
+            raise
+        except BaseException:
+            # The greenlet has died of this error, for which the hub would remove the listener.
+            self._hub.squelch_generic_exception(sys.exc_info())

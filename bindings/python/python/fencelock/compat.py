@@ -9,6 +9,8 @@ It uses the same key as ``redis.lock.Lock``, so both exclude each other while yo
 """
 
 import contextlib
+import functools
+import logging
 import math
 import ssl
 import threading
@@ -16,6 +18,8 @@ import time
 import weakref
 from collections.abc import Iterator
 from contextvars import ContextVar
+from types import TracebackType
+from typing import Any
 from urllib.parse import quote
 
 import redis
@@ -24,10 +28,14 @@ from redis.exceptions import LockNotOwnedError
 
 from ._client import Client, ClientOptions, connect
 from ._errors import AuthFailed, Closed, InvalidArgument, LockTimeout, Unavailable
+from ._exit_guard import guarded_exit, pending_exit
 from ._lease import Lease
 from ._lock import Lock
+from ._python310 import Self
 
 __all__ = ["RedisLock"]
+
+_log = logging.getLogger("fencelock")
 
 # The lease only lasts until redis-py's token replaces it. Waiters poll three times per ttl.
 _LEASE_TTL = 3.0
@@ -40,21 +48,64 @@ if holder and string.find(holder, ARGV[1], 1, true) then
 end
 """
 
+# KEYS: the lock.  ARGV: the token, the timeout in ms.  It keeps a longer expiry from `extend`.
+_RENEW = """
+if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+local left = redis.call('PTTL', KEYS[1])
+if left >= 0 and left < tonumber(ARGV[2]) then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end
+return 1
+"""
+
 # The monotonic time until which `do_acquire` waits.
 _deadline = ContextVar("deadline", default=0.0)
 
 
 class RedisLock(redis.lock.Lock):
-    """A ``redis.lock.Lock`` whose callers wait in fencelock's queue instead of polling.
+    """A ``redis.lock.Lock`` that is renewed inside ``with``, and whose callers wait in a queue.
 
-    Once acquired, it is an ordinary lock of redis-py. Its key holds the token, outlives the
-    process, and isn't renewed. redis-py's scripts extend and release it, or the scripts that you
-    put in their place.
+    Once acquired, it is an ordinary lock of redis-py. Its key holds the token, and outlives the
+    process. redis-py's scripts extend and release it, or the scripts that you put in their place.
 
-    fencelock connects to the client's server with the same credentials. Raises TypeError unless
-    the client is a ``redis.Redis``, and for fakeredis. Raises InvalidArgument for a name that
-    fencelock rejects, and for TLS without a check of the certificate.
+    Inside ``with``, a thread renews the lock after each third of ``timeout``. After a bare
+    ``acquire``, the lock expires as in redis-py. ``renew=True`` renews in both cases, until the
+    release or the end of the process. ``renew=False`` never renews.
+
+    fencelock connects to the client's server with the same credentials. With fakeredis it connects
+    nowhere, and callers poll. Raises TypeError unless the client is a ``redis.Redis``. Raises
+    InvalidArgument for a name that fencelock rejects, and for TLS without a check of the
+    certificate.
     """
+
+    def __init__(self, *args: Any, renew: bool | None = None, **kwargs: Any) -> None:
+        if renew is not None and not isinstance(renew, bool):
+            raise TypeError(f"renew must be True, False or None, not {renew!r}")
+        self._renews = renew
+        # The event that stops the renewals of each token.
+        self._renewals: dict[bytes, threading.Event] = {}
+        super().__init__(*args, **kwargs)
+
+    def __enter__(self) -> Self:
+        statement = pending_exit(self)
+        super().__enter__()
+        token = self.local.token
+        try:
+            if statement is not None:
+                statement.when_dropped = functools.partial(self._stop_renewing, token)
+            if self._renews is None:
+                self._start_renewing(token)
+            return self
+        except BaseException:
+            self.release()
+            raise
+
+    @guarded_exit
+    def __exit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc_value: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        super().__exit__(exc_type, exc_value, traceback)
 
     def register_scripts(self) -> None:
         """Registers redis-py's scripts, and checks the client and the name. No I/O."""
@@ -77,15 +128,26 @@ class RedisLock(redis.lock.Lock):
         # redis-py calls `do_acquire` with only the token, and a subclass may override that method.
         previous = _deadline.set(time.monotonic() + timeout if blocking else 0.0)
         try:
-            return bool(super().acquire(sleep, blocking, blocking_timeout, token))
+            is_acquired = bool(super().acquire(sleep, blocking, blocking_timeout, token))
         finally:
             _deadline.reset(previous)
+        if not is_acquired or not self._renews:
+            return is_acquired
+        try:
+            self._start_renewing(self.local.token)
+            return True
+        except BaseException:
+            self.release()
+            raise
 
     def do_acquire(self, token: str) -> bool:
         """Acquires the lock with this token. Outside of ``acquire``, it makes one attempt."""
+        queue = self._queue()
+        if queue is None:
+            return bool(super().do_acquire(token))
         expiry = ["PX", int(self.timeout * 1000)] if self.timeout else []
         with _redis_py_errors():
-            lease = _acquire_by(self._queue(), _deadline.get())
+            lease = _acquire_by(queue, _deadline.get())
         if lease is None:
             return False
         try:
@@ -103,13 +165,43 @@ class RedisLock(redis.lock.Lock):
 
     def do_release(self, expected_token: str) -> None:
         """Releases the lock that has this token, from any process, and wakes the next waiter."""
+        self._stop_renewing(expected_token)
         super().do_release(expected_token)
         with contextlib.suppress(Closed):  # the process is ending; the waiter also polls
-            self._queue()._native_for_call().hand_over_if_free()
+            if (queue := self._queue()) is not None:
+                queue._native_for_call().hand_over_if_free()
 
-    def _queue(self) -> Lock:
-        """Returns the fencelock lock with the same key."""
+    def _start_renewing(self, token: bytes) -> None:
+        if self.timeout:
+            self._stop_renewing(token)
+            stop = self._renewals[token] = threading.Event()
+            renew = functools.partial(self._renew_until, stop, token, float(self.timeout))
+            threading.Thread(target=renew, name="fencelock-renewal", daemon=True).start()
+
+    def _stop_renewing(self, token: str | bytes) -> None:
+        stop = self._renewals.pop(bytes(self.redis.get_encoder().encode(token)), None)
+        if stop is not None:
+            stop.set()
+
+    def _renew_until(self, stop: threading.Event, token: bytes, timeout: float) -> None:
+        pause = timeout / 3
+        while not stop.wait(pause):
+            try:
+                renew = self.redis.register_script(_RENEW)
+                if not renew(keys=[self.name], args=[token, int(timeout * 1000)]):
+                    break
+                pause = timeout / 3
+            except Exception as error:
+                _log.warning('lock "%s": a renewal failed, retrying: %s', self.name, error)
+                pause = timeout / 10
+        if not stop.is_set():
+            _log.warning('lock "%s": lost, because its key expired or was removed', self.name)
+
+    def _queue(self) -> Lock | None:
+        """Returns the fencelock lock with the same key, or None for fakeredis."""
         client = _client_for(self.redis)
+        if client is None:
+            return None
         key = bytes(self.redis.get_encoder().encode(self.name))
         return client.lock(key.decode(errors="surrogateescape"), ttl=_LEASE_TTL)
 
@@ -139,8 +231,8 @@ _clients: weakref.WeakKeyDictionary[redis.ConnectionPool, Client] = weakref.Weak
 _clients_lock = threading.Lock()
 
 
-def _client_for(client: redis.Redis) -> Client:
-    """Returns a fencelock client for the same server. Each pool has one."""
+def _client_for(client: redis.Redis) -> Client | None:
+    """Returns a fencelock client for the same server, or None for fakeredis. Each pool has one."""
     if not isinstance(client, redis.Redis):
         kind = type(client)
         raise TypeError(
@@ -148,6 +240,9 @@ def _client_for(client: redis.Redis) -> Client:
             "redis-py's lock for this client, or use fencelock.connect(url).lock(name)"
         )
     pool = client.connection_pool
+    # A fake has an address too, where a real server may be running.
+    if any(base.__module__.startswith("fakeredis.") for base in pool.connection_class.__mro__):
+        return None
     with _clients_lock:
         found = _clients.get(pool)
         if found is None or found.closed:
@@ -158,12 +253,6 @@ def _client_for(client: redis.Redis) -> Client:
 
 def _address(pool: redis.ConnectionPool) -> tuple[str, ClientOptions]:
     """Returns the URL and the options that match the settings of the pool."""
-    # A fake has an address too, where a real server may be running.
-    if any(base.__module__.startswith("fakeredis.") for base in pool.connection_class.__mro__):
-        raise TypeError(
-            "RedisLock opens its own connection, so it can't use fakeredis; use redis.lock.Lock "
-            "in this test, or a real server"
-        )
     settings = pool.connection_kwargs
     provider = settings.get("credential_provider")
     if provider is None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from django.db import DEFAULT_DB_ALIAS
 
-from .._block import LOCK_TIMEOUT, UseLockTimeout
+from .._block import LOCK_TIMEOUT, Timeout
 from .._lease import Lease
 from .._lock import Lock
 from .._rlock import RLock
@@ -30,7 +30,7 @@ def atomic(
     lock: Lock | RLock | Lease,
     using: str | None = None,
     *,
-    timeout: float | UseLockTimeout | None = LOCK_TIMEOUT,
+    timeout: Timeout = LOCK_TIMEOUT,
     evict_stale: bool = False,
 ) -> Transaction[Lease]:
     """Works like ``django.db.transaction.atomic``, under a lock and with its fence.

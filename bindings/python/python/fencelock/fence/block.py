@@ -9,10 +9,12 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
 from contextvars import ContextVar
+from datetime import timedelta
 from typing import Any, Literal, NamedTuple
 
 from .. import _native, _python310
-from .._block import current_owner, running_callbacks
+from .._block import running_callbacks
+from .._caller import current_owner
 from .._errors import (
     Closed,
     FencelockError,
@@ -48,7 +50,7 @@ def open_blocks() -> tuple[Block, ...]:
 class Options(NamedTuple):
     """The options of ``transaction`` that apply to all targets."""
 
-    timeout: float | None
+    timeout: float | timedelta | None
     evict_stale: bool
     commit: bool
 
@@ -92,7 +94,7 @@ class Block:
         self.options = options
         self.shared = Shared()
         self._source = source
-        self._lock = source._lock_for_fence()
+        self._lock = source._plain_lock()
         self._client = self._lock and self._lock._client
         self._names = set(source.tokens if self._lock is None else self._lock._native.names)
         self._owner = (os.getpid(), current_owner())

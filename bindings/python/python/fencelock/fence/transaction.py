@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import inspect
 from collections.abc import Callable
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from .. import _native
 from .._aio import running_loop
-from .._block import LOCK_TIMEOUT, UseLockTimeout
+from .._block import LOCK_TIMEOUT, Timeout, UseLockTimeout
 from .._errors import InvalidArgument
 from .._exit_guard import guarded_exit, pending_exit
 from .block import Block, Options, open_blocks
@@ -49,13 +50,13 @@ class Transaction(Generic[Value_co]):
         source: Any,
         find_target: Callable[[], Target],
         *,
-        timeout: float | UseLockTimeout | None = LOCK_TIMEOUT,
+        timeout: Timeout = LOCK_TIMEOUT,
         evict_stale: bool = False,
         commit: bool = True,
     ) -> None:
         """@private"""
         if isinstance(timeout, UseLockTimeout):
-            lock = source._lock_for_fence()
+            lock = source._plain_lock()
             timeout = None if lock is None else lock._native.timeout
         _native.Fence(source._native_for_fence(), timeout, evict_stale)  # checks the arguments
         if not isinstance(commit, bool):
@@ -74,18 +75,27 @@ class Transaction(Generic[Value_co]):
         return cast("Lease", self._innermost().lease)
 
     def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-        """Decorates a function, ``def`` or ``async def``. Each call runs in its own block."""
+        """Decorates a function, ``def`` or ``async def``. Each call runs in its own block.
+
+        The arguments of each call fill the fields of a lock's name, such as ``{order_id}``.
+        """
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{function} would run after the transaction; write a block in it")
+        source_for = self._source._for_calls_of(function)
+
+        def for_call(args: object, kwargs: object) -> Transaction[Value_co]:
+            transaction = copy.copy(self)  # shares the open blocks, so `self.lease` finds them
+            transaction._source = source_for(args, kwargs)
+            return transaction
 
         @functools.wraps(function)
         def fenced(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
-            with self:
+            with for_call(args, kwargs):
                 return _check_result(function, function(*args, **kwargs))
 
         @functools.wraps(function)
         async def fenced_async(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Any:
-            async with self:
+            async with for_call(args, kwargs):
                 return _check_result(function, await cast(Any, function(*args, **kwargs)))
 
         chosen: Any = fenced_async if inspect.iscoroutinefunction(function) else fenced

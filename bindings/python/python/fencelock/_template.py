@@ -1,0 +1,49 @@
+"""Names such as ``order/{order_id}``, which a decorator fills with the arguments of each call."""
+
+import inspect
+import re
+import string
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from ._errors import InvalidArgument
+
+
+class NameTemplate(string.Formatter):
+    """The name of a decorated function's lock. Raises InvalidArgument for an unknown field."""
+
+    def __init__(self, name: str, function: Callable[..., object]) -> None:
+        self._name = name
+        self._signature = inspect.signature(function)
+        try:
+            for field in self._fields(name):
+                if re.split(r"[.\[]", field)[0] not in self._signature.parameters:
+                    raise ValueError(f"the field {{{field}}} names no parameter")
+        except ValueError as error:
+            raise InvalidArgument(
+                f'lock "{name}": {error}. The function has the parameters '
+                f"({', '.join(self._signature.parameters)}). Write {{{{ and }}}} for literal braces"
+            ) from None
+
+    def _fields(self, text: str) -> Iterator[str]:
+        for _, field, format_spec, conversion in self.parse(text):
+            if field is not None:
+                self.convert_field("", conversion)  # rejects an unknown conversion
+                yield field
+                yield from self._fields(format_spec or "")
+
+    def fill(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        """Returns the name for one call."""
+        call = self._signature.bind(*args, **kwargs)
+        call.apply_defaults()
+        return self.vformat(self._name, (), call.arguments)
+
+    def convert_field(self, value: Any, conversion: str | None) -> Any:
+        """Rejects a value that would give each process a lock of its own."""
+        converted = super().convert_field(value, conversion)
+        if not isinstance(value, str) and re.search(r" at 0x\w+>", format(converted)):
+            raise InvalidArgument(
+                f'lock "{self._name}": the text of this {type(value).__name__} has a memory '
+                "address, which differs in each process. Name an attribute, as in {order.id}"
+            )
+        return converted
