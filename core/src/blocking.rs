@@ -72,6 +72,11 @@ impl Client {
         self.0.lock_all_with(names, options).map(Lock)
     }
 
+    /// As [`crate::Client::resume`].
+    pub fn resume(&self, detached: &str) -> Result<Lease> {
+        self.0.engine()?.block_on(self.0.resume(detached)).map(Lease)
+    }
+
     /// As [`crate::Client::inspect`].
     pub fn inspect(&self, name: &str) -> Result<LockInfo> {
         self.0.engine()?.block_on(self.0.inspect(name))
@@ -276,6 +281,11 @@ impl Lease {
     /// As [`crate::Lease::renew_for`].
     pub fn renew_for(&self, ttl: Duration) -> Result<()> {
         self.0.engine()?.block_on(self.0.renew_for(ttl))
+    }
+
+    /// As [`crate::Lease::detach`].
+    pub fn detach(&self) -> Result<String> {
+        self.0.engine()?.block_on(self.0.detach())
     }
 
     /// Runs `work` under this lease and releases it; see [`Lock::with`].

@@ -1,6 +1,7 @@
 //! A client: connects to one backend, and creates and inspects locks.
 
 use std::fmt;
+use std::future::pending;
 use std::sync::Arc;
 
 use crate::backend::{Backend, ReplyFuture, reply_within};
@@ -9,12 +10,16 @@ use crate::diagnostics::deadlock::Deadlock;
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
 use crate::diagnostics::stats::Stats;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
+use crate::lease::Lease;
+use crate::leases::acquire::LockSpec;
 use crate::leases::client_handle::ClientHandle;
 use crate::leases::retry::Retry;
 use crate::lock::Lock;
 use crate::name::Name;
 use crate::options::{ClientOptions, LockOptions};
+use crate::protocol::messages::AcquireMode;
+use crate::runtime::caller::Caller;
 use crate::runtime::clock::Instant;
 use crate::runtime::engine::Engine;
 
@@ -115,6 +120,42 @@ impl Client {
         options: LockOptions,
     ) -> Result<Lock> {
         Lock::new(self.handle.clone(), names, options)
+    }
+
+    /// Takes over the lease behind a string from [`Lease::detach`]. Only one resume succeeds.
+    ///
+    /// The new lease has a full ttl, a higher token and this client's default metadata. It keeps
+    /// the options `ttl`, `renew` and `group`, and the rest of `min_hold`. `max_hold` starts again.
+    ///
+    /// If you drop the future or get `Unavailable`, the request may already have taken the lease.
+    /// fencelock then releases the lock in the background. Otherwise, the string stays valid.
+    ///
+    /// # Errors
+    ///
+    /// - `Lost` if the lease was resumed before, has expired or was force-released.
+    /// - `InvalidArgument` if the string is damaged, or comes from another kind of backend, prefix
+    ///   or collection. The call then does no I/O.
+    /// - `Unsupported` if the backend can't detach leases.
+    /// - The errors of [`Lock::acquire`] without a timeout.
+    pub async fn resume(&self, detached: &str) -> Result<Lease> {
+        self.resume_unless(detached, Caller::here(), pending()).await
+    }
+
+    /// Resumes a lease for `caller`, but fails with `Cancelled` if `cancelled` completes first.
+    #[doc(hidden)]
+    pub async fn resume_unless(
+        &self,
+        detached: &str,
+        caller: Caller,
+        cancelled: impl Future<Output = ()> + Send,
+    ) -> Result<Lease> {
+        let spec = LockSpec::for_resume(detached, self.handle.settings())?;
+        let inner = self.handle.inner()?;
+        let resume = spec.acquire(inner, &caller, AcquireMode::Enqueue, None, cancelled);
+        inner.call(resume).await?.map(Lease::new).ok_or_else(|| {
+            let message = "the detached lease was already resumed, has ended, or is on another server; don't run the work that it protects";
+            Error::new(ErrorKind::Lost, message).for_lock(&spec.names[0])
+        })
     }
 
     /// Returns a lock's current holders and waiters. Cancel-safe.

@@ -114,7 +114,7 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// Returns `Lost` if the lease was lost or released, and `Forked` in a forked child.
+    /// Returns `Lost` if the lease was lost, released or detached, and `Forked` in a forked child.
     pub fn check(&self) -> Result<()> {
         self.0.check()
     }
@@ -129,7 +129,7 @@ impl Lease {
         }
     }
 
-    /// Waits until the lease is lost or released. Cancel-safe.
+    /// Waits until the lease is lost, released or detached. Cancel-safe.
     pub async fn ended(&self) -> LeaseEnd {
         self.0.leases.ended().await
     }
@@ -200,6 +200,28 @@ impl Lease {
     #[doc(hidden)]
     pub async fn release_after_block(&self) -> Result<()> {
         self.0.release(self.0.client.settings.request_timeout).await
+    }
+
+    /// Stops the renewals, and returns a string for [`Client::resume`](crate::Client::resume).
+    ///
+    /// The call renews the lease once, so the lock stays held for a full ttl. For more time, call
+    /// [`renew_for`](Lease::renew_for) first. The string has only ASCII letters, digits, dots and
+    /// underscores. It shows the lock's name, and contains no address or credentials.
+    ///
+    /// This object then behaves like a released lease. Releasing it, dropping it or closing its
+    /// client leaves the lock alone.
+    ///
+    /// Cancel-safe: a call that is cancelled or fails doesn't end the lease or its renewals.
+    ///
+    /// # Errors
+    ///
+    /// - `Unsupported` unless this is an exclusive lease of one name, on Redis, MongoDB or
+    ///   `memory:`. A quorum of Redis servers is unsupported too.
+    /// - `InvalidArgument` inside a fenced transaction.
+    /// - `Lost` if the lease was lost, released or detached.
+    /// - The errors of [`renew`](Lease::renew).
+    pub async fn detach(&self) -> Result<String> {
+        self.0.detach().await
     }
 
     /// Runs `work` under this lease and releases it; see [`Lock::with`](crate::Lock::with).

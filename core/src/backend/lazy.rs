@@ -17,7 +17,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
 };
 use crate::runtime::task::spawn;
 use crate::token::Token;
@@ -103,6 +103,11 @@ impl Backend for LazyBackend {
 
     fn release_batch(&self, leases: Vec<(Arc<LockRequest>, Token)>) -> ReplyFuture<bool> {
         self.connect_and_send(move |backend| backend.release_batch(leases))
+    }
+
+    fn transfer(&self, from: Predecessor, to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
+        let to = to.clone();
+        self.connect_and_send(move |backend| backend.transfer(from, &to))
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {

@@ -12,7 +12,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
@@ -114,6 +114,14 @@ impl Backend for MemoryBackend {
         cooldown: Duration,
     ) -> ReplyFuture<ReleaseReply> {
         self.release_or_withdraw(waiter, Some(token), cooldown)
+    }
+
+    fn transfer(&self, from: Predecessor, to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
+        let owner = Owner::new(to, self.client);
+        ready_reply(
+            self.namespace()
+                .update_record(&to.name, |record, env| record.transfer(from, owner, env)),
+        )
     }
 
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use crate::diagnostics::guarantees::Guarantee;
 use crate::diagnostics::info::LockInfo;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::OwnerId;
 use crate::runtime::clock::{Instant, with_timeout};
@@ -118,6 +118,15 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Renews leases and returns one result per lease, in the same order. If the whole request
     /// fails, returns a single error instead.
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>>;
+
+    /// Gives an exclusive lease to a new owner for a full ttl, with a new token, in one step.
+    ///
+    /// If the lease already has that owner id, it keeps its token and only takes the new metadata.
+    /// The reply is `Busy` if the lease has ended, or if the new owner id has a tombstone.
+    fn transfer(&self, _from: Predecessor, _to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
+        let error = Error::new(ErrorKind::Unsupported, "this backend can't transfer a lease");
+        Box::pin(std::future::ready(Err(error)))
+    }
 
     /// Returns the index of the shard that stores this name.
     ///

@@ -12,6 +12,8 @@ use crate::runtime::system::{host_name, process_id};
 
 const CLIENT_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(3600);
+/// The default ignores the URL's database, so that one name is one lock for all services.
+const DEFAULT_COLLECTION: &str = "fencelock.locks";
 const MAX_REPLICAS: u32 = 100;
 /// The minimum for the `longest_ttl` option. With a smaller value, a Redis quorum server that loses
 /// its data twice could issue the same token again.
@@ -163,7 +165,7 @@ impl ClientOptions {
             connect_timeout: self.connect_timeout.unwrap_or(Duration::from_secs(5)),
             request_timeout: self.request_timeout.unwrap_or(Duration::from_secs(2)),
             prefix: self.prefix.unwrap_or_else(|| "fencelock:".to_owned()),
-            collection: self.collection,
+            collection: self.collection.unwrap_or_else(|| DEFAULT_COLLECTION.to_owned()),
             root: self.root.unwrap_or_else(|| "/fencelock".to_owned()),
             node_layout: self.node_layout.unwrap_or_default(),
             replicas: self.replicas.unwrap_or(0),
@@ -204,7 +206,7 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) prefix: String,
-    pub(crate) collection: Option<String>,
+    pub(crate) collection: String,
     pub(crate) root: String,
     pub(crate) node_layout: NodeLayout,
     pub(crate) replicas: u32,

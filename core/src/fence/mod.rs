@@ -20,6 +20,7 @@ pub use self::machine::{
 use self::machine::{Attempt, Machine, Moment};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
+use crate::leases::held_lease::{LeasePin, LeaseState};
 use crate::leases::lease_set::LeaseSet;
 use crate::lock::Lock;
 use crate::options::check_timeout;
@@ -35,6 +36,7 @@ use crate::runtime::clock::Instant;
 /// 4. Call [`write`](Fence::write), and do the work.
 /// 5. Call [`verify`](Fence::verify), unless your driver shows that the transaction is intact.
 /// 6. Commit, and then release the lock.
+/// 7. Drop the fence, or call [`finish`](Fence::finish).
 ///
 /// Each of these calls returns an [`Action`]. Answer [`Action::Execute`] with
 /// [`executed`](Fence::executed) or [`failed`](Fence::failed), which return the next action.
@@ -42,6 +44,8 @@ pub struct Fence {
     machine: Machine,
     /// The leases of the last attempt.
     leases: Option<LeaseSet>,
+    /// A detach would pass the lock on before the commit.
+    pin: Option<LeasePin>,
     /// True while `write` runs.
     is_writing: bool,
 }
@@ -70,7 +74,7 @@ impl Fence {
     }
 
     fn new(machine: Machine) -> Self {
-        Fence { machine, leases: None, is_writing: false }
+        Fence { machine, leases: None, pin: None, is_writing: false }
     }
 
     /// Returns the rest of the timeout. `None` means forever.
@@ -114,6 +118,10 @@ impl Fence {
     /// - `AuthFailed` if the database user may not evict a stale holder.
     pub fn write(&mut self, lease: &Lease, dialect: Dialect, start: Start) -> Result<Action> {
         lease.check_process()?;
+        self.pin = lease.leases().iter().next().map(|held| held.pin());
+        if lease.leases().state() == LeaseState::Detached {
+            lease.check()?;
+        }
         // Inside a block, a lost lease continues until another holder has been in the database.
         if !self.machine.owns_lease() && start.can_restart() {
             lease.check()?;
@@ -153,6 +161,11 @@ impl Fence {
     pub fn failed(&mut self, error: &DatabaseError) -> Result<Action> {
         let result = self.machine.reply(Err(error.clone()), self.moment());
         self.pass_on(result)
+    }
+
+    /// Reports that the transaction has ended, so that its lease can be detached again.
+    pub fn finish(&mut self) {
+        self.pin = None;
     }
 
     fn moment(&self) -> Moment {

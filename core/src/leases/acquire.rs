@@ -15,7 +15,7 @@ use crate::config::settings::Settings;
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
-use crate::protocol::messages::{AcquireMode, LockRequest};
+use crate::protocol::messages::{AcquireMode, LockRequest, Predecessor};
 use crate::protocol::owner::OwnerId;
 use crate::runtime::caller::Caller;
 use crate::runtime::clock::Instant;
@@ -25,6 +25,8 @@ pub(crate) struct LockSpec {
     /// The names, sorted. Acquiring them in this order prevents deadlocks between multi-name locks.
     pub(crate) names: Vec<Name>,
     pub(crate) options: LockOptions,
+    /// The detached lease that an acquire takes over, instead of waiting for the lock.
+    pub(super) resumes: Option<Predecessor>,
     /// The cached statistics counters for each name, and the id of the process that they belong to.
     counters: OnceLock<(u32, Vec<Arc<Counters>>)>,
 }
@@ -44,10 +46,11 @@ impl LockSpec {
             return Err(Error::invalid("no name given; a lock has at least one"));
         };
         let options = options.validate(settings).map_err(|e| e.for_lock(name))?;
-        Ok(LockSpec { names, options, counters: OnceLock::new() })
+        Ok(LockSpec { names, options, resumes: None, counters: OnceLock::new() })
     }
 
     /// Acquires the lock. Returns `None` if `mode` is [`AcquireMode::Try`] and the lock isn't free.
+    /// A resume returns `None` if its lease has ended.
     pub(crate) async fn acquire(
         &self,
         client: &Arc<ClientInner>,
@@ -60,7 +63,8 @@ impl LockSpec {
         let [name] = &*self.names else {
             return Box::pin(self.acquire_all(client, caller, mode, timeout, cancelled)).await;
         };
-        let args = AcquireArgs { name, options: &self.options, caller, mode, timeout };
+        let (options, resumes) = (&self.options, self.resumes);
+        let args = AcquireArgs { name, options, caller, mode, timeout, resumes };
         self.acquire_one(client, args, cancelled).await
     }
 
@@ -83,7 +87,8 @@ impl LockSpec {
             let mut all: Option<LeaseGuard> = None;
             for name in &self.names {
                 let timeout = deadline.map(|deadline| Instant::now().until(deadline));
-                let args = AcquireArgs { name, options: &interim_options, caller, mode, timeout };
+                let options = &interim_options;
+                let args = AcquireArgs { name, options, caller, mode, timeout, resumes: None };
                 let lease = match self.acquire_one(client, args, cancelled.as_mut()).await {
                     Ok(Some(lease)) => lease,
                     result => {

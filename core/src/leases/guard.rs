@@ -70,6 +70,9 @@ impl LeaseGuard {
             LeaseState::Releasing | LeaseState::Released => {
                 Err(self.error(ErrorKind::Lost, "the lease was released"))
             }
+            LeaseState::Detached => {
+                Err(self.error(ErrorKind::Lost, "the lease was detached; resume its string"))
+            }
         }
     }
 

@@ -20,7 +20,7 @@ use crate::token::Token;
 pub enum LeaseEnd {
     /// The lease was lost.
     Lost,
-    /// The holder released the lease.
+    /// The holder released or detached the lease.
     Released,
 }
 
@@ -32,6 +32,8 @@ pub(crate) enum LeaseState {
     Lost,
     Releasing,
     Released,
+    /// The backend keeps the lease for a resume, and this client no longer touches it.
+    Detached,
 }
 
 /// A lease on one name.
@@ -42,6 +44,8 @@ pub(crate) struct HeldLease {
     pub(crate) request_timeout: Duration,
     /// True if the watchdog renews the lease.
     pub(crate) auto_renew: bool,
+    pub(super) max_hold: Option<Duration>,
+    pub(super) group: Option<Arc<str>>,
     /// True if an unanswered acquire request with this owner id could still reach the server. The
     /// release then leaves a tombstone, so that the server rejects that request.
     pub(crate) needs_tombstone: bool,
@@ -58,6 +62,8 @@ pub(crate) struct HeldLease {
     fixed_expiry: AtomicU64,
     state: AtomicU8,
     is_loss_expected: AtomicBool,
+    /// The number of [`LeasePin`]s.
+    pins: AtomicU64,
     acquired_at: Instant,
     counters: Arc<Counters>,
     changed: Notify,
@@ -84,6 +90,8 @@ impl HeldLease {
             token: grant.token,
             request_timeout,
             auto_renew: options.renew,
+            max_hold: options.max_hold,
+            group: options.group.clone(),
             needs_tombstone,
             deadline: AtomicU64::new(
                 grant.deadline.min(max_hold_expiry).min(fixed_expiry).as_nanos(),
@@ -93,6 +101,7 @@ impl HeldLease {
             fixed_expiry: AtomicU64::new(fixed_expiry.as_nanos()),
             state: AtomicU8::new(LeaseState::Held as u8),
             is_loss_expected: AtomicBool::new(false),
+            pins: AtomicU64::new(0),
             acquired_at: now,
             counters,
             changed: Notify::new(),
@@ -211,7 +220,8 @@ impl HeldLease {
             0 => LeaseState::Held,
             1 => LeaseState::Lost,
             2 => LeaseState::Releasing,
-            _ => LeaseState::Released,
+            3 => LeaseState::Released,
+            _ => LeaseState::Detached,
         }
     }
 
@@ -240,7 +250,9 @@ impl HeldLease {
             changed.as_mut().enable();
             match self.state() {
                 LeaseState::Lost => return LeaseEnd::Lost,
-                LeaseState::Releasing | LeaseState::Released => return LeaseEnd::Released,
+                LeaseState::Releasing | LeaseState::Released | LeaseState::Detached => {
+                    return LeaseEnd::Released;
+                }
                 LeaseState::Held => {}
             }
             let left = Instant::now().until(self.deadline());
@@ -286,9 +298,37 @@ impl HeldLease {
         }
     }
 
+    /// Marks a held lease as detached. Returns false if the lease has ended.
+    pub(super) fn mark_detached(&self) -> bool {
+        let is_detached = self.is_held() && self.transition(LeaseState::Held, LeaseState::Detached);
+        if is_detached {
+            self.counters.record_hold(self.acquired_at.until(Instant::now()));
+            self.changed.notify_waiters();
+        }
+        is_detached
+    }
+
+    pub(crate) fn pin(self: &Arc<Self>) -> LeasePin {
+        self.pins.fetch_add(1, Ordering::AcqRel);
+        LeasePin(self.clone())
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.pins.load(Ordering::Acquire) > 0
+    }
+
     fn transition(&self, from: LeaseState, to: LeaseState) -> bool {
         self.state
             .compare_exchange(from as u8, to as u8, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
+    }
+}
+
+/// Keeps a lease from being detached, until it is dropped.
+pub(crate) struct LeasePin(Arc<HeldLease>);
+
+impl Drop for LeasePin {
+    fn drop(&mut self) {
+        self.0.pins.fetch_sub(1, Ordering::AcqRel);
     }
 }

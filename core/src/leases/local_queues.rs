@@ -159,6 +159,11 @@ impl RequestSlots {
 }
 
 impl QueueEntry {
+    /// Returns an entry without effect, for a call that skips the local queue.
+    pub(super) fn outside_queue(name: &Name) -> Self {
+        QueueEntry { queues: None, name: name.clone(), number: 0 }
+    }
+
     /// Records that the local call is alive. Returns the backend's health, and the instant of the
     /// next heartbeat.
     pub(super) fn heartbeat(&self, now: Instant) -> (Contact, Instant) {

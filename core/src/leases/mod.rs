@@ -14,5 +14,6 @@ pub(crate) mod registry;
 mod release;
 pub(crate) mod retry;
 mod single_flight;
+mod travel;
 mod wait;
 mod watchdog;

@@ -41,7 +41,7 @@ pub(crate) async fn release(
 ) -> Result<ReleaseReply> {
     match begin_release(client, held) {
         LeaseState::Held | LeaseState::Releasing => {}
-        LeaseState::Released => return Ok(ReleaseReply::Released),
+        LeaseState::Released | LeaseState::Detached => return Ok(ReleaseReply::Released),
         LeaseState::Lost => return Ok(ReleaseReply::Lost),
     }
     let work = SpawnOnDrop::new(client, release_with_retries(client, held));
@@ -110,7 +110,7 @@ fn release_with_retries(
     async move {
         let _guard = held.release_mutex.lock().await;
         match held.state() {
-            LeaseState::Released => return Ok(ReleaseReply::Released),
+            LeaseState::Released | LeaseState::Detached => return Ok(ReleaseReply::Released),
             LeaseState::Lost => return Ok(ReleaseReply::Lost),
             LeaseState::Held | LeaseState::Releasing => {}
         }

@@ -24,7 +24,7 @@ use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::contact::Contact;
 use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
-use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest};
+use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Predecessor};
 use crate::protocol::owner::{OwnerId, OwnerMetadata};
 use crate::protocol::waiter::{Action, Event, Grant, Leftover, WaitConfig, WaitMachine};
 use crate::runtime::caller::Caller;
@@ -37,6 +37,7 @@ pub(super) struct AcquireArgs<'a> {
     pub(super) caller: &'a Caller,
     pub(super) mode: AcquireMode,
     pub(super) timeout: Option<Duration>,
+    pub(super) resumes: Option<Predecessor>,
 }
 
 /// The state of an acquire of one name.
@@ -46,6 +47,7 @@ pub(super) struct Acquire<'a> {
     options: &'a LockOptions,
     counters: &'a Arc<Counters>,
     metadata: OwnerMetadata,
+    resumes: Option<Predecessor>,
     wait: WaitMachine,
     has_restarted: bool,
     /// The trace of the holder that this call waits for, once a background request has fetched it.
@@ -68,7 +70,7 @@ impl<'a> Acquire<'a> {
         counters: &'a Arc<Counters>,
         now: Instant,
     ) -> Self {
-        let &AcquireArgs { name, options, caller, mode, timeout } = args;
+        let &AcquireArgs { name, options, caller, mode, timeout, resumes } = args;
         let config = WaitConfig {
             name: name.clone(),
             ttl: options.ttl,
@@ -90,13 +92,18 @@ impl<'a> Acquire<'a> {
         };
         let metadata =
             caller.metadata(options.metadata.as_ref().unwrap_or(&client.metadata).clone());
-        let (entry, turn) = client.local_queues.join(name, call, &metadata);
+        let (entry, turn) = match resumes {
+            // The local waiters wait for this very lease, so its resume must not wait for them.
+            Some(_) => (QueueEntry::outside_queue(name), None),
+            None => client.local_queues.join(name, call, &metadata),
+        };
         Acquire {
             client,
             name,
             options,
             counters,
             metadata,
+            resumes,
             wait,
             has_restarted: false,
             holder_trace: None,
@@ -259,7 +266,10 @@ impl<'a, 'b> Waiter<'a, 'b> {
                     let stage = if wait.is_queued() { Stage::Queued } else { Stage::Unanswered };
                     slot.iter().chain([&*entry]).for_each(|entry| entry.update(stage, until, now));
                     if let Some(mode) = to_send {
-                        self.in_flight = Some(client.backend.acquire(&self.request, mode));
+                        self.in_flight = Some(match self.acquire.resumes {
+                            Some(lease) => client.backend.transfer(lease, &self.request),
+                            None => client.backend.acquire(&self.request, mode),
+                        });
                     }
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }

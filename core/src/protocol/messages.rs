@@ -32,6 +32,15 @@ pub(crate) struct LockRequest {
     pub(crate) missed_claim: bool,
 }
 
+/// The exclusive lease that a transfer replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Predecessor {
+    pub(crate) owner: OwnerId,
+    pub(crate) token: Token,
+    /// True if an acquire request with this owner id could still reach the server.
+    pub(crate) needs_tombstone: bool,
+}
+
 /// The kind of an acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
@@ -51,7 +60,7 @@ pub(crate) enum AcquireReply {
     Granted(Token, Validity),
     /// The waiter is in the queue.
     Queued(Queued),
-    /// The lock isn't free (only for [`AcquireMode::Try`]).
+    /// The lock isn't free for an [`AcquireMode::Try`], or the lease to transfer has ended.
     Busy,
     /// The backend no longer accepts this owner id, so the waiter must restart with a new one.
     Gone,

@@ -1,6 +1,7 @@
 //! The locking rules as pure logic, without I/O, clocks or tokio.
 
 pub(crate) mod contact;
+pub(crate) mod detached;
 pub(crate) mod instant;
 pub(crate) mod local_queue;
 pub(crate) mod messages;

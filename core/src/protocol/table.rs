@@ -10,8 +10,8 @@ use crate::diagnostics::info::{HolderInfo, LockInfo, LockState, WaiterInfo};
 use crate::name::Name;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, NO_LIMIT, Queued, ReleaseReply, RenewReply,
-    reported_limit,
+    AcquireMode, AcquireReply, LockRequest, NO_LIMIT, Predecessor, Queued, ReleaseReply,
+    RenewReply, reported_limit,
 };
 use crate::protocol::owner::{ClientId, OwnerId, OwnerMetadata};
 use crate::protocol::timing::{PollSchedule, Validity, claim_window};
@@ -198,6 +198,29 @@ impl LockRecord {
             }
             None => RenewReply::Lost,
         }
+    }
+
+    /// Gives an exclusive lease to `to`. The token only changes with the owner id.
+    pub(crate) fn transfer(
+        &mut self,
+        from: Predecessor,
+        to: Owner,
+        env: &mut impl LockRecordContext,
+    ) -> AcquireReply {
+        let now = env.now();
+        let is_valid = |h: &&mut Holder| {
+            [from.owner, to.id].contains(&h.owner.id) && !h.is_in_cooldown() && now < h.until
+        };
+        let Some(holder) = self.holders.iter_mut().find(is_valid) else {
+            return AcquireReply::Busy;
+        };
+        if holder.owner.id != to.id {
+            (holder.token, holder.since, holder.until) = (env.next_token(), now, now);
+            self.queue.iter().for_each(|entry| env.on_lock_changed(&entry.owner));
+        }
+        holder.until = holder.until.max(now.plus(to.ttl));
+        holder.owner = to;
+        AcquireReply::Granted(holder.token, Validity::FullTtl)
     }
 
     /// Ends all leases. Returns false if there were none.

@@ -69,6 +69,7 @@ struct Runner {
     all_clients: Vec<Client>,
     locks: HashMap<String, Lock>,
     leases: HashMap<String, Lease>,
+    detached: HashMap<String, String>,
     /// The tokens of all leases, including those that have ended.
     tokens: HashMap<String, Token>,
     waiters: HashMap<String, JoinHandle<fencelock::Result<Lease>>>,
@@ -140,6 +141,18 @@ impl Runner {
                 drop(self.leases.remove(text(step, "lease")?).ok_or("no such lease".to_owned())?)
             }
             "renew" => self.lease(step)?.renew().await?,
+            "detach" => {
+                let detached = self.lease(step)?.detach().await?;
+                self.detached.insert(text(step, "as")?.to_owned(), detached);
+            }
+            "resume" => {
+                let detached = match optional_text(step, "text")? {
+                    Some(literal) => literal,
+                    None => find(&self.detached, text(step, "detached")?)?.clone(),
+                };
+                let lease = self.client(step)?.resume(&detached).await?;
+                self.store_lease(text(step, "as")?, lease);
+            }
             "check" => self.lease(step)?.check()?,
             "held" => expect(step, self.lease(step)?.is_held())?,
             "is_lost" => expect(step, self.lease(step)?.is_lost())?,

@@ -35,7 +35,7 @@ pub enum Output {
     Bool(bool),
     Client(Arc<OpenClient>),
     Lease(Lease),
-    /// A value of the [`model`](crate::model).
+    /// A value of the [`model`](crate::model), or the string of a detached lease.
     Json(String),
 }
 
@@ -61,6 +61,21 @@ impl OpenClient {
         options: LockOptions,
     ) -> Result<Lock> {
         Ok(Lock { lock: self.core().lock_all_with(names, options)?, client: self.clone() })
+    }
+
+    /// Takes over a detached lease for `caller`, unless `cancelled` completes first.
+    pub fn resume<C: Future<Output = ()> + Send>(
+        self: &Arc<Self>,
+        detached: String,
+        caller: Caller,
+        cancelled: C,
+    ) -> impl Future<Output = Result<Lease>> + Send + use<C> {
+        let client = self.clone();
+        async move {
+            client.register()?;
+            let lease = client.core().resume_unless(&detached, caller, cancelled).await?;
+            Ok(Lease::new(lease, client))
+        }
     }
 
     /// Returns the state of one name in the backend.
@@ -208,6 +223,12 @@ impl Lease {
                 None => fencelock::Lease::renew(&lease).await,
             }
         }
+    }
+
+    /// Stops the renewals, and returns the string for [`OpenClient::resume`].
+    pub fn detach(&self) -> impl Future<Output = Result<String>> + Send + use<> {
+        let lease = self.clone();
+        async move { fencelock::Lease::detach(&lease).await }
     }
 
     /// Releases the lock. The call doesn't wait for the end of an outage if it `ends_block`.
@@ -384,6 +405,12 @@ impl From<Lease> for Output {
 impl From<Option<Lease>> for Output {
     fn from(lease: Option<Lease>) -> Self {
         lease.map_or(Output::Unit, Output::Lease)
+    }
+}
+
+impl From<String> for Output {
+    fn from(text: String) -> Self {
+        Output::Json(text)
     }
 }
 

@@ -94,8 +94,6 @@ const UNSUPPORTED_OPTIONS: &[(&str, &str)] = &[
 ];
 const LOGINS: &str = "log in with a password, MONGODB-X509, MONGODB-AWS or PLAIN";
 const HOST_NAMES: &str = "put a host name of the server's certificate in the URL";
-/// The default ignores the URL's database, so that one name is one lock for all services.
-const DEFAULT_COLLECTION: &str = "fencelock.locks";
 
 /// The database and collection that store the locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +106,7 @@ impl Namespace {
     /// Checks the URL, and returns the option `collection` or its default.
     pub(super) fn of(target: &BackendUrl, settings: &Settings) -> Result<Self> {
         parse_url(target, settings)?;
-        Self::parse(settings.collection.as_deref().unwrap_or(DEFAULT_COLLECTION))
+        Self::parse(&settings.collection)
     }
 
     fn parse(text: &str) -> Result<Self> {

@@ -40,7 +40,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::timing::{PollSchedule, Validity};
@@ -62,6 +62,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod transfer;
 mod ttl_index;
 mod waiters;
 
@@ -260,6 +261,14 @@ impl Backend for MongoDb {
             let leases: Vec<_> = leases.iter().map(|(waiter, token)| (&**waiter, *token)).collect();
             let released = inner.fast_release(&leases, inner.request_timeout).await;
             released.map_err(|error| inner.store.translate_error(&error))
+        })
+    }
+
+    fn transfer(&self, from: Predecessor, to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
+        let to = to.clone();
+        self.send_in_task(|inner| async move {
+            let _permit = inner.ordinary_requests.acquire().await;
+            inner.transfer(from, &to).await
         })
     }
 

@@ -35,7 +35,7 @@ const LONG_CLAIM_WINDOW_MS: i64 = 6_000;
 /// one poll interval plus the election of a new primary.
 const MAX_WAITER_TTL_MS: i64 = 25_000;
 /// The lifetime of a tombstone, which keeps a withdrawn waiter from rejoining the queue.
-const TOMBSTONE_TTL_MS: i64 = 120_000;
+pub(super) const TOMBSTONE_TTL_MS: i64 = 120_000;
 /// The maximum number of tombstones per lock. The oldest are dropped first.
 const MAX_TOMBSTONES: i32 = 1024;
 /// The time after which the server may delete an unused document.

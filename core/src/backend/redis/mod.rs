@@ -35,7 +35,7 @@ use crate::diagnostics::info::LockInfo;
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::protocol::messages::{
-    AcquireMode, AcquireReply, LockRequest, ReleaseReply, RenewReply, Renewal,
+    AcquireMode, AcquireReply, LockRequest, Predecessor, ReleaseReply, RenewReply, Renewal,
 };
 use crate::protocol::owner::ClientId;
 use crate::protocol::timing::{PollSchedule, Validity};
@@ -207,6 +207,11 @@ impl Backend for Redis {
         )
     }
 
+    fn transfer(&self, from: Predecessor, to: &Arc<LockRequest>) -> ReplyFuture<AcquireReply> {
+        let (inner, to) = (self.inner.clone(), to.clone());
+        Box::pin(async move { inner.transfer(from, &to).await })
+    }
+
     fn renew(&self, leases: Vec<Renewal>) -> ReplyFuture<Vec<Result<RenewReply>>> {
         let inner = self.inner.clone();
         let batches: Vec<_> = leases.chunks(MAX_BATCH_SIZE).map(<[Renewal]>::to_vec).collect();
@@ -308,6 +313,24 @@ impl RedisInner {
                 Ok(AcquireReply::Granted(token, Validity::FullTtl))
             }
             replies::AcquireScriptReply::NewerLayout => Err(replies::newer_layout_error()),
+        }
+    }
+
+    async fn transfer(&self, from: Predecessor, to: &LockRequest) -> Result<AcquireReply> {
+        let (mut call, slot) = self.build_call(&scripts::TRANSFER, to);
+        call.arg(&self.channel_prefix).arg(whole_millis(to.ttl));
+        call.arg(from.owner.to_string()).arg(from.token.get()).arg(u8::from(from.needs_tombstone));
+        let replica_wait = self.replica_wait(to.ttl);
+        let (reply, acknowledged) =
+            self.run_with_replica_wait(&scripts::TRANSFER, &call, slot, replica_wait).await?;
+        match replies::parse_acquire_reply(&reply) {
+            Some(replies::AcquireScriptReply::AlreadyGranted(token)) => {
+                acknowledged.map_err(|e| self.server.translate_error(&e).mark_request_applied())?;
+                self.observe_token(token.get());
+                Ok(AcquireReply::Granted(token, Validity::FullTtl))
+            }
+            Some(replies::AcquireScriptReply::Reply(AcquireReply::Busy)) => Ok(AcquireReply::Busy),
+            _ => Err(self.server.unexpected_reply_error("a transfer")),
         }
     }
 

@@ -244,6 +244,18 @@ local function serve_queue(caller, caller_ttl, in_cooldown)
   return caller_token, 'more'
 end
 
+-- Wakes the last waiter of each client, unless that is `caller`.
+local function wake_each_client(caller)
+  local is_awake = {}
+  for _, owner in waiters_from_last() do
+    local client = string.sub(owner, 38, 53)
+    if not is_awake[client] and owner ~= caller then
+      wake(owner)
+    end
+    is_awake[client] = true
+  end
+end
+
 -- Calls serve_queue, and makes sure that a live waiter polls when a reservation expires.
 -- While the lock keeps changing hands, each waiter polls at the end of the newest claim window.
 -- After a quiet time, the waiters sleep for longer, so this wakes the last one of each client.
@@ -251,14 +263,7 @@ local function hand_over(caller, caller_ttl, in_cooldown)
   local was_quiet = not claim_window_left()
   local caller_token, stop_reason = serve_queue(caller, caller_ttl, in_cooldown)
   if was_quiet and has_granted and stop_reason then
-    local is_awake = {}
-    for _, owner in waiters_from_last() do
-      local client = string.sub(owner, 38, 53)
-      if not is_awake[client] and owner ~= caller then
-        wake(owner)
-      end
-      is_awake[client] = true
-    end
+    wake_each_client(caller)
   end
   return caller_token, stop_reason
 end

@@ -1,0 +1,45 @@
+-- Gives an exclusive lease to a new owner, with a new token. The lock is never free in between.
+-- If the lease already has the new owner id, it keeps its token.
+-- ARGV: 1 new owner value, 2 channel prefix, 3 ttl ms, 4 old owner id, 5 old token,
+--   6 '1' to leave a tombstone for the old owner id
+-- Returns {'granted', token}, or {'busy'} if the old lease has ended.
+local caller, ttl, old_id, old_token = ARGV[1], tonumber(ARGV[3]), ARGV[4], tonumber(ARGV[5])
+local id = string.sub(caller, 5, 36)
+
+local holder = redis.call('GET', LOCK)
+if not holder or not parse_owner(holder) or is_cooldown(holder) then
+  return {'busy'}
+end
+local holder_id = string.sub(holder, 5, 36)
+read_record()
+if holder_id == old_id then
+  -- A delayed acquire may have granted the lock to the old owner id again.
+  local is_other_lease = token and token ~= old_token
+  local has_withdrawn = id ~= old_id and redis.call('ZSCORE', QUEUE, id)
+  if is_other_lease or has_withdrawn then
+    return {'busy'}
+  end
+  token = old_token
+elseif holder_id ~= id then
+  return {'busy'}
+end
+
+if holder_id == id then
+  -- This request may have been delayed past a renewal, so it must not shorten the expiry.
+  ttl = math.max(ttl, redis.call('PTTL', LOCK))
+end
+if holder_id ~= id or not token then
+  token = math.max(old_token + 1, now())
+  assert(token < 2^53, 'the stored token of this lock is damaged')
+  -- As after any grant, the waiters must know the new expiry and the new claim window.
+  wake_each_client()
+end
+-- PEXPIRE comes first, because a server that is out of memory still allows it.
+redis.call('PEXPIRE', LOCK, ttl)
+redis.call('SET', LOCK, caller, 'PX', ttl)
+flag, lost_token = 'H', lost_token or token - 1
+write_record(ttl)
+if ARGV[6] == '1' then
+  add_tombstone(old_id)
+end
+return {'granted', token}

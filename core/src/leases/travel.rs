@@ -1,0 +1,113 @@
+//! Detaches a lease, and prepares its resume (guarantee G12).
+//!
+//! A detach is a renewal, after which the client forgets the lease. So a detach that fails changes
+//! nothing. A resume is an acquire whose request is a transfer, with the same retries and cleanup.
+
+use std::sync::Arc;
+
+use super::acquire::LockSpec;
+use super::client_inner::ClientInner;
+use super::guard::LeaseGuard;
+use crate::config::settings::{BackendKind, Settings};
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::LockOptions;
+use crate::protocol::detached::{DetachedLease, checksum};
+use crate::protocol::messages::{LockRequest, Predecessor, ReleaseReply};
+use crate::protocol::owner::OwnerMetadata;
+use crate::runtime::clock::{Instant, with_timeout};
+
+impl LeaseGuard {
+    pub(crate) async fn detach(&self) -> Result<String> {
+        let held = self.leases.first();
+        let LockRequest { owner, ref name, ttl, .. } = *held.waiter;
+        self.client.check_not_forked()?;
+        let scope = scope(&self.client.settings).map_err(|e| e.for_lock(name))?;
+        self.check_detachable().map_err(|e| e.for_lock(name))?;
+        self.renew_for(ttl).await?;
+        // A transaction may have begun during the renewal.
+        self.check_detachable().map_err(|e| e.for_lock(name))?;
+        if !held.mark_detached() {
+            return self.check().and(Err(self.lost_error()));
+        }
+        self.client.registry.unregister(owner);
+        let lease = Predecessor { owner, token: held.token, needs_tombstone: held.needs_tombstone };
+        clear_task_id(&self.client, &held.waiter, lease);
+        let detached = DetachedLease {
+            scope,
+            lease,
+            ttl,
+            renew: held.auto_renew,
+            max_hold: held.max_hold,
+            min_hold: held.remaining_cooldown(Instant::now()),
+            group: held.group.clone(),
+            name: name.clone(),
+        };
+        Ok(detached.encode())
+    }
+
+    fn check_detachable(&self) -> Result<()> {
+        let held = self.leases.first();
+        if held.waiter.limit > 1 || self.leases.iter().len() > 1 {
+            let message = "only an exclusive lease of one name can be detached";
+            return Err(Error::new(ErrorKind::Unsupported, message));
+        }
+        if held.is_held() && held.is_pinned() {
+            return Err(Error::invalid(
+                "a fenced transaction needs the lease until its commit; acquire the lock, run the transaction on the lease, and then detach",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl LockSpec {
+    /// Returns a lock whose acquire resumes the detached lease. No I/O.
+    pub(crate) fn for_resume(text: &str, settings: &Settings) -> Result<Self> {
+        let scope = scope(settings)?;
+        // The message leaves out the text, which may be any secret that was passed by mistake.
+        let detached = DetachedLease::decode(text).ok_or_else(|| {
+            Error::invalid("the string is no detached lease; pass the result of detach unchanged")
+        })?;
+        if detached.scope != scope {
+            let message = "the lease was detached with another backend, prefix or collection; connect both clients with the same ones";
+            return Err(Error::invalid(message).for_lock(&detached.name));
+        }
+        let mut options = LockOptions::new()
+            .ttl(detached.ttl)
+            .renew(detached.renew)
+            .max_hold(detached.max_hold)
+            .min_hold(detached.min_hold);
+        options.group = detached.group;
+        let mut spec = LockSpec::new([detached.name.as_str()], options, settings)?;
+        spec.resumes = Some(detached.lease);
+        Ok(spec)
+    }
+}
+
+/// Returns a hash of the place of a client's locks, or `Unsupported` if its leases can't travel.
+///
+/// The URL doesn't count, because two clients can reach one server under different addresses.
+fn scope(settings: &Settings) -> Result<u32> {
+    match settings.backend_kind {
+        BackendKind::Memory => Ok(checksum("memory")),
+        BackendKind::Redis => Ok(checksum(&format!("redis {}", settings.prefix))),
+        BackendKind::MongoDb => Ok(checksum(&format!("mongodb {}", settings.collection))),
+        other => Err(Error::new(
+            ErrorKind::Unsupported,
+            format!("detach and resume are not supported by {other}; use Redis or MongoDB"),
+        )),
+    }
+}
+
+/// Removes the task id from the stored lease, in the background. If that task waits for the lock
+/// again, it would otherwise look deadlocked. Only diagnostics need this, so one attempt is enough.
+fn clear_task_id(client: &ClientInner, waiter: &LockRequest, lease: Predecessor) {
+    let metadata = OwnerMetadata { task_id: None, ..waiter.metadata.clone() };
+    let anonymous = Arc::new(LockRequest { name: waiter.name.clone(), metadata, ..*waiter });
+    let request = client.backend.transfer(lease, &anonymous);
+    let timeout = client.settings.request_timeout;
+    client.spawn_cleanup(async move {
+        let _ = with_timeout(timeout, request).await;
+        Ok(ReleaseReply::Released)
+    });
+}
