@@ -2,9 +2,11 @@
 
 const native = require('./native.js')
 const check = require('./arguments.js')
+const { caller } = require('./caller.js')
 const { bridge, call, callSync, closeAtExit } = require('./calls.js')
 const { ClosedError } = require('./errors.js')
 const { fromJson } = require('./json.js')
+const { Lease } = require('./lease.js')
 const { Lock } = require('./lock.js')
 
 const CLIENT_OPTIONS = {
@@ -90,6 +92,12 @@ class Client {
     const given = check.options(options, LOCK_OPTIONS)
     const native = callSync(() => this.#native.lock(names, asTexts(given)))
     return new Lock(native, this, names, given)
+  }
+
+  async resume(detached) {
+    check.text(detached, 'the detached lease')
+    const native = await call(() => this.#native.resume(bridge, detached, ...caller(false)))
+    return new Lease(native, this)
   }
 
   async inspect(name) {

@@ -175,6 +175,16 @@ export class Client implements AsyncDisposable, Disposable {
   lockAll(names: readonly string[], options?: LockOptions): Lock
 
   /**
+   * Takes over the lease behind a string from `Lease.detach`, in any process and language. Only one
+   * resume succeeds. The new lease has a full ttl and a higher token, and `maxHold` starts again.
+   *
+   * Rejects with LockLostError if the lease was resumed before, or has ended. Rejects with
+   * InvalidArgumentError if the string is damaged, or belongs to another prefix or kind of backend.
+   * The other errors are those of `acquire` without a timeout.
+   */
+  resume(detached: string): Promise<Lease>
+
+  /**
    * Returns the state of one name in the backend. Rejects with UnavailableError and the other
    * errors of `acquire`.
    */
@@ -374,6 +384,17 @@ export class Lease implements AsyncDisposable, Disposable {
    * with InvalidArgumentError if `ttl` is below 100 ms or above 24 h.
    */
   renew(ttl?: number): Promise<void>
+
+  /**
+   * Stops the renewals, and resolves to a string for `Client.resume`. The string has no credentials.
+   * The lock stays held for a full ttl; call `renew(ttl)` first for more time. This object then
+   * behaves like a released lease, so the end of its block leaves the lock alone.
+   *
+   * Rejects with UnsupportedError unless this is an exclusive lease of one name, on Redis, MongoDB
+   * or `memory:`. Rejects with InvalidArgumentError inside a transaction. The other errors are
+   * those of `renew`. A failed call doesn't end the lease or its renewals.
+   */
+  detach(): Promise<string>
 
   /**
    * Runs a database transaction under this lease, which may have several.

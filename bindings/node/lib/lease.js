@@ -70,6 +70,10 @@ class Lease {
     await call(() => this.#native.renew(bridge, ttl))
   }
 
+  async detach() {
+    return call(() => this.#native.detach(bridge))
+  }
+
   async transaction(target, body, options) {
     return require('./fence/index.js').transaction(this.#source(), target, body, options)
   }

@@ -1,10 +1,11 @@
 //! The native part of a client.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use fencelock_shared::javascript::{Options, client_options, lock_options};
 use fencelock_shared::model::ToModel;
-use fencelock_shared::{OpenClient, panic};
+use fencelock_shared::{OpenClient, arguments, panic};
 use napi::Env;
 use napi_derive::napi;
 
@@ -37,6 +38,20 @@ impl Client {
     pub fn lock(&self, names: Vec<String>, options: Options) -> Result<Lock, NativeError> {
         let lock = panic::catch(|| self.0.lock(names, lock_options(options)?));
         Ok(Lock(lock.map_err(|e| to_native_error(&e))?))
+    }
+
+    /// Takes over a detached lease. `task_id` and `trace` describe the caller; see `caller.js`.
+    #[napi(catch_unwind)]
+    pub fn resume(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        detached: String,
+        task_id: Option<f64>,
+        trace: Option<String>,
+    ) -> Result<CallResult, NativeError> {
+        let caller = arguments::caller(task_id.map(|task_id| task_id as u64), trace.as_deref());
+        bridge.run(env, false, Call::new(self.0.resume(detached, caller, pending())))
     }
 
     /// Returns the state of one name in the backend.

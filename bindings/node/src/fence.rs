@@ -88,6 +88,12 @@ impl Fence {
         to_js(self.0.verify(false))
     }
 
+    /// Reports that the transaction has ended, so that its lease can be detached.
+    #[napi(catch_unwind)]
+    pub fn finish(&mut self) {
+        self.0.finish();
+    }
+
     /// Reports that a statement has succeeded, with the value of its column.
     #[napi(catch_unwind)]
     pub fn executed(&mut self, value: Option<String>) -> Result<Action, NativeError> {

@@ -121,6 +121,12 @@ impl Lease {
         bridge.run(env, false, Call::new(self.lease.renew(ttl)))
     }
 
+    /// Stops the renewals, and returns the string for a resume.
+    #[napi(catch_unwind)]
+    pub fn detach(&self, env: Env, bridge: &Bridge) -> Result<CallResult, NativeError> {
+        bridge.run(env, false, Call::new(self.lease.detach()))
+    }
+
     /// Releases the lock.
     #[napi(catch_unwind)]
     pub fn release(

@@ -54,6 +54,21 @@ onEachDatabase('several transactions under one lease', async ({ pool, lock, sold
   assert.equal(await sold(), 3)
 })
 
+onEachDatabase('g12: a lease travels after its transaction, not inside', async (found) => {
+  const { pool, client, lock, sold } = found
+  const detached = await lock.using(async (lease) => {
+    const inside = lease.transaction(pool, () => lease.detach())
+    await assert.rejects(inside, { name: 'InvalidArgumentError' })
+    await lease.transaction(pool, (c) => c.query(SELL))
+    return lease.detach()
+  })
+  await assert.rejects(client.resume(undefined), { name: 'InvalidArgumentError' })
+  const resumed = await client.resume(detached)
+  await resumed.transaction(pool, (c) => c.query(SELL))
+  await resumed.release()
+  assert.equal(await sold(), 2)
+})
+
 onEachDatabase('g4: a holder that was overtaken writes nothing', async (found) => {
   const { pool, client, lock, sold } = found
   const late = await lock.acquire()

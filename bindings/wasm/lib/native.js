@@ -121,6 +121,10 @@ class Client extends Handle {
     return Object.assign(new Lock(this.instance, handle), { name })
   }
 
+  resume(_, ...args) {
+    return this.begin('resume', args, { wrap: (fields) => new Lease(this.instance, fields) })
+  }
+
   inspect(_, name) {
     return this.begin('inspect', [name])
   }
@@ -214,6 +218,10 @@ class Lease extends Handle {
     return this.begin('renew', [time(ttl)])
   }
 
+  detach() {
+    return this.begin('detach')
+  }
+
   release(_, isBlocking, endsBlock) {
     const id = this.begin(endsBlock ? 'releaseAfterBlock' : 'release')
     // The call continues anyway, so that the lock doesn't stay held.
@@ -256,6 +264,10 @@ class Fence extends Handle {
 
   verify() {
     return this.#action('verify')
+  }
+
+  finish() {
+    if (!this.instance.failure) this.call('finish')
   }
 
   executed(value) {

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::error::Error as _;
+use std::future::pending;
 use std::rc::Rc;
 
 use fencelock::fence::{self, Action, DatabaseError};
@@ -47,11 +48,13 @@ pub(crate) enum Call {
     /// The last two arguments are the caller's task id and its trace.
     Acquire(CallId, Handle, Timeout, Option<u64>, Option<String>),
     TryAcquire(CallId, Handle, Option<u64>, Option<String>),
+    Resume(CallId, Handle, String, Option<u64>, Option<String>),
     Cancel((CallId,)),
 
     State((Handle,)),
     Check((Handle,)),
     Renew(CallId, Handle, Timeout),
+    Detach(CallId, Handle),
     Release(CallId, Handle),
     ReleaseAfterBlock(CallId, Handle),
     SkipMinHold((Handle,)),
@@ -65,6 +68,7 @@ pub(crate) enum Call {
     CheckJoin(Handle, String),
     Write(Handle, Handle, String, String),
     Verify((Handle,)),
+    Finish((Handle,)),
     Executed(Handle, Option<String>),
     Failed(Handle, Option<String>, Option<i64>, String),
 }
@@ -128,6 +132,12 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             let lock = get::<Lock>(of).called_by(arguments::caller(task, trace.as_deref()));
             begin(id, async move { Ok(lock.try_acquire().await?.map(add_lease)) })
         }
+        Call::Resume(id, of, detached, task, trace) => {
+            begin_on(id, of, async move |it: &Client| {
+                let caller = arguments::caller(task, trace.as_deref());
+                it.resume_unless(&detached, caller, pending()).await.map(add_lease)
+            })
+        }
         Call::Cancel((id,)) => {
             WAITS.with_borrow(|waits| waits.get(&id).map(|it| it.cancel())).into()
         }
@@ -144,6 +154,7 @@ pub(crate) fn make(call: Call) -> Result<Value> {
                 None => begin_on(id, of, async |it: &Lease| it.renew().await),
             }
         }
+        Call::Detach(id, of) => begin_on(id, of, async |it: &Lease| it.detach().await),
         Call::Release(id, of) => begin_on(id, of, async |it: &Lease| it.release().await),
         Call::ReleaseAfterBlock(id, of) => {
             begin_on(id, of, async |it: &Lease| it.release_after_block().await)
@@ -174,6 +185,10 @@ pub(crate) fn make(call: Call) -> Result<Value> {
             action(fence(of).borrow_mut().write(&lease(held), dialect, start)?)
         }
         Call::Verify((of,)) => action(fence(of).borrow_mut().verify(false)?),
+        Call::Finish((of,)) => {
+            fence(of).borrow_mut().finish();
+            Value::Null
+        }
         Call::Executed(of, value) => action(fence(of).borrow_mut().executed(value.as_deref())?),
         Call::Failed(of, sqlstate, code, message) => {
             action(fence(of).borrow_mut().failed(&DatabaseError { sqlstate, code, message })?)

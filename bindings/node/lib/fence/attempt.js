@@ -74,7 +74,7 @@ class Attempt {
     } finally {
       this.#isOver = true
       await Promise.allSettled(this.#hookCalls)
-      await this.#transaction?.releaseNested()
+      await this.#transaction?.runReleases()
     }
   }
 
@@ -122,7 +122,7 @@ class Attempt {
     const { adapter, fence, signal } = this.#call
     const fail = (error) => transaction.fail(error)
     try {
-      await earlier?.releaseNested()
+      await earlier?.runReleases()
       await transaction.write(fence, this.#held, adapter.start, signal).catch(fail)
       signal?.throwIfAborted()
       this.#wait.stop()

@@ -5,7 +5,7 @@ const { Retry, coreError, runProcedure } = require('./statements.js')
 
 /** One database transaction, which nested calls can share. `tx` is the library's object. */
 class Transaction {
-  /** Functions that release the leases of nested calls, after the commit or the rollback. */
+  /** Functions that finish the fences and release the leases of nested calls, at the very end. */
   releases = []
   /** The error that prevents the commit. */
   failure
@@ -26,6 +26,7 @@ class Transaction {
       this.throwIfFailed()
     }
     this.#held.set(held.lease, held)
+    this.releases.push(() => fence.finish())
     const first = () => fence.write(held.native, this.adapter.dialect, start)
     const failures = await runProcedure(fence, first, this, throwIfStopped)
     throwIfStopped()
@@ -54,7 +55,7 @@ class Transaction {
     return [...this.#held.values()].filter((held) => shareName(held, source))
   }
 
-  async releaseNested() {
+  async runReleases() {
     await Promise.all(this.releases.splice(0).map((release) => release()))
   }
 }

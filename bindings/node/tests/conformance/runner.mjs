@@ -68,6 +68,7 @@ class CaseRunner {
   leases = new Map()
   /** The tokens of all leases, including those that have ended. */
   tokens = new Map()
+  detached = new Map()
   waiting = new Map()
   stopwatches = new Map()
 
@@ -200,6 +201,11 @@ const STEPS = {
   release: (runner, step) => lease(runner, step).release(),
   drop: async (runner, step) => runner.leases.delete(step.lease),
   renew: (runner, step) => lease(runner, step).renew(),
+  detach: async (runner, step) => runner.detached.set(step.as, await lease(runner, step).detach()),
+  resume: async (runner, step) => {
+    const text = step.text ?? runner.detached.get(step.detached)
+    runner.keep(step.as, await runner.clients.get(step.client).resume(text))
+  },
   check: async (runner, step) => lease(runner, step).check(),
   held: async (runner, step) => expect(step, lease(runner, step).held),
   is_lost: async (runner, step) => expect(step, lease(runner, step).lost),
