@@ -6,7 +6,7 @@ use fencelock::{ClientOptions, LockOptions};
 use fencelock_shared::arguments;
 use fencelock_shared::duration::{self, CLIENT_TIMEOUT_RANGE, LONGEST_TTL_RANGE};
 use fencelock_shared::model::ToModel;
-use fencelock_shared::{OpenClient, panic};
+use fencelock_shared::{CancelToken, OpenClient, panic};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -68,6 +68,18 @@ impl Client {
             };
         }
         Ok(Lock(panic::catch(|| self.0.lock(names, options))?))
+    }
+
+    fn resume(
+        &self,
+        detached: &Bound<'_, PyAny>,
+        task_id: Option<u64>,
+        trace: Option<&str>,
+    ) -> Result<Call, CallError> {
+        let detached = convert::text(detached, "the detached lease")?;
+        let cancel = CancelToken::default();
+        let work = self.0.resume(detached, arguments::caller(task_id, trace), cancel.cancelled());
+        Ok(Call::interruptible(cancel, work))
     }
 
     fn inspect(&self, name: &Bound<'_, PyAny>) -> Result<Call, CallError> {

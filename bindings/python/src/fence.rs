@@ -93,6 +93,10 @@ impl Fence {
         step(self.0.verify(is_idle))
     }
 
+    fn finish(&mut self) {
+        self.0.finish();
+    }
+
     fn executed(&mut self, value: Option<&str>) -> NextStep {
         step(self.0.executed(value))
     }

@@ -67,6 +67,11 @@ impl Lease {
         Ok(Call::new(self.0.renew(convert::maybe_seconds(ttl, "ttl", duration::TTL_RANGE)?)))
     }
 
+    fn detach(&self) -> Result<Call, CallError> {
+        self.0.check_process()?;
+        Ok(Call::new(self.0.detach()))
+    }
+
     fn release(&self, ends_block: bool) -> Result<Call, CallError> {
         self.0.check_process()?;
         Ok(Call::new(self.0.release(ends_block)))

@@ -106,6 +106,7 @@ class CaseRunner:
     all_tokens: dict[str, int] = field(default_factory=dict)
     """The tokens of all leases, including those that have ended."""
     waiting: dict[str, "Future[Lease]"] = field(default_factory=dict)
+    detached: dict[str, str] = field(default_factory=dict)
     stopwatches: dict[str, float] = field(default_factory=dict)
     loop: EventLoop = field(default_factory=EventLoop)
 
@@ -185,6 +186,13 @@ class CaseRunner:
 
     def renew(self, step: Object) -> None:
         self.leases[step["lease"]].renew()
+
+    def detach(self, step: Object) -> None:
+        self.detached[step["as"]] = self.leases[step["lease"]].detach()
+
+    def resume(self, step: Object) -> None:
+        text = step["text"] if "text" in step else self.detached[step["detached"]]
+        self.keep(step["as"], self.clients[step["client"]].resume(text))
 
     def check(self, step: Object) -> None:
         self.leases[step["lease"]].check()

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from types import ModuleType
+from unittest.mock import Mock
 
 import pytest
 from opentelemetry import trace
@@ -23,23 +24,21 @@ def test_a_half_imported_module_is_ignored(monkeypatch: pytest.MonkeyPatch, modu
         assert lease.held
 
 
-@pytest.mark.slow
-def test_a_broken_tracer_fails_no_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = []
-
-    def broken() -> None:
-        calls.append(1)
-        raise RuntimeError("broken")
-
+@pytest.mark.parametrize(
+    "method", ["get_span_context", pytest.param("add_link", marks=pytest.mark.slow)]
+)
+def test_a_broken_tracer_fails_no_wait(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
     span = trace.NonRecordingSpan(trace.SpanContext(1, 1, False))
+    broken = Mock(side_effect=RuntimeError)
+    monkeypatch.setattr(span, method, broken)
+    monkeypatch.setattr(trace, "get_current_span", lambda: span)
     with fencelock.connect("memory:") as client, ThreadPoolExecutor(1) as pool:
-        with trace.use_span(span), client.lock("a"):
-            monkeypatch.setattr(trace, "get_current_span", broken)
+        with client.lock("a"):
             waiter = pool.submit(client.lock("a").acquire)
             wait_until(lambda: client.inspect("a").queue)
-            time.sleep(0.5)  # only a longer wait looks up the holder
+            time.sleep(0.3)  # the waiter looks up the holder's trace
         waiter.result(HANG_TIMEOUT).release()
-    assert len(calls) == 2  # for the caller's trace, and for the link to the holder
+    assert broken.called
 
 
 @pytest.mark.parametrize("handler", [lambda number, frame: 1 / 0, lambda *_: 1 / 0])

@@ -157,7 +157,11 @@ def job(lock: fencelock.Lock, body: Callable[[], object], is_async: bool) -> Cal
     async def run(pk: int) -> object:
         return body()
 
-    return (lambda pk: asyncio.run(run(pk))) if is_async else lock.skip_if_locked(lambda pk: body())
+    @lock.skip_if_locked
+    def run_blocking(pk: int) -> object:
+        return body()
+
+    return (lambda pk: asyncio.run(run(pk))) if is_async else run_blocking
 
 
 @pytest.mark.parametrize("is_async", [False, True])

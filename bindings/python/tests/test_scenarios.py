@@ -124,7 +124,7 @@ class Sale:
 
         def overtaken(**options: Any) -> fencelock.Lease:
             vars(self.lock).clear()
-            lease = acquire(**options)
+            lease: fencelock.Lease = acquire(**options)
             self.end_the_lock()
             self.b_buys()
             return lease

@@ -222,7 +222,7 @@ class Block:
         return self._decorate(function, skips=False)
 
     @overload
-    def skip_if_locked(  # type: ignore[overload-overlap]
+    def skip_if_locked(
         self, function: Callable[Arguments, Coroutine[Any, Any, Result]]
     ) -> Callable[Arguments, Coroutine[Any, Any, Result | None]]: ...
     @overload

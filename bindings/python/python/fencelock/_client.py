@@ -7,9 +7,11 @@ from datetime import timedelta
 from types import TracebackType
 from typing import Any, TypedDict
 
-from . import _native
+from . import _exit, _native
 from ._aio import no_op, run, run_uncancellable
+from ._caller import caller
 from ._info import Guarantee, LockInfo, Stats, from_json
+from ._lease import Lease, wait_for_lease
 from ._lock import Lock
 from ._python310 import Self, Unpack
 from ._rlock import OwnedLeases, RLock
@@ -161,6 +163,26 @@ class Client:
     def _lock(self, function: str, names: builtins.list[str], options: LockOptions) -> Lock:
         given = _check_option_names(function, options, LockOptions)
         return Lock(self._native, names, given)
+
+    def resume(self, detached: str) -> Lease:
+        """Takes over the lease behind a string from ``Lease.detach``. Only one resume succeeds.
+
+        The new lease has a full ttl and a higher token, and isn't reentrant. It keeps the options
+        ``ttl``, ``renew`` and ``group``, and the rest of ``min_hold``. ``max_hold`` starts again.
+
+        Raises LockLost if the lease was resumed before, or has ended. Raises InvalidArgument if the
+        string is damaged, or comes from another kind of backend, prefix or collection. The other
+        errors are those of ``acquire`` without a timeout.
+        """
+        return wait_for_lease(self._resume_call(detached), Lease)
+
+    async def resume_async(self, detached: str) -> Lease:
+        """``resume`` for asyncio. A cancelled call releases the lock if it has taken the lease."""
+        return Lease(await run(self._resume_call(detached)))
+
+    def _resume_call(self, detached: str) -> _native.Call:
+        _exit.register()
+        return self._native.resume(detached, *caller())
 
     def inspect(self, name: str) -> LockInfo:
         """Returns the state of one name in the backend.

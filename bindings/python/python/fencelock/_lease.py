@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -164,6 +165,27 @@ class Lease(Transactional):
     async def renew_async(self, ttl: float | timedelta | None = None) -> None:
         """``renew`` for asyncio. A cancelled call may still extend the lease."""
         await run(self._native.renew(ttl))
+
+    def detach(self) -> str:
+        """Stops the renewals, and returns a string for ``Client.resume`` in any process.
+
+        The lock stays held for a full ttl. For more time, call ``renew(ttl)`` first. The string
+        contains no credentials. Afterwards, releasing this lease or leaving its block does nothing.
+
+        Raises Unsupported unless this is an exclusive lease of one name, on Redis without a quorum,
+        MongoDB or ``memory:``. Raises InvalidArgument inside a ``transaction``, or if you hold an
+        ``RLock`` twice. Raises the errors of ``renew``. A failed call doesn't end the lease.
+        """
+        with self._detaching():
+            return str(wait(self._native.detach()))
+
+    async def detach_async(self) -> str:
+        """``detach`` for asyncio. A cancelled call may still detach; the lock then expires."""
+        with self._detaching():
+            return str(await run(self._native.detach()))
+
+    def _detaching(self) -> AbstractContextManager[None]:
+        return nullcontext()
 
     def _native_for_fence(self) -> _native.Lease:
         return self._native

@@ -3,7 +3,7 @@
 import functools
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _exit, _native
 from ._aio import run, used_by_running_loop
@@ -51,6 +51,14 @@ class Lock(Block, Transactional):
         # The leases of each owner. A forgotten lease warns when its owner or this object is gone.
         self._leases: weakref.WeakKeyDictionary[object, list[Lease]] = weakref.WeakKeyDictionary()
         super().__init__(self._native.name)
+
+    if not TYPE_CHECKING:  # pdoc omits the methods of a private base class
+        acquire = Block.acquire
+        acquire_async = Block.acquire_async
+        try_acquire_async = Block.try_acquire_async
+        release = Block.release
+        release_async = Block.release_async
+        skip_if_locked = Block.skip_if_locked
 
     def _derive(self, names: list[str], **changed_options: Any) -> "Lock":
         return Lock(self._client, names, self._options | changed_options)

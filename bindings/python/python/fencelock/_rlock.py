@@ -2,6 +2,7 @@
 
 import functools
 import os
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -41,6 +42,8 @@ class OwnedLeases:
         # This has no mutex, because a signal handler may use locks while its thread is in here.
         self._by_owner: dict[tuple[str, object], OwnedLease] = {}
         self._process = os.getpid()
+        # Each owner's latest detached lease, for which the owner may still call `release`.
+        self.detached: weakref.WeakKeyDictionary[object, Lease] = weakref.WeakKeyDictionary()
 
     def reenter(self, name: str, owner: object, renewed: bool) -> "Hold | None":
         """Adds a hold if the owner has the lock. Raises LockLost if the owner has lost it.
@@ -152,6 +155,20 @@ class Hold(Lease):
             await super().renew_async(ttl)
 
     @contextmanager
+    def _detaching(self) -> Iterator[None]:
+        self.check()
+        if len(self._owned.holds) > 1:
+            raise InvalidArgument(
+                f'lock "{self.name}": it is held several times, so the outer code would continue '
+                "without it. Detach it in the outermost block"
+            )
+        with self._reporting_loss():
+            yield
+        self._owned.replaced = None
+        self._release_if_held()
+        self._owned_leases.detached[self._lock_owner] = Lease(self._native)
+
+    @contextmanager
     def _reporting_loss(self) -> Iterator[None]:
         try:
             yield
@@ -192,7 +209,7 @@ class RLock(Block, Transactional):
     """A reentrant lock. Its holder may acquire it again, and must release it as often.
 
     ``Client.rlock`` returns it. Its owner is the running task, or the thread if no task runs. The
-    client counts the holds, so two objects of one name agree.
+    client counts the holds, so two objects of one name agree. It has all methods of ``Lock``.
 
     Each ``acquire`` returns a lease that releases exactly this hold, once. Dropping the lease
     releases nothing. You can still call ``release`` on the lock, or close the client.
@@ -257,9 +274,12 @@ class RLock(Block, Transactional):
         """True while the current task or thread holds the lock. No I/O."""
         return any(hold.held for hold in self._unreleased(current_owner()))
 
-    def _unreleased(self, owner: object) -> list[Hold]:
+    def _unreleased(self, owner: object) -> list[Lease]:
         owned = self._owned_leases.find(self.name, owner)
-        return [] if owned is None else owned.holds.copy()
+        if owned is not None:
+            return list(owned.holds)
+        lease = self._owned_leases.detached.get(owner)
+        return [lease] if lease and lease.name == self.name and not lease._is_released else []
 
     def _native_for_fence(self) -> _native.Lock | _native.Lease:
         owned = self._owned_leases.find(self.name, current_owner())

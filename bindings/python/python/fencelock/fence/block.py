@@ -64,8 +64,18 @@ class Shared:
         self.holders: dict[str, Block] = {}
         """The block that took each name. Its lease stays held until the outermost block ends."""
         self.connections: list[Connection] = []
+        self.pins: dict[object, _native.Fence] = {}
         self.failure: BaseException | None = None
         self.is_committing = False
+
+    def pin(self, lease: Any, fence: _native.Fence) -> None:
+        """Keeps a lease's latest fence, which prevents a detach from its write until ``unpin``."""
+        self.pins.get(lease, fence).finish()
+        self.pins[lease] = fence
+
+    def unpin(self) -> None:
+        for fence in self.pins.values():
+            fence.finish()
 
     def fail(self, error: BaseException) -> BaseException:
         """Records an error that forbids the commit, even if the body catches it."""
@@ -315,6 +325,7 @@ class Block:
         # A fence counts the retries of the entry, but can only describe one successful write.
         is_first = not self.in_body and connection is self.shared.connections[0]
         fence = self._fence if is_first else self._new_fence(self.lease)
+        self.shared.pin(self.lease, fence)
         await connection.write(fence, self.lease, start)
         connection.unverified[self] = fence
         # A holder that finds SQLite busy gives its lock back.
@@ -351,6 +362,7 @@ class Block:
         await self.verify()
         if self.options.commit and not self.is_nested:
             shared.is_committing = True
+            shared.unpin()  # a callback of the commit may pass the lease to a job
             with running_callbacks((each._client, each.lease) for each in shared.holders.values()):
                 await self.target.commit()
         self._is_settled = True
@@ -399,6 +411,7 @@ class Block:
         if _in_use.get(id(self.target.identity)) is self:
             del _in_use[id(self.target.identity)]
         if not self.is_nested:
+            self.shared.unpin()
             self.shared.holders.clear()
             self.shared.connections.clear()
         elif self.in_body and blocks:
