@@ -46,6 +46,12 @@ CLAIMS = [
         "tests/e2e/docs/test_recipes.py",
         "django-celery",
     ),
+    Claim(
+        "core/docs/recipes/cron-systemd.md",
+        ["python", "java"],
+        "tests/e2e/docs/test_recipes.py",
+        "cron-systemd",
+    ),
     Claim("core/README.md", ["rust"], "core/src/lib.rs", "README.md"),
     Claim("bindings/cli/README.md", ["sh"], "bindings/cli/tests/cli/readme.rs", "Usage", "Usage"),
     Claim(
