@@ -197,3 +197,9 @@ def test_g10_a_password_argument_names_the_cure_and_never_shows() -> None:
     with pytest.raises(TypeError, match=r"in the URL.*password_file") as error:
         fencelock.connect("redis://127.0.0.1:1/", password="hunter2")  # type: ignore[call-arg]
     assert "hunter2" not in str(error.value)
+
+
+@pytest.mark.parametrize("option", ["blocking", "blocking_timeout", "skip_if_locked"])
+def test_g10_an_option_of_other_locks_names_its_replacement(option: str) -> None:
+    with pytest.raises(TypeError, match=f"'{option}'\\. .*`"):
+        fencelock.connect("memory:").lock("a", **{option: True})  # type: ignore[arg-type]

@@ -230,6 +230,13 @@ def test_with_fakeredis_it_locks_in_the_fake_and_connects_nowhere(name: str) -> 
     assert not fake.exists(name)
 
 
+def test_a_test_may_patch_the_class_of_the_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake = fakeredis.FakeRedis(port=1)
+    monkeypatch.setattr(redis, "Redis", lambda: fake)
+    with RedisLock(redis.Redis(), "patched", timeout=600) as lock:
+        assert lock.owned()
+
+
 def is_renewing() -> bool:
     return any(thread.name == "fencelock-renewal" for thread in threading.enumerate())
 

@@ -105,18 +105,27 @@ async def connect_async(url: str | None = None, **options: Unpack[ClientOptions]
 
 
 def _connect_call(url: str | None, options: ClientOptions) -> _native.Call:
-    if options.keys() & {"username", "password"}:
-        raise TypeError(
-            "connect() takes the login in the URL, as in redis://user:password@host/. Escape the "
-            'password with urllib.parse.quote(password, safe=""), or pass `password_file=`'
-        )
     return _native.Client.connect(url, _check_option_names("connect", options, ClientOptions))
+
+
+_LOGIN = (
+    ". Put the login in the URL, as in redis://user:password@host/. Escape the password with "
+    'urllib.parse.quote(password, safe=""), or pass `password_file=`'
+)
+_CURES = {
+    "username": _LOGIN,
+    "password": _LOGIN,
+    "blocking": ". Use `lock.acquire(blocking=False)`",
+    "blocking_timeout": ". Here, `timeout` limits the wait, and redis-py's `timeout` is `ttl`",
+    "skip_if_locked": ". Decorate with `@client.lock(name).skip_if_locked`",
+}
 
 
 def _check_option_names(function: str, options: Any, allowed: Any) -> dict[str, Any]:
     """Rejects an option that the function doesn't have, as Python does."""
     for name in options.keys() - allowed.__annotations__.keys():
-        raise TypeError(f"{function}() got an unexpected keyword argument {name!r}")
+        cure = _CURES.get(name, "")
+        raise TypeError(f"{function}() got an unexpected keyword argument {name!r}{cure}")
     return dict(options)
 
 

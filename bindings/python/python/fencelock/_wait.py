@@ -9,11 +9,16 @@ from typing import Any
 from . import _native
 
 
+def uses_gevent() -> bool:
+    """Returns True if gevent has patched threads or sockets."""
+    # Another thread may still be importing the module.
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return is_patched is not None and (is_patched("threading") or is_patched("socket"))
+
+
 def wait(call: _native.Call) -> Any:
     """Makes the call and waits for its result. An exception during the wait ends the call."""
-    # Another thread may still be importing these modules.
-    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
-    if is_patched is not None and is_patched("threading"):
+    if uses_gevent():
         return _GeventBridge.of(importlib.import_module("gevent").get_hub()).wait(call)
     is_patched = getattr(sys.modules.get("eventlet.patcher"), "is_monkey_patched", None)
     if is_patched is not None and (is_patched("thread") or is_patched("socket")):

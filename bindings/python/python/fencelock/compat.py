@@ -10,6 +10,7 @@ It uses the same key as ``redis.lock.Lock``, so both exclude each other while yo
 
 import contextlib
 import functools
+import importlib
 import logging
 import math
 import ssl
@@ -32,6 +33,7 @@ from ._exit_guard import guarded_exit, pending_exit
 from ._lease import Lease
 from ._lock import Lock
 from ._python310 import Self
+from ._wait import uses_gevent
 
 __all__ = ["RedisLock"]
 
@@ -172,11 +174,18 @@ class RedisLock(redis.lock.Lock):
                 queue._native_for_call().hand_over_if_free()
 
     def _start_renewing(self, token: bytes) -> None:
-        if self.timeout:
-            self._stop_renewing(token)
+        if not self.timeout:
+            return
+        self._stop_renewing(token)
+        renew = functools.partial(self._renew_until, token=token, timeout=float(self.timeout))
+        if uses_gevent():  # its sockets belong to one thread, and threads may be unpatched
+            stop = self._renewals[token] = importlib.import_module("gevent.event").Event()
+            importlib.import_module("gevent").spawn(renew, stop)
+        else:
             stop = self._renewals[token] = threading.Event()
-            renew = functools.partial(self._renew_until, stop, token, float(self.timeout))
-            threading.Thread(target=renew, name="fencelock-renewal", daemon=True).start()
+            threading.Thread(
+                target=renew, args=[stop], name="fencelock-renewal", daemon=True
+            ).start()
 
     def _stop_renewing(self, token: str | bytes) -> None:
         stop = self._renewals.pop(bytes(self.redis.get_encoder().encode(token)), None)
@@ -233,7 +242,7 @@ _clients_lock = threading.Lock()
 
 def _client_for(client: redis.Redis) -> Client | None:
     """Returns a fencelock client for the same server, or None for fakeredis. Each pool has one."""
-    if not isinstance(client, redis.Redis):
+    if not isinstance(client, redis.client.Redis):  # a test may have patched `redis.Redis`
         kind = type(client)
         raise TypeError(
             f"RedisLock needs a redis.Redis, not {kind.__module__}.{kind.__name__}; keep "
