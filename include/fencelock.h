@@ -853,6 +853,39 @@ int32_t fencelock_lease_lost_fd(const fencelock_lease *lease);
 fencelock_code fencelock_release(fencelock_lease *lease, fencelock_error **err);
 
 /**
+ * Stops the renewals, and returns a string for fencelock_resume() in any process. The lock stays
+ * held for a full ttl from now. The lease then behaves like a released one, so releasing or
+ * freeing it leaves the lock alone. A call that fails does not end the lease.
+ *
+ * @param lease The lease.
+ * @param[out] detached ASCII letters, digits, dots and underscores, without credentials. It is
+ * valid until the lease is freed; NULL on failure.
+ * @param[out] err See fencelock_error.
+ * @return FENCELOCK_OK; FENCELOCK_UNSUPPORTED unless this is an exclusive lease of one name, on
+ * Redis (no quorum), MongoDB or memory. All other codes as in fencelock_lease_renew().
+ */
+fencelock_code fencelock_lease_detach(fencelock_lease *lease,
+                                      const char **detached,
+                                      fencelock_error **err);
+
+/**
+ * Takes over a detached lease. Only one resume of a string succeeds. The new lease has a full ttl
+ * and a higher token, and its max_hold starts again. The call tolerates an outage of 30 s.
+ *
+ * @param client The client.
+ * @param detached The string from fencelock_lease_detach(), or from detach in another language.
+ * @param[out] lease The lease, to be freed with fencelock_lease_free(); NULL on failure.
+ * @param[out] err See fencelock_error.
+ * @return FENCELOCK_OK = the lock is held. FENCELOCK_LOST when the lease was resumed before, or
+ * has ended. FENCELOCK_INVALID_ARGUMENT when the string is damaged, or comes from another kind of
+ * backend, prefix or collection. All other codes as in fencelock_acquire().
+ */
+fencelock_code fencelock_resume(fencelock_client *client,
+                                const char *detached,
+                                fencelock_lease **lease,
+                                fencelock_error **err);
+
+/**
  * Frees a lease. If you still hold the lock, the library releases it in the background and does
  * not report the result. NULL and a freed lease have no effect. In a forked child, nothing is
  * released.

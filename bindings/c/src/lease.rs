@@ -1,14 +1,17 @@
 //! Leases.
 
 use std::ffi::{CString, c_char};
+use std::future::pending;
 use std::ptr;
 use std::sync::OnceLock;
 
+use fencelock::Caller;
 use fencelock_shared::handles::HandleTarget;
 use fencelock_shared::operation::{wait, wait_for_loss};
 use fencelock_shared::{duration, operation};
 
 use crate::call::{call, free, timeout_from_ms, value_or};
+use crate::client::fencelock_client;
 use crate::errors::{fencelock_code, fencelock_error};
 use crate::pointer::{self, Opaque, OutPtr};
 use crate::text::{self, StrArg};
@@ -27,6 +30,7 @@ pub(crate) struct Lease {
     lease: operation::Lease,
     name: OnceLock<CString>,
     owner: OnceLock<CString>,
+    detached: OnceLock<CString>,
     #[cfg(unix)]
     loss_fd: crate::loss_pipe::LossFd,
 }
@@ -42,6 +46,7 @@ impl Lease {
             lease: lease.delivered(),
             name,
             owner,
+            detached: OnceLock::new(),
             #[cfg(unix)]
             loss_fd: Default::default(),
         }
@@ -236,6 +241,60 @@ pub unsafe extern "C" fn fencelock_release(
         let lease = pointer::get(lease.cast_const())?;
         lease.lease.check_process()?;
         wait(lease.lease.release(false))
+    })
+}
+
+/// Stops the renewals, and returns a string for fencelock_resume() in any process. The lock stays
+/// held for a full ttl from now. The lease then behaves like a released one, so releasing or
+/// freeing it leaves the lock alone. A call that fails does not end the lease.
+///
+/// @param lease The lease.
+/// @param[out] detached ASCII letters, digits, dots and underscores, without credentials. It is
+/// valid until the lease is freed; NULL on failure.
+/// @param[out] err See fencelock_error.
+/// @return FENCELOCK_OK; FENCELOCK_UNSUPPORTED unless this is an exclusive lease of one name, on
+/// Redis (no quorum), MongoDB or memory. All other codes as in fencelock_lease_renew().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_lease_detach(
+    lease: *mut fencelock_lease,
+    detached: *mut *const c_char,
+    err: *mut *mut fencelock_error,
+) -> fencelock_code {
+    // SAFETY: see the header's preamble on output parameters.
+    let (detached, err) = unsafe { (OutPtr::new(detached), OutPtr::new(err)) };
+    call(err, || {
+        let detached = detached.required("detached", ptr::null())?;
+        let lease = pointer::get(lease.cast_const())?;
+        detached.write(text::cached(&lease.detached, &wait(lease.lease.detach())?));
+        Ok(())
+    })
+}
+
+/// Takes over a detached lease. Only one resume of a string succeeds. The new lease has a full ttl
+/// and a higher token, and its max_hold starts again. The call tolerates an outage of 30 s.
+///
+/// @param client The client.
+/// @param detached The string from fencelock_lease_detach(), or from detach in another language.
+/// @param[out] lease The lease, to be freed with fencelock_lease_free(); NULL on failure.
+/// @param[out] err See fencelock_error.
+/// @return FENCELOCK_OK = the lock is held. FENCELOCK_LOST when the lease was resumed before, or
+/// has ended. FENCELOCK_INVALID_ARGUMENT when the string is damaged, or comes from another kind of
+/// backend, prefix or collection. All other codes as in fencelock_acquire().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_resume(
+    client: *mut fencelock_client,
+    detached: *const c_char,
+    lease: *mut *mut fencelock_lease,
+    err: *mut *mut fencelock_error,
+) -> fencelock_code {
+    // SAFETY: see the header's preamble on strings and output parameters.
+    let (detached, lease, err) =
+        unsafe { (StrArg::new(detached), OutPtr::new(lease), OutPtr::new(err)) };
+    call(err, || {
+        let lease = lease.required("lease", ptr::null_mut())?;
+        let client = pointer::get(client.cast_const())?;
+        let detached = detached.required("detached")?.to_owned();
+        lease.write_object(Lease::new(wait(client.resume(detached, Caller::here(), pending()))?))
     })
 }
 

@@ -10,17 +10,6 @@
 /* Only a hang takes longer than this, even on a busy machine. */
 enum { HANG_TIMEOUT_MS = 30000 };
 
-enum kind { CLIENT, LOCK, LEASE, WAIT, STOPWATCH };
-
-/* The objects that the steps created, by kind and name. A reused name hides the old object. */
-struct entry {
-    enum kind kind;
-    char *name;
-    void *object;
-    double started;
-    struct entry *previous;
-};
-
 /* An acquire in the background. */
 struct wait {
     pthread_mutex_t mutex;
@@ -32,34 +21,11 @@ struct wait {
     fencelock_error *error;
 };
 
-/* The state of one running case. */
-struct run {
-    const struct fixture *fixture;
-    const json_t *step;
-    size_t number;
-    struct entry *entries;
-    /* The tokens of all leases, including those that are gone. */
-    json_t *tokens;
-};
-
 /* The result of a step, as the library reports it. */
 struct outcome {
     fencelock_code code;
     fencelock_error *error;
 };
-
-static _Noreturn void fail_step(const struct run *run, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-
-static _Noreturn void fail_step(const struct run *run, const char *format, ...) {
-    char why[2048];
-    va_list values;
-    va_start(values, format);
-    vsnprintf(why, sizeof why, format, values);
-    va_end(values);
-    char *step = json_dumps(run->step, JSON_COMPACT);
-    FAIL("step %zu: %s\n  %.2000s", run->number, why, step);
-}
 
 static const char *string_argument(const struct run *run, const char *key) {
     const char *text = json_string_value(json_object_get(run->step, key));
@@ -326,6 +292,22 @@ static void do_renew(struct run *run, struct outcome *outcome) {
     outcome->code = fencelock_lease_renew(find(run, LEASE, "lease")->object, &outcome->error);
 }
 
+static void do_detach(struct run *run, struct outcome *outcome) {
+    const char *detached;
+    outcome->code = fencelock_lease_detach(find(run, LEASE, "lease")->object, &detached, &outcome->error);
+    if (outcome->code == FENCELOCK_OK)
+        store(run, DETACHED, string_argument(run, "as"), strdup(detached));
+}
+
+static void do_resume(struct run *run, struct outcome *outcome) {
+    const char *detached =
+        has_argument(run, "text") ? string_argument(run, "text") : find(run, DETACHED, "detached")->object;
+    fencelock_lease *lease;
+    outcome->code = fencelock_resume(find(run, CLIENT, "client")->object, detached, &lease, &outcome->error);
+    if (outcome->code == FENCELOCK_OK)
+        store_lease(run, string_argument(run, "as"), lease);
+}
+
 static void do_check(struct run *run, struct outcome *outcome) {
     outcome->code = fencelock_lease_check(find(run, LEASE, "lease")->object, &outcome->error);
 }
@@ -503,6 +485,8 @@ static const struct step {
     {"release", do_release},
     {"drop", do_drop},
     {"renew", do_renew},
+    {"detach", do_detach},
+    {"resume", do_resume},
     {"check", do_check},
     {"held", do_held},
     {"is_lost", do_is_lost},
@@ -572,6 +556,8 @@ static void clean_up(struct run *run) {
             fencelock_lock_free(entry->object);
         if (entry->kind == LEASE)
             fencelock_lease_free(entry->object);
+        if (entry->kind == DETACHED)
+            free(entry->object);
         if (entry->kind == WAIT) {
             struct wait *wait = entry->object;
             wait_for_end(run, wait);

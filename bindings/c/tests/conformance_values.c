@@ -173,3 +173,13 @@ bool info_matches(const json_t *shows, const fencelock_info *info, const json_t 
     }
     return true;
 }
+
+_Noreturn void fail_step(const struct run *run, const char *format, ...) {
+    char why[2048];
+    va_list values;
+    va_start(values, format);
+    vsnprintf(why, sizeof why, format, values);
+    va_end(values);
+    char *step = json_dumps(run->step, JSON_COMPACT);
+    FAIL("step %zu: %s\n  %.2000s", run->number, why, step);
+}

@@ -7,6 +7,30 @@
 
 #include "support.h"
 
+enum kind { CLIENT, LOCK, LEASE, DETACHED, WAIT, STOPWATCH };
+
+/* The objects that the steps created, by kind and name. A reused name hides the old object. */
+struct entry {
+    enum kind kind;
+    char *name;
+    void *object;
+    double started;
+    struct entry *previous;
+};
+
+/* The state of one running case. */
+struct run {
+    const struct fixture *fixture;
+    const json_t *step;
+    size_t number;
+    struct entry *entries;
+    /* The tokens of all leases, including those that are gone. */
+    json_t *tokens;
+};
+
+/* Fails the test, and names the current step. */
+_Noreturn void fail_step(const struct run *run, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
 /* Executes all steps, and fails the test on any difference. */
 void run_steps(const struct fixture *fixture, const json_t *steps);
 

@@ -201,6 +201,25 @@ static void g5_try_acquire_is_a_failure_on_a_held_lock(const void *backend) {
     fixture_teardown(&fixture);
 }
 
+static void g12_a_detached_lease_outlives_its_object(const void *unused) {
+    (void)unused;
+    fencelock_client *client = must_connect("memory:");
+    fencelock_lock *lock = new_lock(client, "job");
+    fencelock_lease *lease = must_acquire(lock);
+    const char *detached;
+    char copy[256];
+    CHECK(fencelock_lease_detach(lease, NULL, NULL) == FENCELOCK_INVALID_ARGUMENT);
+    CHECK_OK(fencelock_lease_detach(lease, &detached, &err));
+    snprintf(copy, sizeof copy, "%s", detached);
+    fencelock_lease_free(lease);
+    CHECK(fencelock_resume(client, NULL, &lease, NULL) == FENCELOCK_INVALID_ARGUMENT && lease == NULL);
+    CHECK(fencelock_resume(client, copy, NULL, NULL) == FENCELOCK_INVALID_ARGUMENT);
+    CHECK_OK(fencelock_resume(client, copy, &lease, &err));
+    fencelock_lease_free(lease);
+    fencelock_lock_free(lock);
+    fencelock_client_free(client);
+}
+
 void define_lease_tests(void) {
     TEST_EACH_BACKEND(leases, g1_g3_threads_exclude_each_other);
     TEST_EACH_BACKEND(leases, g2_the_lost_fd_is_readable_from_the_deadline_on);
@@ -209,4 +228,5 @@ void define_lease_tests(void) {
     TEST_EACH_BACKEND(leases, g7_freeing_a_lease_releases_it);
     TEST_EACH_BACKEND(leases, objects_may_be_freed_in_any_order);
     TEST_EACH_BACKEND(leases, g5_try_acquire_is_a_failure_on_a_held_lock);
+    TEST(leases, g12_a_detached_lease_outlives_its_object);
 }
