@@ -37,6 +37,7 @@ mod contract {
     mod g08_retries;
     mod g10_validation;
     mod g11_transactions;
+    mod g12_travel;
     mod host_runtimes;
     #[cfg(feature = "redis")]
     mod redis_faults;

@@ -256,3 +256,18 @@ mod in_memory {
         drop(expect_soon("the release", lock.acquire()).await.unwrap());
     }
 }
+
+#[cfg(feature = "memory")]
+#[tokio::test]
+async fn g12_a_lease_is_only_detached_outside_its_transactions() {
+    let lock = Fixture::memory().lock("a", ms(30_000)).await;
+    let detach = async |_: &mut Transaction, lease: &fencelock::Lease| {
+        assert_eq!(lease.detach().await.unwrap_err().kind(), ErrorKind::InvalidArgument);
+        Ok::<_, AnyError>(lease.check()?)
+    };
+    lock.transaction(Database::default(), detach).await.unwrap();
+    let lease = lock.acquire().await.unwrap();
+    lease.transaction(Database::default(), detach).await.unwrap();
+    lease.detach().await.unwrap();
+    assert_eq!(kind(lease.transaction(Database::default(), detach).await), ErrorKind::Lost);
+}

@@ -1,4 +1,4 @@
-//! URLs and names.
+//! URLs, names and the strings of detached leases.
 
 use fencelock::{Client, ClientOptions, ErrorKind, LockOptions};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -84,6 +84,26 @@ async fn names_in_memory_files_redis_mongodb_and_zookeeper() {
             assert_eq!(owner, Some(&Some(lease.owner())), "{name:?}");
             lease.release().await.unwrap();
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn detached_leases() {
+    let client = Fixture::memory().client().await;
+    fuzz(500, async |rng| {
+        let name = mutate::text(rng, "product/123");
+        let options = LockOptions::new().group(mutate::text(rng, "jobs"));
+        let Ok(lock) = client.lock_with(&name, options) else { return };
+        let detached = lock.acquire().await.unwrap().detach().await.unwrap();
+        let damaged = mutate::text(rng, &detached);
+        if damaged != detached {
+            let error = client.resume(&damaged).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{damaged:?}");
+        }
+        let lease = client.resume(&detached).await.unwrap();
+        assert_eq!(lease.name(), name);
+        lease.release().await.unwrap();
     })
     .await;
 }

@@ -68,4 +68,6 @@ MUTANTS = [
      "self.delay * 9 / 8", "self.delay * 2"),
     ("client: a renewal waits 2 s on a dead connection", CORE + "leases/watchdog.rs",
      "timeout.min(ttl / 2)", "timeout.min(ttl * 100)"),
+    # Leases that travel.
+    ("client: a damaged string is resumed", CORE + "protocol/detached.rs", "(detached.encode() == text)", "true"),
 ]

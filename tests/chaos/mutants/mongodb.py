@@ -179,4 +179,7 @@ MUTANTS = [
            '["$_holds", "$_queued"]', '["$_holds"]'),
     ("mongodb: the purge date falls with the clock", MONGODB + "pipeline.rs",
            '        "$purge",\n', '        { "$min": ["$purge", { "$add": ["$$NOW", 2 * PURGE_DELAY_MS] }] },\n'),
+    # Leases that travel.
+    ("mongodb: a transfer ignores a tombstone", MONGODB + "transfer.rs", '"x.o"', '"x.none"'),
+    ("mongodb: a transfer leaves no tombstone", MONGODB + "transfer.rs", "if from.needs_tombstone", "if false"),
 ]

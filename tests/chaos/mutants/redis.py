@@ -241,4 +241,9 @@ MUTANTS = [
      "  add_tombstone(ARGV[3])\n", ""),
     ("limits: the newest lease is never lost", LUA + "release.lua",
      "elseif caller_token == lost_token", "elseif caller_token == lost_token and caller_token < token"),
+    # Leases that travel.
+    ("transfer: ignores the token", LUA + "transfer.lua", "if is_other_lease or ", "if "),
+    ("transfer: ignores a tombstone", LUA + "transfer.lua", " or has_withdrawn then", " then"),
+    ("transfer: a retry fails", LUA + "transfer.lua", "elseif holder_id ~= id then", "else"),
+    ("transfer: revives a cooldown", LUA + "transfer.lua", " or is_cooldown(holder)", ""),
 ]

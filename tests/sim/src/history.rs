@@ -14,7 +14,7 @@ use crate::network::TCP_TIMEOUT;
 use crate::plan::Topology;
 use crate::workload::{self, Program, Work, random_duration};
 use crate::world::{World, trace};
-use crate::{outages, scenarios, servers};
+use crate::{outages, scenarios, servers, travel};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -34,6 +34,10 @@ pub(crate) async fn run(world: Rc<World>) {
     }
     history.outages().await;
     scenarios::run(&history.world).await;
+    if history.world.plan.topology != Topology::Quorum {
+        travel::run(&history.world).await;
+        history.closed.extend(history.world.clients.take());
+    }
     history.closed.extend(history.programs.drain(..).map(|program| program.process));
     sleep(MINUTE).await;
     for process in history.closed {

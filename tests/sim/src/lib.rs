@@ -24,6 +24,7 @@ pub mod redis;
 mod safety;
 mod scenarios;
 mod servers;
+mod travel;
 mod workload;
 mod world;
 

@@ -24,6 +24,8 @@ use crate::protocol::table::{LockRecord, LockRecordContext, Owner};
 use crate::token::Token;
 
 mod store;
+#[cfg(any(feature = "redis", feature = "mongodb"))]
+mod transfer;
 
 const FIXED_SEEDS: u64 = 8;
 const CALLS_PER_SEED: usize = 50;

@@ -87,6 +87,20 @@ async fn g1_a_handover_counts_only_after_a_poll_that_the_replicas_acknowledged()
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g12_a_resume_counts_only_after_the_replicas_acknowledged_it() {
+    let pair = RedisPair::start();
+    let client = client(&pair, 1).await;
+    let lease = lock(&client, "a", LONG_TTL).acquire().await.unwrap();
+    let detached = lease.detach().await.unwrap();
+    pair.detach_replica();
+    let resuming = tokio::spawn(async move { client.resume(&detached).await });
+    tokio::time::sleep(ms(2_500)).await;
+    assert!(!resuming.is_finished());
+    pair.attach_replica();
+    expect_soon("the lease", resuming).await.unwrap().unwrap().release().await.unwrap();
+}
+
 /// One waiter waits for replicas that don't reply. Renewals and releases of other locks must
 /// continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
