@@ -12,7 +12,7 @@ use crate::call::{run, run_detached};
 use crate::error::FencelockError;
 use crate::host::Language;
 use crate::lock::{Lock, LockOptions};
-use crate::pending::PendingConnect;
+use crate::pending::{AcquireMode, PendingAcquire, PendingConnect};
 
 /// Options of a client. A missing option has its default.
 #[derive(Clone, Debug, Default, uniffi::Record)]
@@ -52,6 +52,11 @@ impl Client {
     ) -> std::result::Result<Arc<Lock>, FencelockError> {
         let lock = self.client.lock(names, options.into_core()?)?;
         Ok(Arc::new(Lock { lock, language: self.language }))
+    }
+
+    /// Prepares to take over a detached lease.
+    pub fn resume(&self, detached: String) -> Arc<PendingAcquire> {
+        PendingAcquire::new(self.language, AcquireMode::Resume(self.client.clone(), detached))
     }
 
     /// Returns the state of one name in the backend.

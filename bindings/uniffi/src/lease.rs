@@ -78,6 +78,11 @@ impl Lease {
         run(self.lease.renew(None)).await
     }
 
+    /// Stops the renewals, and returns the string for `resume`.
+    pub async fn detach(&self) -> Result<String, FencelockError> {
+        run(self.lease.detach()).await
+    }
+
     /// Releases the lock. The release continues if the host cancels this call.
     pub async fn release(&self) -> Result<(), FencelockError> {
         run_detached(self.lease.release(false)).await

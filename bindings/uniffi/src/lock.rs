@@ -81,11 +81,11 @@ impl Lock {
         timeout: Option<f64>,
     ) -> std::result::Result<Arc<PendingAcquire>, FencelockError> {
         let limit = seconds(timeout, "timeout", TIMEOUT_RANGE)?;
-        Ok(PendingAcquire::new(self.lock.clone(), self.language, AcquireMode::Wait(limit)))
+        Ok(PendingAcquire::new(self.language, AcquireMode::Wait(self.lock.clone(), limit)))
     }
 
     /// Prepares a single attempt, which never joins the queue.
     pub fn try_acquire(&self) -> Arc<PendingAcquire> {
-        PendingAcquire::new(self.lock.clone(), self.language, AcquireMode::Once)
+        PendingAcquire::new(self.language, AcquireMode::Once(self.lock.clone()))
     }
 }

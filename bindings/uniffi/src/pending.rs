@@ -39,7 +39,6 @@ impl<T> ResultSlot<T> {
 /// taken.
 #[derive(uniffi::Object)]
 pub struct PendingAcquire {
-    lock: operation::Lock,
     language: Language,
     mode: AcquireMode,
     cancel: CancelToken,
@@ -56,17 +55,18 @@ pub struct TimeoutInfo {
     pub ahead: Option<u32>,
 }
 
-/// A single attempt, or a wait with an optional timeout.
+/// A single attempt, a wait with an optional timeout, or the resume of a detached lease.
 pub(crate) enum AcquireMode {
-    Once,
-    Wait(Option<Duration>),
+    Once(operation::Lock),
+    Wait(operation::Lock, Option<Duration>),
+    Resume(Arc<OpenClient>, String),
 }
 
 impl PendingAcquire {
-    pub(crate) fn new(lock: operation::Lock, language: Language, mode: AcquireMode) -> Arc<Self> {
+    pub(crate) fn new(language: Language, mode: AcquireMode) -> Arc<Self> {
         let (cancel, lease, timeout_info) =
             (CancelToken::default(), ResultSlot::empty(), ResultSlot::empty());
-        Arc::new(PendingAcquire { lock, language, mode, cancel, lease, timeout_info })
+        Arc::new(PendingAcquire { language, mode, cancel, lease, timeout_info })
     }
 }
 
@@ -77,11 +77,14 @@ impl PendingAcquire {
     pub async fn granted(&self) -> Result<bool, FencelockError> {
         // The host has no numeric ids for its coroutines.
         let caller = Caller::default();
-        let lease = match self.mode {
-            AcquireMode::Once => run(self.lock.try_acquire(caller)).await?,
-            AcquireMode::Wait(limit) => {
+        let lease = match &self.mode {
+            AcquireMode::Once(lock) => run(lock.try_acquire(caller)).await?,
+            AcquireMode::Resume(client, detached) => {
+                Some(run(client.resume(detached.clone(), caller, self.cancel.cancelled())).await?)
+            }
+            AcquireMode::Wait(lock, limit) => {
                 let outcome =
-                    run(self.lock.acquire(caller, limit.into(), self.cancel.cancelled())).await;
+                    run(lock.acquire(caller, (*limit).into(), self.cancel.cancelled())).await;
                 if let Err(FencelockError::Timeout(error)) = &outcome {
                     let ErrorInfo { holder, ahead, .. } = error.to_model();
                     self.timeout_info.put(Some(TimeoutInfo { holder, ahead }));

@@ -14,6 +14,7 @@ use jni::sys::{jint, jlong};
 
 use crate::bytes;
 use crate::call::{begin, cancellable, get, handle, run_sync};
+use crate::lock::caller;
 
 #[unsafe(no_mangle)]
 extern "system" fn Java_dev_fencelock_Native_connect<'l>(
@@ -86,6 +87,23 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
             options = options.group(group);
         }
         handle(Arc::new(get::<OpenClient>(client)?.lock(names, options)?))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Native_resume<'l>(
+    mut env: EnvUnowned<'l>,
+    _: JClass<'l>,
+    call_id: jlong,
+    handle: jlong,
+    thread: jlong,
+    trace: JByteArray<'l>,
+    detached: JByteArray<'l>,
+    out: JLongArray<'l>,
+) -> JByteArray<'l> {
+    begin(&mut env, &out, call_id, |env, cancelled| {
+        let detached = bytes::text(env, &detached, "detached")?;
+        Ok(get::<OpenClient>(handle)?.resume(detached, caller(env, thread, &trace)?, cancelled))
     })
 }
 

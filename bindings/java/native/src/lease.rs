@@ -11,7 +11,7 @@ use jni::objects::{JByteArray, JClass, JLongArray};
 use jni::sys::{jboolean, jint, jlong};
 
 use crate::bytes;
-use crate::call::{begin, cancellable, get, run_sync};
+use crate::call::{begin, cancellable, get, run_sync, run_sync_text};
 
 /// Writes the token of each name, in the order of the names.
 #[unsafe(no_mangle)]
@@ -28,6 +28,16 @@ extern "system" fn Java_dev_fencelock_Native_tokens<'l>(
         out.set_region(env, 0, &tokens)
     })
     .resolve::<ThrowRuntimeExAndDefault>()
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Native_name<'l>(
+    mut env: EnvUnowned<'l>,
+    _: JClass<'l>,
+    handle: jlong,
+    out: JLongArray<'l>,
+) -> JByteArray<'l> {
+    run_sync_text(&mut env, &out, |_| Ok(get::<Lease>(handle)?.name().to_owned()))
 }
 
 #[unsafe(no_mangle)]
@@ -114,6 +124,30 @@ extern "system" fn Java_dev_fencelock_Native_renew<'l>(
     begin(&mut env, &out, call_id, |_, cancelled| {
         let ttl = bytes::time(seconds, nanos, "ttl", TTL_RANGE)?;
         Ok(cancellable(cancelled, get::<Lease>(handle)?.renew(ttl)))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Native_expectLoss(
+    _: EnvUnowned<'_>,
+    _: JClass<'_>,
+    handle: jlong,
+) {
+    if let Ok(lease) = get::<Lease>(handle) {
+        lease.expect_loss();
+    }
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_dev_fencelock_Native_detach<'l>(
+    mut env: EnvUnowned<'l>,
+    _: JClass<'l>,
+    call_id: jlong,
+    handle: jlong,
+    out: JLongArray<'l>,
+) -> JByteArray<'l> {
+    begin(&mut env, &out, call_id, |_, cancelled| {
+        Ok(cancellable(cancelled, get::<Lease>(handle)?.detach()))
     })
 }
 

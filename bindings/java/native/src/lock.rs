@@ -64,7 +64,7 @@ extern "system" fn Java_dev_fencelock_Native_tryAcquire<'l>(
 }
 
 /// Returns the caller for a thread id of Java. Ids begin with 1, and -1 means no thread.
-fn caller(env: &Env<'_>, thread: jlong, trace: &JByteArray<'_>) -> Result<Caller> {
+pub(crate) fn caller(env: &Env<'_>, thread: jlong, trace: &JByteArray<'_>) -> Result<Caller> {
     let trace = bytes::maybe_text(env, trace)?;
     Ok(arguments::caller(u64::try_from(thread).ok(), trace.as_deref()))
 }

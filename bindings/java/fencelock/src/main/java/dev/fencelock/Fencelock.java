@@ -1,5 +1,6 @@
 package dev.fencelock;
 
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -209,6 +210,35 @@ public final class Fencelock implements AutoCloseable {
      */
     public RustLock acquire(String name) {
         return lock(name).acquire();
+    }
+
+    /**
+     * Takes over a lock that a program in any language has {@link RustLock#detach detached}. Only
+     * one resume succeeds. This thread then holds the lock, with a full ttl and a higher token.
+     *
+     * @param detached the string from {@code detach}
+     * @return the lock that you hold; {@link RustLock#close} releases it
+     * @throws LockLostException if the lock was resumed before, has expired or was force-released
+     * @throws InvalidArgumentException if the string is damaged, or is for another backend or prefix
+     * @throws UnsupportedException if the backend can't detach locks
+     * @throws UnavailableException after an outage of 30 s; the lock may then be released
+     * @throws CancelledException if the thread is interrupted; the lock may then be released
+     */
+    public RustLock resume(String detached) {
+        byte[] text = Arguments.utf8(Objects.requireNonNull(detached, "detached"), "detached");
+        byte[] trace = Tracing.active();
+        long thread = NamedLock.currentThreadId();
+        long resumed = await((callId, out) -> Native.resume(callId, handle, thread, trace, text, out)).value();
+        try {
+            byte[] name = Call.now((callId, out) -> Native.name(resumed, out)).details();
+            LockScope scope = new LockScope(new String(name, StandardCharsets.UTF_8), LockOptions.defaults());
+            NativeLease lease = new NativeLease(scope, resumed, false, Thread.currentThread());
+            return RustLock.of(holdRegistry.register(lease, false));
+        } catch (RuntimeException | Error e) {
+            // The program never gets this lock, so nothing else would release it.
+            Native.freeLease(resumed);
+            throw e;
+        }
     }
 
     /**

@@ -54,6 +54,9 @@ final class HoldRegistry {
         /** For each name, the lost lease that this one has replaced, or null. */
         private final OwnedLease[] replaced;
 
+        /** True while the lease takes no new holds, because they would end with the detach. */
+        private boolean detaching;
+
         private OwnedLease(NativeLease lease) {
             this.owner = lease.thread == null ? lease : lease.thread;
             this.lease = lease;
@@ -160,6 +163,27 @@ final class HoldRegistry {
             return done;
         }
 
+        /** Detaches the lease and ends this hold, which must be the only one. */
+        String detach() {
+            synchronized (HoldRegistry.this) {
+                if (owned.holds.size() > 1) {
+                    throw new InvalidArgumentException(
+                            "lock \"" + owned.lease.name + "\": can't be detached, because its thread holds it"
+                                    + " more than once. Acquire it only once, outside any @Locked method");
+                }
+                owned.detaching = true;
+            }
+            try {
+                String detached = owned.lease.detach();
+                abandon();
+                return detached;
+            } finally {
+                synchronized (HoldRegistry.this) {
+                    owned.detaching = false;
+                }
+            }
+        }
+
         /** Releases a hold that the program never got. */
         void abandon() {
             if (markReleased() && wasLast) {
@@ -194,7 +218,7 @@ final class HoldRegistry {
      */
     synchronized Hold reenter(LockScope scope, boolean forUnlock) {
         OwnedLease owned = ofThisThread(scope);
-        return owned != null && isHeld(owned)
+        return owned != null && !owned.detaching && isHeld(owned)
                 ? new Hold(owned, forUnlock, scope.limit())
                 : null;
     }

@@ -268,7 +268,8 @@ public final class NamedLock implements Lock, TransactionRunner {
 
     /**
      * Waits like {@link #tryLock(long, TimeUnit)}, for a lock that expires after {@code leaseTime}.
-     * As in Redisson, the watchdog doesn't renew that lock, and you needn't unlock it.
+     * As in Redisson, the watchdog doesn't renew that lock, and you needn't unlock it. Its expiry
+     * logs no warning.
      *
      * <p>If this thread already holds a fixed lock, the call {@link #renew(Duration) extends} it to
      * {@code leaseTime} from now. A nested call never turns the watchdog on or off.
@@ -295,7 +296,12 @@ public final class NamedLock implements Lock, TransactionRunner {
                 // The thread acquires the lock anew.
             }
         }
-        return fixed.tryLock(waitTime, unit);
+        boolean acquired = fixed.tryLock(waitTime, unit);
+        NativeLease latest = client.holdRegistry.lease(scope);
+        if (latest != null && latest != own) {
+            latest.expectLoss();
+        }
+        return acquired;
     }
 
     private static Duration toTimeout(long time, TimeUnit unit) {
@@ -503,7 +509,7 @@ public final class NamedLock implements Lock, TransactionRunner {
     /**
      * Returns the id of this thread. For a virtual thread, native code would only see the carrier.
      */
-    private static long currentThreadId() {
+    static long currentThreadId() {
         return Thread.currentThread().getId();
     }
 

@@ -58,6 +58,7 @@ final class Native {
         cancel(0);
         isHeld(0);
         isLost(0);
+        expectLoss(0);
         freeLease(0);
         LockSupport.unpark(null);
         Cleanable.keepReachable(Consumer.class);
@@ -100,6 +101,8 @@ final class Native {
             byte[] group,
             long[] out);
 
+    static native byte[] resume(long callId, long client, long thread, byte[] trace, byte[] detached, long[] out);
+
     static native byte[] inspect(long callId, long client, byte[] name, long[] out);
 
     static native byte[] list(long callId, long client, long[] out);
@@ -131,6 +134,8 @@ final class Native {
     /** Writes the token of each name, in the order of the names' bytes. */
     static native void tokens(long lease, long[] tokens);
 
+    static native byte[] name(long lease, long[] out);
+
     static native byte[] owner(long lease);
 
     /** Returns the trace that held the lock before, or null. */
@@ -145,6 +150,10 @@ final class Native {
     static native byte[] check(long lease, long[] out);
 
     static native byte[] renew(long callId, long lease, long seconds, int nanos, long[] out);
+
+    static native void expectLoss(long lease);
+
+    static native byte[] detach(long callId, long lease, long[] out);
 
     static native byte[] release(long callId, long lease, boolean endsBlock, long[] out);
 

@@ -145,7 +145,7 @@ final class NativeLease {
                 }
             }
         }
-        throw new LockLostException("lock \"" + name + "\": it was released");
+        throw new LockLostException("lock \"" + name + "\": it was released or detached");
     }
 
     /** Returns the handle, also of a lost lease. Throws if the lease was released. */
@@ -187,11 +187,25 @@ final class NativeLease {
 
     /** Extends the lease to {@code ttl} from now, or to its own ttl for null. */
     void renew(Duration ttl) {
+        request(startRenew(ttl));
+    }
+
+    String detach() {
+        Call.Reply reply = request((callId, out) -> Native.detach(callId, handle, out));
+        return new String(reply.details(), StandardCharsets.UTF_8);
+    }
+
+    /** Turns the warning "lease lost" off. */
+    void expectLoss() {
+        Native.expectLoss(handle);
+    }
+
+    private Call.Reply request(Call.Start start) {
         if (cleanup.released) {
             check();
         }
         try {
-            Call.awaitOrCancel(startRenew(ttl));
+            return Call.awaitOrCancel(start);
         } catch (LockLostException lost) {
             reportHeld();
             throw lost;

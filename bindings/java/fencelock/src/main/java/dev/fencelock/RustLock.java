@@ -161,9 +161,29 @@ public final class RustLock implements AutoCloseable, TransactionRunner {
         unreleasedLease().renew(Objects.requireNonNull(ttl, "ttl"));
     }
 
+    /**
+     * Renews the lock once, stops its renewals, and returns a string for {@link Fencelock#resume}.
+     * The lock stays held for a full ttl. For more time, call {@link #renew(Duration)} first.
+     *
+     * <p>This object then behaves like a released lock, so {@link #close} does nothing. If the call
+     * fails, you still have to close it.
+     *
+     * @return ASCII text without an address or credentials
+     * @throws UnsupportedException unless this is an exclusive lock of one name, on Redis, MongoDB
+     *     or {@code memory:}; a quorum is unsupported too
+     * @throws InvalidArgumentException inside a fenced transaction, or if the thread has other holds
+     * @throws LockLostException if the lock was lost, released or detached
+     * @throws UnavailableException after an outage of 30 s
+     * @throws CancelledException if the thread is interrupted; you still hold the lock
+     */
+    public String detach() {
+        check();
+        return hold.detach();
+    }
+
     private NativeLease unreleasedLease() {
         if (hold.isReleased()) {
-            throw new LockLostException("lock \"" + name() + "\": you have released it");
+            throw new LockLostException("lock \"" + name() + "\": you have released or detached it");
         }
         return lease;
     }

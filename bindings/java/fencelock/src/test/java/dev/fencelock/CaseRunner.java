@@ -48,6 +48,8 @@ final class CaseRunner implements AutoCloseable {
         STEPS.put("release", (w, s) -> w.lease(s).release());
         STEPS.put("drop", (w, s) -> fail("Java can't drop a lease"));
         STEPS.put("renew", (w, s) -> w.lease(s).renew());
+        STEPS.put("detach", (w, s) -> w.detached.put(alias(s), w.lease(s).detach()));
+        STEPS.put("resume", CaseRunner::resume);
         STEPS.put("check", (w, s) -> w.lease(s).check());
         STEPS.put("held", (w, s) -> expect(s, w.lease(s).isHeld()));
         STEPS.put("is_lost", (w, s) -> expect(s, w.lease(s).isLost()));
@@ -71,6 +73,7 @@ final class CaseRunner implements AutoCloseable {
     private final List<Fencelock> allClients = new ArrayList<>();
     private final Map<String, NamedLock> locks = new HashMap<>();
     private final Map<String, RustLock> leases = new HashMap<>();
+    private final Map<String, String> detached = new HashMap<>();
     private final Map<String, Long> tokens = new HashMap<>();
     private final Map<String, CompletableFuture<RustLock>> waiting = new HashMap<>();
     private final Map<String, Long> stopwatches = new HashMap<>();
@@ -226,6 +229,11 @@ final class CaseRunner implements AutoCloseable {
         NamedLock lock = locks.get(step.get("lock").asText());
         Duration limit = optionalTime(step, "timeout_ms");
         storeLease(alias(step), limit == null ? lock.acquire() : lock.acquire(limit));
+    }
+
+    private void resume(JsonNode step) {
+        String text = step.has("text") ? step.get("text").asText() : detached.get(step.get("detached").asText());
+        storeLease(alias(step), client(step).resume(text));
     }
 
     private void tryAcquire(JsonNode step) {

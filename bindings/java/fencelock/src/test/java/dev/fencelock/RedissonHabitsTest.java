@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
@@ -96,6 +97,25 @@ class RedissonHabitsTest {
             assertThrows(UnavailableException.class, other.lock("a")::isLocked);
             server.thaw();
             lock.unlock();
+        }
+    }
+
+    @Test
+    @Tag("slow")
+    void theEndOfALeaseTimeLogsNoWarning() throws Exception {
+        open("memory");
+        List<String> lines = new CopyOnWriteArrayList<>();
+        Native.LOG.setFilter(line -> lines.add(line.getMessage()));
+        try {
+            NamedLock quiet = client.lock("quiet");
+            NamedLock loud = client.lock("loud", LockOptions.defaults().ttl(Duration.ofMillis(100)).renew(false));
+            assertTrue(quiet.tryLock(20, 1, SECONDS));
+            quiet.lost().get(20, SECONDS);
+            loud.lock();
+            Support.awaitTrue(() -> lines.toString().contains("loud"));
+            assertFalse(lines.toString().contains("quiet"));
+        } finally {
+            Native.LOG.setFilter(null);
         }
     }
 

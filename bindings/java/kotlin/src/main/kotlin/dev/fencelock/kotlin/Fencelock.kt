@@ -91,6 +91,22 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         return Lock(this, names.first(), lock)
     }
 
+    /**
+     * Takes over the lease behind a string from [Lease.detach], with a full ttl and a higher token.
+     * Only one resume succeeds. A cancelled call releases the lock if its request took effect.
+     *
+     * @throws LockLostException if the lease was resumed before, has expired or was force-released
+     * @throws InvalidArgumentException if the string is damaged, or is for another backend or prefix
+     * @throws UnsupportedException if the backend can't detach leases
+     * @throws UnavailableException after an outage of 30 s; the lock may then be released
+     */
+    public suspend fun resume(detached: String): Lease =
+        client.resume(detached.requireUtf8("detached")).use { pending ->
+            translateErrors { pending.granted() }
+            val lease = checkNotNull(pending.takeLease())
+            Lease(this, lease.name(), lease)
+        }
+
     /** Returns the state of one name in the backend. */
     public suspend fun inspect(name: String): LockInfo =
         LockInfo.of(translateErrors { client.inspect(name.requireUtf8("name")) })

@@ -87,6 +87,20 @@ public class Lease internal constructor(
     public suspend fun renew(): Unit = translateErrors { lease.renew() }
 
     /**
+     * Renews the lease once, stops its renewals, and returns a string for [Fencelock.resume]. The
+     * lock stays held for a full ttl. This object then behaves like a released lease.
+     *
+     * Release the lease if the call fails or is cancelled. After a late cancellation, the lock only
+     * ends with its ttl.
+     *
+     * @throws UnsupportedException unless this is an exclusive lease of one name, on Redis, MongoDB
+     *   or `memory:`; a quorum is unsupported too
+     * @throws LockLostException if the lock was lost, released or detached
+     * @throws UnavailableException after an outage of 30 s
+     */
+    public suspend fun detach(): String = translateErrors { lease.detach() }
+
+    /**
      * Releases the lock and hands it to the next waiter. [isHeld] is false from the call on.
      * After a success, another call does nothing. After an error, it tries again. A cancelled
      * coroutine also completes the release.

@@ -56,6 +56,11 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
             "release" to { lease(it).release() },
             "drop" to { fail<Unit>("a collector decides when; no capability") },
             "renew" to { lease(it).renew() },
+            "detach" to { detached[it.name] = lease(it).detach() },
+            "resume" to { step ->
+                val text = step["text"]?.asText() ?: detached.getValue(step["detached"].asText())
+                storeLease(step.name, client(step).resume(text))
+            },
             "check" to { lease(it).check() },
             "held" to { expect(it, lease(it).isHeld) },
             "is_lost" to { expect(it, lease(it).isLost) },
@@ -129,6 +134,7 @@ internal class CaseRunner(backend: String, directory: Path, scope: CoroutineScop
     private val leases = mutableMapOf<String, Lease>()
     private val tokens = mutableMapOf<String, ULong>()
     private val waiting = mutableMapOf<String, Deferred<Lease>>()
+    private val detached = mutableMapOf<String, String>()
     private val stopwatches = mutableMapOf<String, TimeMark>()
 
     /** Runs the calls that a step starts. A call that fails doesn't cancel the others. */

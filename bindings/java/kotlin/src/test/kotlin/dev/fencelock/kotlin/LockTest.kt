@@ -78,6 +78,17 @@ class LockTest {
     }
 
     @Test
+    fun g12ADetachNeitherCancelsNorFailsItsBlock() = test {
+        with("memory") { client ->
+            val detached = client.lock("a").withLock { lease ->
+                lease.detach().also { assertFalse(lease.lost()) }
+            }
+            client.resume(detached).use { assertEquals("a", it.name) }
+            awaitFree(client, "a")
+        }
+    }
+
+    @Test
     fun g2ALossIsReportedAtTheDeadlineAndIsFinal() = test {
         with("memory") { client ->
             // A stall can outlast the short ttl, so the time before the deadline needs a long one.

@@ -4,6 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.fencelock.Fencelock;
+import dev.fencelock.InvalidArgumentException;
 import dev.fencelock.LockLostException;
 import dev.fencelock.NamedLock;
 import dev.fencelock.RustLock;
@@ -13,7 +14,7 @@ import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
-/** Methods on a thread that has lost their lock. */
+/** Methods on a thread that loses or detaches their lock. */
 class LostLockTest {
     private final App app = new App().beans(Jobs.class).start();
     private final Jobs jobs = app.bean(Jobs.class);
@@ -55,6 +56,14 @@ class LostLockTest {
         assertThrows(LockLostException.class, () -> jobs.run(outer));
         jobs.run(() -> runs.add("next"));
         assertThat(runs).containsExactly("afresh", "next");
+    }
+
+    @Test
+    void g12AMethodReentersAResumedLockAndPreventsItsDetach() {
+        try (RustLock held = app.bean(Fencelock.class).resume(app.other().acquire("job").detach())) {
+            jobs.run(() -> assertThrows(InvalidArgumentException.class, held::detach));
+            app.other().resume(held.detach()).close();
+        }
     }
 
     @Test
