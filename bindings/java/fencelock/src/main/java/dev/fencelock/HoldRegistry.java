@@ -304,9 +304,11 @@ final class HoldRegistry {
             return null;
         }
         Hold hold = owned.newest(scope, true);
-        OwnedLease lost = owned.replaced[owned.lease.scope.names().indexOf(scope.name())];
-        if (hold == null && lost != null) {
-            hold = lost.newest(scope, true);
+        // No `indexOf`, because it allocates an iterator.
+        for (int i = 0; hold == null && i < owned.replaced.length; i++) {
+            if (owned.replaced[i] != null && owned.lease.scope.names().get(i).equals(scope.name())) {
+                hold = owned.replaced[i].newest(scope, true);
+            }
         }
         return hold == null ? owned.newest(scope, false) : hold;
     }

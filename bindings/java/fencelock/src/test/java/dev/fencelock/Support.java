@@ -17,6 +17,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 
@@ -236,6 +237,8 @@ final class Support {
 
         /** Waits for a silent exit with this code, and returns the rest of the output. */
         String end(int code) throws Exception {
+            // JUnit's timeout can't end a read from a program that hangs.
+            CompletableFuture.delayedExecutor(3, TimeUnit.MINUTES).execute(this::close);
             String rest = String.join("\n", output.lines().toList());
             String errors =
                     String.join(
