@@ -54,12 +54,12 @@ impl Lease {
     /// For a lease over several names, it is the token of the first one; see
     /// [`tokens`](Lease::tokens).
     pub fn token(&self) -> Token {
-        self.0.leases.first().token
+        self.0.leases.first().fencing_token
     }
 
     /// Returns each name of the lock with its fencing token.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = (&str, Token)> {
-        self.0.leases.iter().map(|held| (held.waiter.name.as_str(), held.token))
+        self.0.leases.iter().map(|held| (held.waiter.name.as_str(), held.fencing_token))
     }
 
     /// Returns the name of the lock. For a lock over several names, returns the one that sorts

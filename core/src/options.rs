@@ -31,6 +31,7 @@ const MAX_LIMIT: u32 = 1_000_000;
 /// | `min_hold` | none | up to 24 h; not with ZooKeeper |
 /// | `limit` | 1 | 1 to 1,000,000 |
 /// | `shared` | no | can't be combined with `limit` |
+/// | `fair` | `true` | `false` only for an exclusive lock with renewals and without `min_hold` |
 /// | `metadata` | host, pid, language | up to 256 bytes without control characters |
 /// | `group` | the name up to its first `/` | same limits as `metadata` |
 #[derive(Clone, Debug)]
@@ -42,6 +43,7 @@ pub struct LockOptions {
     pub(crate) min_hold: Duration,
     limit: Option<u32>,
     is_shared: bool,
+    pub(crate) fair: bool,
     pub(crate) metadata: Option<Arc<str>>,
     pub(crate) group: Option<Arc<str>>,
 }
@@ -56,6 +58,7 @@ impl Default for LockOptions {
             min_hold: Duration::ZERO,
             limit: None,
             is_shared: false,
+            fair: true,
             metadata: None,
             group: None,
         }
@@ -140,6 +143,21 @@ impl LockOptions {
         self
     }
 
+    /// Sets whether waiters get the lock in order across clients. Default `true`.
+    ///
+    /// With `false`, a release passes the lock to this client's next waiter without a request. After
+    /// 16 callers or 100 ms, the lock returns to the backend's queue. Each caller gets its own token.
+    ///
+    /// Such a release can't report a loss that only the backend knows of, and
+    /// [`inspect`](crate::Client::inspect) may name an earlier caller.
+    ///
+    /// `false` is an `InvalidArgument` with `shared`, a `limit` above 1, `min_hold` or `renew(false)`.
+    #[must_use]
+    pub fn fair(mut self, fair: bool) -> Self {
+        self.fair = fair;
+        self
+    }
+
     /// Sets a short text that [`inspect`](crate::Client::inspect) shows with the holder. Default:
     /// host, process id and language.
     #[must_use]
@@ -159,6 +177,7 @@ impl LockOptions {
     /// Validates these lock options against their allowed ranges and the client's settings.
     pub(crate) fn validate(mut self, settings: &Settings) -> Result<Self> {
         check_timeout(self.timeout)?;
+        self.check_fair()?;
         self.ttl = settings.check_ttl(self.ttl)?;
         if let Some(max_hold) = self.max_hold
             && max_hold <= self.ttl
@@ -197,6 +216,22 @@ impl LockOptions {
                 minutes = self.ttl.as_secs() / 60,
                 "after a crash, this ttl blocks the lock for over an hour; check the unit"
             );
+        }
+    }
+
+    fn check_fair(&self) -> Result<()> {
+        let conflicts = [
+            (self.is_shared, "shared"),
+            (self.holder_limit() > 1, "a limit above 1"),
+            (!self.min_hold.is_zero(), "min_hold"),
+            // Without renewals, a successor's lease would end before its ttl is over.
+            (!self.renew, "renew=false"),
+        ];
+        match conflicts.into_iter().find(|&(is_set, _)| is_set && !self.fair) {
+            Some((_, option)) => Err(Error::invalid(format!(
+                "fair=false can't be combined with {option}; remove one of the two options"
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -522,74 +557,4 @@ impl ClientOptions {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::settings::BackendKind;
-
-    fn code<T>(result: Result<T>) -> &'static str {
-        result.err().map_or("ok", |e| e.kind().code())
-    }
-
-    #[test]
-    fn g10_ttl_and_max_hold_are_checked_and_truncated_to_milliseconds() {
-        let ms = Duration::from_millis;
-        let settings = ClientOptions::new().into_settings(BackendKind::Memory).unwrap();
-        for (ttl, expected) in [
-            (Duration::ZERO, "INVALID_ARGUMENT"),
-            (Duration::from_nanos(1), "INVALID_ARGUMENT"),
-            (ms(99), "INVALID_ARGUMENT"),
-            (ms(100), "ok"),
-            (ms(1500), "ok"),
-            (DAY, "ok"),
-            (DAY + ms(1), "INVALID_ARGUMENT"),
-            (Duration::from_millis(1 << 53), "INVALID_ARGUMENT"),
-            (Duration::MAX, "INVALID_ARGUMENT"),
-        ] {
-            assert_eq!(code(LockOptions::new().ttl(ttl).validate(&settings)), expected, "{ttl:?}");
-        }
-        let truncated =
-            LockOptions::new().ttl(Duration::from_micros(1_500_900)).validate(&settings).unwrap();
-        assert_eq!(truncated.ttl, ms(1500));
-        let lock = LockOptions::new().ttl(ms(200));
-        assert_eq!(code(lock.clone().max_hold(ms(200)).validate(&settings)), "INVALID_ARGUMENT");
-        assert_eq!(code(lock.clone().max_hold(ms(201)).validate(&settings)), "ok");
-        assert_eq!(code(lock.clone().metadata("a\nb").validate(&settings)), "INVALID_ARGUMENT");
-        assert_eq!(code(lock.metadata("x".repeat(257)).validate(&settings)), "INVALID_ARGUMENT");
-    }
-
-    #[test]
-    fn g10_limits_and_min_hold_are_checked_against_what_the_backend_supports() {
-        use BackendKind::{File, Memory, MongoDb, Quorum, Redis, ZooKeeper};
-        let lock = LockOptions::new;
-        for (options, kinds, expected) in [
-            (lock().limit(0), &[Memory] as &[BackendKind], "INVALID_ARGUMENT"),
-            (lock().limit(1), &[Memory, File, Redis, Quorum, MongoDb, ZooKeeper], "ok"),
-            (lock().limit(MAX_LIMIT), &[Memory, File, Redis, MongoDb, ZooKeeper], "ok"),
-            (lock().limit(MAX_LIMIT + 1), &[Memory], "INVALID_ARGUMENT"),
-            (lock().limit(2).shared(), &[Memory], "INVALID_ARGUMENT"),
-            (lock().shared(), &[Quorum], "UNSUPPORTED"),
-            (lock().min_hold(DAY), &[Memory, File, Redis, MongoDb], "ok"),
-            (lock().min_hold(DAY + *TTL_RANGE.start()), &[Memory], "INVALID_ARGUMENT"),
-            (lock().min_hold(Duration::from_secs(31)), &[Quorum], "INVALID_ARGUMENT"),
-            (lock().min_hold(Duration::from_secs(30)), &[Quorum], "ok"),
-            (lock().min_hold(Duration::from_secs(1)), &[ZooKeeper], "UNSUPPORTED"),
-        ] {
-            for &kind in kinds {
-                let settings = ClientOptions::new().into_settings(kind).unwrap();
-                let validated = options.clone().validate(&settings);
-                assert_eq!(code(validated), expected, "{kind}: {options:?}");
-            }
-        }
-        let plain = ClientOptions::new().node_layout(NodeLayout::Plain);
-        let plain = plain.into_settings(ZooKeeper).unwrap();
-        assert_eq!(code(lock().shared().validate(&plain)), "UNSUPPORTED");
-    }
-
-    #[test]
-    fn g10_waits_are_at_most_ten_years() {
-        assert_eq!(code(check_timeout(None)), "ok");
-        assert_eq!(code(check_timeout(Some(Duration::ZERO))), "ok");
-        assert_eq!(code(check_timeout(Some(MAX_TIMEOUT))), "ok");
-        assert_eq!(code(check_timeout(Some(Duration::MAX))), "INVALID_ARGUMENT");
-    }
-}
+mod tests;

@@ -23,6 +23,7 @@ mod common;
 mod contract {
     #[cfg(feature = "redis")]
     mod blocking_threads;
+    mod cohorts;
     mod crowd;
     mod diagnostics;
     #[cfg(feature = "file")]

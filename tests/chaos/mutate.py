@@ -75,7 +75,7 @@ REDIS_SELECTIONS = [
 SIMULATED = "simulated: "
 MAX_SEEDS = 20_000
 # The central ones must fail within the seeds of `make test`; see tests/sim/tests/seeds.rs.
-FIXED_SEEDS = 80
+FIXED_SEEDS = 92
 # Other mutants get this many seeds if no test catches them, unless they have one of these prefixes.
 LAST_RESORT_SEEDS = 2_000
 UNSIMULATED = ("mongodb:", "zookeeper:", "transaction:")

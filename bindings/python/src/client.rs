@@ -58,6 +58,7 @@ impl Client {
                 "ttl" => options.ttl(seconds(duration::TTL_RANGE)?),
                 "timeout" => options.timeout(convert::timeout(&value)?),
                 "renew" => options.renew(convert::flag(&value, name)?),
+                "fair" => options.fair(convert::flag(&value, name)?),
                 "max_hold" => options.max_hold(seconds(convert::MAX_HOLD)?),
                 "min_hold" => options.min_hold(seconds(duration::MIN_HOLD_RANGE)?),
                 "limit" => options.limit(arguments::limit(convert::integer(&value, name)? as f64)?),

@@ -148,7 +148,7 @@ class CaseRunner:
 
     def lock(self, step: Object) -> None:
         times = dict.fromkeys(("timeout_ms", "ttl_ms", "max_hold_ms", "min_hold_ms"), seconds)
-        options = given(step, renew=bool, limit=int, shared=bool, metadata=str, **times)
+        options = given(step, renew=bool, limit=int, shared=bool, fair=bool, metadata=str, **times)
         client = self.clients[step["client"]]
         self.locks[step["as"]] = client.lock(step["name"], **options)
 

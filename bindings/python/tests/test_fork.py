@@ -287,3 +287,22 @@ with tempfile.TemporaryDirectory() as folder:
 """
     with Program(wrapper, fork_url, name) as program:
         program.end()
+
+
+def test_g9_a_child_passes_on_no_unfair_lease(fork_url: str, name: str) -> None:
+    code = """
+lock = client.lock(name, fair=False)
+lease = lock.acquire()
+waiter = threading.Thread(target=lambda: lock.acquire().release())
+waiter.start()
+pid = os.fork()
+if pid == 0:
+    forked(lease.release)
+    del lease
+    assert lock.try_acquire() is None
+    os._exit(0)
+assert_child_succeeds(pid)
+lease.release()
+waiter.join()
+"""
+    run(code, fork_url, name)

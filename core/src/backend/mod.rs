@@ -77,7 +77,8 @@ pub(crate) trait EventSink: Send + Sync {
 ///
 /// Events that aren't replies go to the [`EventSink`] that the backend was created with.
 pub(crate) trait Backend: Send + Sync + 'static {
-    /// Makes one attempt to acquire the lock for a waiter.
+    /// Makes one attempt to acquire the lock for a waiter. An exclusive grant reserves
+    /// [`Token::BLOCK`] tokens, except in `memory:`.
     fn acquire(&self, waiter: &Arc<LockRequest>, mode: AcquireMode) -> ReplyFuture<AcquireReply>;
 
     /// Releases a lease, or withdraws a waiter if `token` is `None`.

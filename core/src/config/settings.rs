@@ -52,6 +52,14 @@ impl BackendKind {
         matches!(self, BackendKind::MongoDb | BackendKind::ZooKeeper).then_some(32)
     }
 
+    /// Returns true if each exclusive grant reserves a block of tokens, as a cohort needs.
+    ///
+    /// `memory:` has no request to save. It also grants so fast that blocks would outrun the clock,
+    /// and its tokens would then fall after a restart.
+    pub(crate) fn reserves_token_blocks(self) -> bool {
+        self != BackendKind::Memory
+    }
+
     /// Returns true if leases are tied to a session that the backend keeps alive.
     ///
     /// The watchdog doesn't renew such leases. The backend extends them through

@@ -128,7 +128,7 @@ impl Fence {
         }
         let leases = self.leases.insert(lease.leases().clone());
         let mut rows: Vec<_> =
-            leases.iter().map(|held| (held.waiter.name.clone(), held.token)).collect();
+            leases.iter().map(|held| (held.waiter.name.clone(), held.fencing_token)).collect();
         rows.sort();
         self.is_writing = true;
         let attempt = Attempt { rows, dialect, start, id: OwnerId::random() };
@@ -172,12 +172,16 @@ impl Fence {
         Moment { now: Instant::now(), is_held: self.leases.as_ref().is_some_and(LeaseSet::is_held) }
     }
 
-    /// Spares a lease its cooldown if the lease ends before any work has run.
+    /// Spares a lease its cooldown if the lease ends before any work has run. Also ends its cohort,
+    /// whose other tokens may be just as stale.
     fn pass_on(&self, result: Result<Action>) -> Result<Action> {
         let ends_lease =
             matches!(result, Err(_) | Ok(Action::Rethrow | Action::Retry { release: true, .. }));
         if ends_lease && self.is_writing && self.machine.owns_lease() {
-            self.leases.iter().flat_map(LeaseSet::iter).for_each(|held| held.skip_min_hold());
+            for held in self.leases.iter().flat_map(LeaseSet::iter) {
+                held.skip_min_hold();
+                held.end_cohort();
+            }
         }
         result
     }

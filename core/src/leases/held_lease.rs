@@ -1,12 +1,13 @@
 //! The state of a held lease, shared by its holder, the watchdog and the backend's notifications.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 
 use super::counters::{Counters, LossReason};
+use super::local_queues::QueueEntry;
 use crate::options::LockOptions;
 use crate::protocol::messages::{LockRequest, ReleaseReply, Renewal};
 use crate::protocol::timing::{Validity, deadline, drift_margin};
@@ -39,7 +40,14 @@ pub(crate) enum LeaseState {
 /// A lease on one name.
 pub(crate) struct HeldLease {
     pub(crate) waiter: Arc<LockRequest>,
+    /// The token by which the backend knows the grant.
     pub(crate) token: Token,
+    /// The token that the holder sees. It is higher than `token` for a successor in a cohort.
+    pub(crate) fencing_token: Token,
+    /// The right to pass the grant on within a cohort. A fair lease has no mutex.
+    cohort_entry: Option<std::sync::Mutex<Option<QueueEntry>>>,
+    /// True if the backend has revoked the grant, even after this lease's release.
+    is_revoked: AtomicBool,
     /// The timeout of one request for this lease.
     pub(crate) request_timeout: Duration,
     /// True if the watchdog renews the lease.
@@ -88,6 +96,9 @@ impl HeldLease {
         HeldLease {
             waiter,
             token: grant.token,
+            fencing_token: grant.token,
+            cohort_entry: None,
+            is_revoked: AtomicBool::new(false),
             request_timeout,
             auto_renew: options.renew,
             max_hold: options.max_hold,
@@ -107,6 +118,28 @@ impl HeldLease {
             changed: Notify::new(),
             release_mutex: Mutex::new(()),
         }
+    }
+
+    /// Makes this lease the holder of a cohort, if there is an `entry`.
+    pub(super) fn in_cohort(self, entry: Option<QueueEntry>, fencing_token: Token) -> Self {
+        HeldLease { fencing_token, cohort_entry: entry.map(|entry| Some(entry).into()), ..self }
+    }
+
+    pub(super) fn lock_cohort_entry(&self) -> Option<MutexGuard<'_, Option<QueueEntry>>> {
+        Some(self.cohort_entry.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn take_cohort_entry(&self) -> Option<QueueEntry> {
+        self.lock_cohort_entry()?.take()
+    }
+
+    /// Makes this lease the last one of its cohort. Does nothing after its release.
+    pub(crate) fn end_cohort(&self) {
+        drop(self.take_cohort_entry());
+    }
+
+    pub(super) fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Acquire)
     }
 
     /// Returns the instant at which the holder got the lease.
@@ -146,10 +179,20 @@ impl HeldLease {
     /// Returns a copy of this lease with new options. `max_hold`, `min_hold` and the ttl of a
     /// non-renewing lease are counted from `now`.
     pub(crate) fn with_options(&self, options: &LockOptions, now: Instant) -> Self {
+        let copy = self.with_same_grant(options, now, self.counters.clone());
+        copy.in_cohort(self.take_cohort_entry(), self.fencing_token)
+    }
+
+    /// Returns a lease that begins at `now`, with the grant and the deadline of this lease.
+    pub(super) fn with_same_grant(
+        &self,
+        options: &LockOptions,
+        now: Instant,
+        counters: Arc<Counters>,
+    ) -> Self {
         let deadline = self.deadline();
         let grant = Grant { token: self.token, sent: now, deadline };
         let waiter = self.waiter.clone();
-        let counters = self.counters.clone();
         HeldLease::new(
             waiter,
             grant,
@@ -265,6 +308,7 @@ impl HeldLease {
     /// The watchdog logs the loss later. Logging here could deadlock, because the caller may hold a
     /// mutex that the user's log handler needs.
     pub(crate) fn mark_lost(&self, reason: LossReason) {
+        self.is_revoked.fetch_or(reason == LossReason::Revoked, Ordering::AcqRel);
         if self.transition(LeaseState::Held, LeaseState::Lost) {
             self.counters.record_loss(reason);
             self.counters.record_hold(self.acquired_at.until(Instant::now()));

@@ -7,16 +7,20 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::offer::Offer;
 use crate::diagnostics::info::{LockInfo, WaiterInfo};
 use crate::error::Result;
 use crate::name::Name;
+use crate::protocol::cohort::{Cohort, CohortKey};
 use crate::protocol::contact::Contact;
 use crate::protocol::local_queue::{Call, CallNumber, Ending, LocalQueue, Stage, Turn, Turns};
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::owner::{OwnerId, OwnerMetadata};
-use crate::protocol::waiter::WaitMachine;
-use crate::runtime::clock::Instant;
+use crate::protocol::waiter::{Grant, WaitMachine};
+use crate::runtime::clock::{Instant, sleep};
+use crate::runtime::engine::Engine;
 use crate::runtime::fork;
+use crate::token::Token;
 
 /// The time for which one inspection explains the timeouts of local waiters.
 const INSPECTION_LIFETIME: Duration = Duration::from_millis(250);
@@ -30,6 +34,8 @@ pub(crate) struct LocalQueues {
 
 struct NameState {
     queue: LocalQueue<LocalCall>,
+    /// The grant of the queue's cohort, while no caller holds it.
+    offer: Option<Offer>,
     /// The last inspection for a timeout, and the instant at which it was requested.
     inspection: Option<(Instant, Arc<LockInfo>)>,
 }
@@ -71,7 +77,8 @@ impl LocalQueues {
             receiver = Some(turn);
             LocalCall { owner: OwnerId::random(), metadata: metadata.clone(), turn: sender }
         };
-        let new = || NameState { queue: LocalQueue::new(call.started), inspection: None };
+        let new =
+            || NameState { queue: LocalQueue::new(call.started), offer: None, inspection: None };
         let mut by_name = self.by_name();
         by_name.entry(name.clone()).or_insert_with(new).queue.join(call, wait, call.started);
         drop(by_name);
@@ -115,6 +122,47 @@ impl LocalQueues {
         let _dropped_after_unlocking = std::mem::take(&mut *self.by_name());
     }
 
+    /// Ends the cohort of a name, so that its grant isn't passed on.
+    pub(crate) fn end_cohort(self: &Arc<Self>, name: &Name) {
+        self.change(name, Instant::now(), |state| {
+            state.queue.cohort = None;
+            Vec::new()
+        });
+    }
+
+    /// Changes a queue, and then wakes the calls whose local wait is over.
+    fn change(
+        self: &Arc<Self>,
+        name: &Name,
+        now: Instant,
+        change: impl FnOnce(&mut NameState) -> Turns<LocalCall>,
+    ) {
+        let mut by_name = self.by_name();
+        let Some(state) = by_name.get_mut(name) else { return };
+        let mut turns = change(state);
+        let NameState { queue, offer, .. } = state;
+        turns.append(&mut queue.advance(now));
+        let (alarm, unclaimed) = (queue.take_alarm(), offer.take_if(|_| !queue.has_offer()));
+        let _dropped_after_unlocking = queue.is_empty().then(|| by_name.remove(name));
+        drop(by_name);
+        drop(unclaimed);
+        for (local, turn) in turns {
+            let _ = local.turn.send(turn);
+        }
+        if let Some(alarm) = alarm {
+            self.clone().advance_at(name.clone(), alarm);
+        }
+    }
+
+    /// Uses the engine, because the callers of a cohort may all be blocked.
+    fn advance_at(self: Arc<Self>, name: Name, alarm: Instant) {
+        let Ok(engine) = Engine::current() else { return };
+        engine.spawn(async move {
+            sleep(Instant::now().until(alarm)).await;
+            self.change(&name, Instant::now().max(alarm), |_| Vec::new());
+        });
+    }
+
     fn by_name(&self) -> MutexGuard<'_, BTreeMap<Name, NameState>> {
         // No user code runs while this mutex is locked.
         self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
@@ -147,6 +195,7 @@ impl RequestSlots {
             limit: NO_LIMIT,
             burst: self.count,
             is_try: false,
+            cohort_key: None,
             started: Instant::now(),
             deadline: wait.acquire_deadline(),
         };
@@ -167,7 +216,7 @@ impl QueueEntry {
     /// Records that the local call is alive. Returns the backend's health, and the instant of the
     /// next heartbeat.
     pub(super) fn heartbeat(&self, now: Instant) -> (Contact, Instant) {
-        self.change(now, |queue| {
+        self.change(now, |NameState { queue, .. }| {
             queue.heartbeat(self.number, now);
             Vec::new()
         });
@@ -189,7 +238,7 @@ impl QueueEntry {
 
     /// Records the progress of the sent call, whose timer fires at `due`.
     pub(super) fn update(&self, stage: Stage, due: Instant, now: Instant) {
-        self.change(now, |queue| {
+        self.change(now, |NameState { queue, .. }| {
             queue.update(self.number, stage, due);
             Vec::new()
         });
@@ -198,12 +247,53 @@ impl QueueEntry {
     /// Moves the entry to the call's withdrawal, which must drop it by `due`.
     pub(super) fn start_leaving(&mut self, due: Instant) -> QueueEntry {
         self.update(Stage::Leaving, due, Instant::now());
+        self.take()
+    }
+
+    /// Moves the entry out, and leaves a removed one.
+    pub(super) fn take(&mut self) -> QueueEntry {
         QueueEntry { queues: self.queues.take(), name: self.name.clone(), number: self.number }
+    }
+
+    /// Makes the call the first holder of a cohort. Dropping a holder's entry ends its cohort.
+    pub(super) fn start_cohort(&self, key: CohortKey, grant: Grant, now: Instant) {
+        self.change(now, |NameState { queue, .. }| {
+            let turns = queue.leave(self.number, Ending::Granted, now);
+            queue.cohort = Some(Cohort::new(key, self.number, grant, now));
+            turns
+        });
+    }
+
+    /// Offers the holder's grant to the next waiter. Returns false if the cohort ends instead.
+    pub(super) fn pass_on(mut self, offer: impl FnOnce() -> Offer) -> bool {
+        let (now, mut is_passed) = (Instant::now(), false);
+        self.change(now, |state| {
+            is_passed = state.queue.pass_on(self.number, now);
+            if is_passed {
+                state.offer = Some(offer());
+            }
+            state.queue.leave(self.number, Ending::GaveUp, now)
+        });
+        self.queues = None;
+        is_passed
+    }
+
+    /// Takes the offer and the call's token, unless the cohort has ended.
+    pub(super) fn claim(&self, now: Instant) -> Option<(Offer, Token)> {
+        let mut claimed = None;
+        self.change(now, |NameState { queue, offer, .. }| {
+            if offer.as_ref().is_some_and(|offer| offer.previous.is_revoked()) {
+                queue.cohort = None;
+            }
+            claimed = queue.claim(self.number, now).and_then(|token| Some((offer.take()?, token)));
+            Vec::new()
+        });
+        claimed
     }
 
     /// Removes the entry of a call that has its result.
     pub(super) fn finish(&mut self, ending: Ending, now: Instant) {
-        self.change(now, |queue| queue.leave(self.number, ending, now));
+        self.change(now, |state| state.queue.leave(self.number, ending, now));
         self.queues = None;
     }
 
@@ -217,24 +307,17 @@ impl QueueEntry {
     }
 
     fn by_name(&self) -> Option<MutexGuard<'_, BTreeMap<Name, NameState>>> {
-        // In a forked child, a thread of the parent may have left the mutex locked (G9).
-        Some(self.queues.as_ref().filter(|queues| queues.pid == fork::id())?.by_name())
+        Some(self.queues()?.by_name())
     }
 
-    /// Changes the queue, and then wakes the calls whose local wait is over.
-    fn change(
-        &self,
-        now: Instant,
-        change: impl FnOnce(&mut LocalQueue<LocalCall>) -> Turns<LocalCall>,
-    ) {
-        let Some(mut by_name) = self.by_name() else { return };
-        let Some(NameState { queue, .. }) = by_name.get_mut(&self.name) else { return };
-        let mut turns = change(queue);
-        turns.append(&mut queue.advance(now));
-        let _dropped_after_unlocking = queue.is_empty().then(|| by_name.remove(&self.name));
-        drop(by_name);
-        for (local, turn) in turns {
-            let _ = local.turn.send(turn);
+    fn queues(&self) -> Option<&Arc<LocalQueues>> {
+        // In a forked child, a thread of the parent may have left the mutex locked (G9).
+        self.queues.as_ref().filter(|queues| queues.pid == fork::id())
+    }
+
+    fn change(&self, now: Instant, change: impl FnOnce(&mut NameState) -> Turns<LocalCall>) {
+        if let Some(queues) = self.queues() {
+            queues.change(&self.name, now, change);
         }
     }
 }
@@ -243,7 +326,7 @@ impl Drop for QueueEntry {
     fn drop(&mut self) {
         if self.queues.is_some() {
             let now = Instant::now();
-            self.change(now, |queue| queue.leave(self.number, Ending::GaveUp, now));
+            self.change(now, |state| state.queue.leave(self.number, Ending::GaveUp, now));
         }
     }
 }

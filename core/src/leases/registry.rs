@@ -108,8 +108,8 @@ impl EventSink for Registry {
     fn on_revoked(&self, owner: OwnerId) {
         // If the waiter hasn't processed its grant yet, there is no lease to mark as lost. Its
         // first renewal then detects the revocation.
-        let held = self.entries().by_owner.get(&owner).and_then(|entry| entry.lease().cloned());
-        if let Some(held) = held {
+        // The registry stays locked, so that no successor in a cohort replaces the lease meanwhile.
+        if let Some(held) = self.entries().by_owner.get(&owner).and_then(Entry::lease) {
             held.mark_lost(LossReason::Revoked);
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::client_inner::{ClientInner, ClientRef};
 use super::held_lease::{HeldLease, LeaseState};
 use super::local_queues::QueueEntry;
+use super::offer::Offer;
 use super::retry::Retry;
 use crate::backend::ReplyFuture;
 use crate::error::{Error, Result};
@@ -92,10 +93,22 @@ fn release_each(client: &Arc<ClientInner>, leases: &[Arc<HeldLease>]) {
 }
 
 /// Changes a held lease to [`LeaseState::Releasing`] and returns its previous state.
-fn begin_release(client: &ClientInner, held: &HeldLease) -> LeaseState {
+///
+/// Returns [`LeaseState::Released`] if the lease's cohort takes the grant, which needs no request.
+fn begin_release(client: &Arc<ClientInner>, held: &Arc<HeldLease>) -> LeaseState {
+    // A concurrent release waits here. If it saw `Releasing`, it would release the successor's grant.
+    let mut cohort_entry = held.lock_cohort_entry();
     let state = held.begin_release();
-    // Keep a lost lease in the registry, so that the watchdog logs it and cleans it up.
-    if state != LeaseState::Lost {
+    if let Some(entry) = cohort_entry.as_mut().and_then(|entry| entry.take())
+        && state == LeaseState::Held
+        && entry.pass_on(|| Offer::new(client, held))
+    {
+        held.finish_release(ReleaseReply::Released);
+        return LeaseState::Released;
+    }
+    // Keep a lost lease in the registry, so that the watchdog logs it and cleans it up. After
+    // a release, the owner id may belong to a successor.
+    if state == LeaseState::Held {
         client.registry.unregister(held.waiter.owner);
     }
     state

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::client_inner::ClientInner;
-use super::counters::Counters;
+use super::counters::{Counters, LossReason};
 use super::guard::LeaseGuard;
 use super::held_lease::HeldLease;
 use super::local_queues::QueueEntry;
@@ -22,6 +22,7 @@ use crate::diagnostics::describe::waiters_ahead;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
+use crate::protocol::cohort::CohortKey;
 use crate::protocol::contact::Contact;
 use crate::protocol::local_queue::{Call, Ending, Stage, Turn};
 use crate::protocol::messages::{AcquireMode, AcquireReply, LockRequest, Predecessor};
@@ -48,6 +49,7 @@ pub(super) struct Acquire<'a> {
     counters: &'a Arc<Counters>,
     metadata: OwnerMetadata,
     resumes: Option<Predecessor>,
+    cohort_key: Option<CohortKey>,
     wait: WaitMachine,
     has_restarted: bool,
     /// The trace of the holder that this call waits for, once a background request has fetched it.
@@ -82,21 +84,26 @@ impl<'a> Acquire<'a> {
             request_timeout: client.settings.request_timeout,
         };
         let wait = WaitMachine::new(config, mode, now);
+        let cohort_key = (!options.fair && client.settings.backend_kind.reserves_token_blocks())
+            .then(|| CohortKey::new(options.ttl, options.metadata.as_deref()));
         let call = Call {
             number: client.local_queues.next_number(),
             limit: options.holder_limit(),
             burst: client.settings.backend_kind.burst(),
             is_try: mode == AcquireMode::Try,
+            cohort_key,
             started: now,
             deadline: wait.acquire_deadline(),
         };
-        let metadata =
+        let mut metadata =
             caller.metadata(options.metadata.as_ref().unwrap_or(&client.metadata).clone());
         let (entry, turn) = match resumes {
             // The local waiters wait for this very lease, so its resume must not wait for them.
             Some(_) => (QueueEntry::outside_queue(name), None),
             None => client.local_queues.join(name, call, &metadata),
         };
+        // A cohort's first caller may wait again during its grant, which would look like a deadlock.
+        metadata.task_id.take_if(|_| cohort_key.is_some());
         Acquire {
             client,
             name,
@@ -104,6 +111,7 @@ impl<'a> Acquire<'a> {
             counters,
             metadata,
             resumes,
+            cohort_key,
             wait,
             has_restarted: false,
             holder_trace: None,
@@ -122,6 +130,12 @@ impl<'a> Acquire<'a> {
         while let Some(turn) = self.turn.take().or_else(|| self.ask_for_slot()) {
             match self.wait_locally(turn, cancelled.as_mut()).await {
                 Ok(Turn::Send) => {}
+                Ok(Turn::Claim) => {
+                    if let Some(lease) = self.claim_offer() {
+                        // `close` may have missed this lease; see `into_lease`.
+                        return self.client.check_usable().map(|()| Some(lease));
+                    }
+                }
                 Ok(Turn::Busy) => return Ok(None),
                 // The boxes keep the future of a local waiter small.
                 Err(error) => return Err(Box::pin(self.explain_local_failure(error)).await),
@@ -135,6 +149,21 @@ impl<'a> Acquire<'a> {
                 Outcome::Restart => self.has_restarted = true,
             }
         }
+    }
+
+    /// Takes over the grant of the cohort's previous holder, unless the cohort has ended.
+    fn claim_offer(&mut self) -> Option<LeaseGuard> {
+        let now = Instant::now();
+        let (offer, token) = self.entry.claim(now)?;
+        let held = offer.previous.with_same_grant(self.options, now, self.counters.clone());
+        let held = Arc::new(held.in_cohort(Some(self.entry.take()), token));
+        self.client.add_lease(&held, RenewPolicy::Never);
+        // A revocation since the claim has only reached the previous lease.
+        if offer.previous.is_revoked() {
+            held.mark_lost(LossReason::Revoked);
+        }
+        offer.accept();
+        Some(LeaseGuard::new(held, self.client.clone(), None))
     }
 
     /// Returns the receiver of the call's turn if the call must wait for a request slot.
@@ -249,7 +278,8 @@ impl<'a, 'b> Waiter<'a, 'b> {
         let client = self.acquire.client;
         let mut event = Event::Started { jitter: self.request.owner.fraction() };
         loop {
-            let (Acquire { wait, entry, slot, .. }, now) = (&mut *self.acquire, Instant::now());
+            let (Acquire { wait, entry, slot, cohort_key, .. }, now) =
+                (&mut *self.acquire, Instant::now());
             let action = wait.handle(event, now);
             let news = wait.take_news();
             entry.report(&news);
@@ -274,7 +304,10 @@ impl<'a, 'b> Waiter<'a, 'b> {
                     event = self.next_event(until, cancelled.as_mut()).await;
                 }
                 Action::Hold(grant) => {
-                    entry.finish(Ending::Granted, now);
+                    match *cohort_key {
+                        Some(key) => entry.start_cohort(key, grant, now),
+                        None => entry.finish(Ending::Granted, now),
+                    }
                     return self.into_lease(grant).map(Outcome::Held);
                 }
                 Action::Busy => {
@@ -352,8 +385,9 @@ impl<'a, 'b> Waiter<'a, 'b> {
 
     fn into_lease(mut self, grant: Grant) -> Result<LeaseGuard> {
         self.is_settled = true;
+        let cohort_entry = self.acquire.cohort_key.map(|_| self.acquire.entry.take());
         let Acquire { client, options, counters, wait, holder_trace, .. } = &*self.acquire;
-        let held = Arc::new(HeldLease::new(
+        let held = HeldLease::new(
             self.request.clone(),
             grant,
             options,
@@ -361,7 +395,8 @@ impl<'a, 'b> Waiter<'a, 'b> {
             wait.leftover() == Leftover::Unanswered,
             Instant::now(),
             Arc::clone(counters),
-        ));
+        );
+        let held = Arc::new(held.in_cohort(cohort_entry, grant.token));
         client.add_lease(&held, RenewPolicy::Never);
         let lease = LeaseGuard::new(held, Arc::clone(client), holder_trace.clone());
         // `close` releases only the leases that it finds in the registry, so it may have missed

@@ -75,7 +75,7 @@ pub(super) fn log_losses_and_stop(registry: &Registry) {
 
 fn log_loss(held: &HeldLease) {
     if !held.is_loss_expected() {
-        tracing::warn!(lock = %held.waiter.name, token = held.token.get(), "lease lost");
+        tracing::warn!(lock = %held.waiter.name, token = held.fencing_token.get(), "lease lost");
     }
 }
 

@@ -11,19 +11,23 @@
 //!   Otherwise, the backend would only get waiters that are about to give up.
 //! - **Tries** share their replies, and fail without a request behind a local waiter.
 //! - **Silence.** A waiter doesn't count while its caller fails to poll it.
+//! - **Unfair waiters** go one at a time, and none goes while the client has a [`Cohort`]. So other
+//!   clients wait for two cohorts at most. A cohort only serves the first waiter, so it skips none.
 //!
 //! A client also uses one such queue for all its names, to limit its requests in flight. A call
 //! leaves that queue with its first reply.
 //!
-//! No rule here grants a lock, so a mistake can delay a caller but can't break exclusion.
+//! Only a cohort grants a lock here. Any other mistake can delay a caller but can't break exclusion.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::protocol::cohort::{Cohort, CohortKey};
 use crate::protocol::contact::Contact;
 use crate::protocol::instant::Instant;
 use crate::protocol::messages::NO_LIMIT;
 use crate::protocol::timing::last_stretch;
+use crate::token::Token;
 
 /// The longest time between two checks of a local waiter.
 const HEARTBEAT: Duration = Duration::from_secs(3);
@@ -47,6 +51,7 @@ pub(crate) struct LocalQueue<T> {
     sent: Vec<Sent>,
     waiters: BTreeMap<CallNumber, Local<T>>,
     tries: BTreeMap<CallNumber, Local<T>>,
+    pub(crate) cohort: Option<Cohort>,
     /// The backend's health, as the sent calls have seen it.
     pub(crate) contact: Contact,
     /// A moving average of the time for which a waiter stays on the backend.
@@ -63,6 +68,8 @@ pub(crate) struct Call {
     /// The most calls whose first requests are in flight together, if their limits allow that.
     pub(crate) burst: u16,
     pub(crate) is_try: bool,
+    /// `None` for a fair call.
+    pub(crate) cohort_key: Option<CohortKey>,
     pub(crate) started: Instant,
     /// The end of the call's timeout.
     pub(crate) deadline: Instant,
@@ -115,6 +122,8 @@ pub(crate) enum Ending {
 pub(crate) enum Turn {
     /// The call goes to the backend now.
     Send,
+    /// The call has its cohort's offer. It goes to the backend if its claim comes too late.
+    Claim,
     /// The try fails, because the lock isn't free.
     Busy,
 }
@@ -128,6 +137,7 @@ impl<T> LocalQueue<T> {
             sent: Vec::new(),
             waiters: BTreeMap::new(),
             tries: BTreeMap::new(),
+            cohort: None,
             contact: Contact::default(),
             stay: Duration::ZERO,
             awake_at: [now; 2],
@@ -135,7 +145,10 @@ impl<T> LocalQueue<T> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.sent.is_empty() && self.waiters.is_empty() && self.tries.is_empty()
+        self.sent.is_empty()
+            && self.waiters.is_empty()
+            && self.tries.is_empty()
+            && self.cohort.is_none()
     }
 
     /// Returns the local waiters, in order.
@@ -180,6 +193,7 @@ impl<T> LocalQueue<T> {
     /// Returns true if a local waiter waits for the lock, and not just for its turn to ask.
     fn is_busy_for(&self, call: &Call) -> bool {
         self.contact.is_busy
+            || self.cohort.is_some()
             || self.waiters.len() >= call.limit as usize
             || self.sent.iter().any(|sent| sent.call.limit == 1)
     }
@@ -191,8 +205,35 @@ impl<T> LocalQueue<T> {
         }
     }
 
+    /// Frees the grant of a cohort's holder. Returns false if no waiter may take the grant.
+    pub(crate) fn pass_on(&mut self, holder: CallNumber, now: Instant) -> bool {
+        self.successor().is_some() && self.cohort.as_mut().is_some_and(|it| it.free(holder, now))
+    }
+
+    /// Returns the token of a call that has got [`Turn::Claim`], unless its cohort has ended.
+    pub(crate) fn claim(&mut self, number: CallNumber, now: Instant) -> Option<Token> {
+        let token = self.cohort.as_mut()?.claim(number, now)?;
+        self.sent.retain(|sent| sent.call.number != number);
+        Some(token)
+    }
+
+    pub(crate) fn has_offer(&self) -> bool {
+        self.cohort.as_ref().is_some_and(Cohort::is_offered)
+    }
+
+    /// Returns an instant at which the caller must call [`advance`](Self::advance), to end the
+    /// cohort. A lock without waiters needs no alarm.
+    pub(crate) fn take_alarm(&mut self) -> Option<Instant> {
+        self.cohort.as_mut().filter(|it| it.is_offered() || !self.waiters.is_empty())?.take_alarm()
+    }
+
     /// Removes a call. Returns the tries that its result decides.
     pub(crate) fn leave(&mut self, number: CallNumber, ending: Ending, now: Instant) -> Turns<T> {
+        match &mut self.cohort {
+            Some(cohort) if ending != Ending::Granted => cohort.leave(number),
+            // A new grant shows that the backend has ended the cohort's grant.
+            _ => self.cohort = None,
+        }
         let Some(index) = self.sent.iter().position(|sent| sent.call.number == number) else {
             self.waiters.remove(&number);
             self.tries.remove(&number);
@@ -218,15 +259,33 @@ impl<T> LocalQueue<T> {
             self.awake_at = [self.awake_at[1], now];
         }
         let mut turns = Vec::new();
-        while let Some((call, turn)) = self.next_waiter(now).or_else(|| self.next_try(now)) {
+        while let Some((call, turn)) =
+            self.next_offer(now).or_else(|| self.next_waiter(now)).or_else(|| self.next_try(now))
+        {
             let calls = if call.is_try { &mut self.tries } else { &mut self.waiters };
             let Some(local) = calls.remove(&call.number) else { break };
-            if turn == Turn::Send {
+            if turn != Turn::Busy {
                 self.send(call, now);
             }
             turns.push((local.data, turn));
         }
         turns
+    }
+
+    /// Offers a free grant to the next waiter, and removes a cohort that has ended.
+    fn next_offer(&mut self, now: Instant) -> Option<(Call, Turn)> {
+        let mut successor = None;
+        if self.cohort.as_ref()?.is_free() {
+            successor = self.successor();
+            self.cohort.as_mut()?.offer(successor.map(|call| call.number));
+        }
+        self.cohort.take_if(|cohort| !cohort.is_open(now));
+        self.cohort.as_ref().and(successor).map(|call| (call, Turn::Claim))
+    }
+
+    fn successor(&self) -> Option<Call> {
+        let key = self.cohort.as_ref()?.key;
+        self.alive(&self.waiters).next().filter(|call| call.cohort_key == Some(key))
     }
 
     fn next_waiter(&self, now: Instant) -> Option<(Call, Turn)> {
@@ -263,6 +322,9 @@ impl<T> LocalQueue<T> {
 
     /// Returns true if the call may be sent now. Waiters and tries take no room from each other.
     fn has_room(&self, call: &Call, now: Instant) -> bool {
+        if call.cohort_key.is_some() && !call.is_try && self.has_or_awaits_cohort(now) {
+            return false;
+        }
         let limit = call.limit as usize;
         let (mut unanswered, mut queued, mut leaving) = (0, 0, 0);
         let mut burst = limit.min(call.burst.into());
@@ -281,6 +343,12 @@ impl<T> LocalQueue<T> {
         } else {
             unanswered == 0 && queued + leaving <= MAX_WINDOW.min(limit)
         }
+    }
+
+    fn has_or_awaits_cohort(&self, now: Instant) -> bool {
+        let awaits = |sent: &Sent| sent.call.cohort_key.is_some() && sent.stage != Stage::Leaving;
+        self.cohort.as_ref().is_some_and(|it| it.is_open(now))
+            || self.active(false, now).any(awaits)
     }
 
     /// Returns the sent tries, or the sent waiters, that take up room.

@@ -1,5 +1,6 @@
 //! The locking rules as pure logic, without I/O, clocks or tokio.
 
+pub(crate) mod cohort;
 pub(crate) mod contact;
 pub(crate) mod detached;
 pub(crate) mod instant;

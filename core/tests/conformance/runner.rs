@@ -359,6 +359,9 @@ fn lock_options(step: &Object) -> Result<LockOptions, String> {
         let limit = limit.as_u64().and_then(|limit| u32::try_from(limit).ok());
         options = options.limit(limit.ok_or("no limit")?);
     }
+    if step.contains_key("fair") {
+        options = options.fair(flag_of(step, "fair")?);
+    }
     if step.contains_key("shared") && flag_of(step, "shared")? {
         options = options.shared();
     }

@@ -112,7 +112,7 @@ async fn g3_tokens_rise_after_the_clock_was_set_back() {
     std::fs::write(fixture.directory().join(format!("last-token/{last}")), "").unwrap();
     for _ in 0..3 {
         let lease = lock.acquire().await.unwrap();
-        last += 1;
+        last += 16;
         assert_eq!(lease.token().get(), last);
         lease.release().await.unwrap();
     }

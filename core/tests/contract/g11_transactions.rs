@@ -13,7 +13,11 @@ use fencelock::{Adapter, Error, ErrorKind, LockOptions, TransactionOptions, bloc
 
 use crate::common::{Fixture, expect_soon, ms, on_each_backend};
 
-on_each_backend!(g11_the_lock_is_held_during_the_work_and_free_on_return);
+on_each_backend!(
+    g11_the_lock_is_held_during_the_work_and_free_on_return,
+    g11_a_rejected_token_ends_its_cohort,
+    g11_each_caller_of_a_cohort_writes_its_own_token
+);
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -23,6 +27,7 @@ struct Database {
     steps: Arc<Mutex<Vec<&'static str>>>,
     /// The steps that fail next, each with its message.
     failures: Arc<Mutex<VecDeque<(&'static str, &'static str)>>>,
+    last_token: Arc<Mutex<Option<String>>>,
     has_empty_pool: bool,
 }
 
@@ -71,7 +76,9 @@ impl blocking::Adapter for Database {
     fn execute(transaction: &mut Transaction, statement: &Statement) -> io::Result<Option<String>> {
         transaction.0.step("fence")?;
         let after_key = statement.sql().split_once("$toLong\": \"").unwrap().1;
-        Ok(after_key.split('"').next().map(str::to_owned))
+        let token = after_key.split('"').next().map(str::to_owned);
+        transaction.0.last_token.lock().unwrap().clone_from(&token);
+        Ok(token)
     }
 
     fn commit(transaction: Transaction) -> io::Result<()> {
@@ -146,6 +153,30 @@ async fn g11_the_lock_is_held_during_the_work_and_free_on_return(fixture: Fixtur
     });
     task.await.unwrap();
     assert_eq!(database.take_steps(), "begin fence work fence commit drop");
+}
+
+/// Runs two transactions that wait behind an unfair lease. Returns the owners of all three leases.
+async fn run_cohort(fixture: &Fixture, database: Database) -> [String; 3] {
+    let lock = fixture.client().await.lock_with("a", LockOptions::new().fair(false)).unwrap();
+    let first = lock.acquire().await.unwrap();
+    let work = async |transaction: &mut Transaction, lease: &fencelock::Lease| {
+        assert_eq!(*transaction.0.last_token.lock().unwrap(), Some(lease.token().to_string()));
+        Ok::<_, AnyError>(lease.owner())
+    };
+    let sale = || lock.transaction(database.clone(), work);
+    let (second, third, released) = tokio::join!(biased; sale(), sale(), first.release());
+    released.unwrap();
+    [first.owner(), second.unwrap(), third.unwrap()]
+}
+
+async fn g11_each_caller_of_a_cohort_writes_its_own_token(fixture: Fixture) {
+    run_cohort(&fixture, Database::default()).await;
+}
+
+async fn g11_a_rejected_token_ends_its_cohort(fixture: Fixture) {
+    let database = Database::default().fail("fence", CONSTRAINT_NAME);
+    let [stale, later @ ..] = run_cohort(&fixture, database).await;
+    assert!(!later.contains(&stale));
 }
 
 #[cfg(feature = "memory")]

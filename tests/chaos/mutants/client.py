@@ -48,6 +48,18 @@ MUTANTS = [
      "holder.until.max(now.plus(requester.ttl))", "now.plus(requester.ttl)"),
     ("client: min_hold in a file ignores a reboot", CORE + "backend/file/text.rs",
      "now.rebase_cooldowns(&mut record, written);", "let _ = written;"),
+    # Handovers within a client.
+    ("client: a cohort outgrows its block", CORE + "protocol/cohort.rs", "self.handovers + 1 <", "self.handovers <"),
+    ("client: a cohort passes on an old grant", CORE + "protocol/cohort.rs", ".min(first_tenth)", ""),
+    ("client: a cohort queues two waiters", QUEUE, "self.active(false, now).any(awaits)", "false"),
+    ("client: a stale release unregisters the successor", CORE + "leases/release.rs",
+     "if state == LeaseState::Held {", "if state != LeaseState::Lost {"),
+    ("client: an unclaimed offer stays on the backend", CORE + "leases/offer.rs",
+     "is_accepted: false", "is_accepted: true"),
+    ("client: a cohort survives its client's force_release", CORE + "client.rs",
+     "inner.local_queues.end_cohort(&name);", ""),
+    ("client: a cohort survives a rejected token", CORE + "fence/mod.rs", "held.end_cohort();", ""),
+    ("client: the fence writes the cohort's first token", CORE + "fence/mod.rs", "held.fencing_token", "held.token"),
     # Wake-ups in `memory:` and `file:`.
     ("client: a cooldown in the table wakes no waiter", CORE + "protocol/table.rs",
            "has_cooldown && is_stale && !is_requester", "has_cooldown && is_stale && false"),

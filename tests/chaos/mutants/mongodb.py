@@ -38,7 +38,7 @@ MUTANTS = [
     ("mongodb: tokens by count only", MONGODB + "pipeline.rs",
            '        { "$multiply": [{ "$toLong": "$$NOW" }, 1_000_i64] },\n', ""),
     ("mongodb: tokens by the clock only", MONGODB + "pipeline.rs",
-           '        { "$add": ["$t", 1_i64] },\n', ""),
+           '        { "$add": ["$t", Token::BLOCK as i64] },\n', ""),
     # The queue.
     ("mongodb: purge may come near a lease", MONGODB + "pipeline.rs",
            '{ "$lt": ["$purge", { "$add": [in_use.clone(), PURGE_DELAY_MS - PURGE_UPDATE_INTERVAL_MS] }] },',

@@ -90,7 +90,7 @@ MUTANTS = [
     ("zookeeper: a number close to the end of the counter holds", ZOOKEEPER + "sequence.rs",
            "SEQUENCE_LIMIT: u32 = 2_000_000_000", "SEQUENCE_LIMIT: u32 = u32::MAX"),
     ("zookeeper: the sequence is the token", ZOOKEEPER + "node.rs",
-           "u64::try_from(stat.czxid).ok().and_then(Token::new)",
+           "stat.token()",
            "super::sequence::sequence_number(&path).and_then(|n| u64::try_from(n).ok()).map(|n| n + 1).and_then(Token::new)"),
     ("zookeeper: children that are not waiters count", ZOOKEEPER + "sequence.rs",
            "Some((sequence_number(&child)?, child))", "Some((sequence_number(&child).unwrap_or(0), child))"),

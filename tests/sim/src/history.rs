@@ -11,10 +11,10 @@ use crate::executor::{Process, cancel_after, chance, now, pick, sleep, up_to};
 use crate::faults::{self, Fault};
 use crate::liveness::{self, Mishap};
 use crate::network::TCP_TIMEOUT;
-use crate::plan::Topology;
+use crate::plan::{Feature, Topology};
 use crate::workload::{self, Program, Work, random_duration};
 use crate::world::{World, trace};
-use crate::{outages, scenarios, servers, travel};
+use crate::{cohorts, outages, scenarios, servers, travel};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -33,10 +33,14 @@ pub(crate) async fn run(world: Rc<World>) {
         history.calm(!has_restarted_all).await;
     }
     history.outages().await;
-    scenarios::run(&history.world).await;
-    if history.world.plan.topology != Topology::Quorum {
-        travel::run(&history.world).await;
-        history.closed.extend(history.world.clients.take());
+    if history.world.plan.features.contains(&Feature::Unfair) {
+        cohorts::run(&history.world).await;
+    } else {
+        scenarios::run(&history.world).await;
+        if history.world.plan.topology != Topology::Quorum {
+            travel::run(&history.world).await;
+            history.closed.extend(history.world.clients.take());
+        }
     }
     history.closed.extend(history.programs.drain(..).map(|program| program.process));
     sleep(MINUTE).await;

@@ -11,6 +11,7 @@ use self::redis::Redis;
 pub use self::world::Mode;
 use self::world::{World, trace};
 
+mod cohorts;
 mod database;
 mod executor;
 mod faults;
@@ -54,7 +55,7 @@ pub fn simulate(seed: u64, mode: Mode) -> Result<Report, String> {
         fencelock::host::install(&host::Simulator);
         fencelock::engine::cache_process_id();
         executor::start(seed);
-        let plan = Plan::random(Topology::of(seed));
+        let plan = Plan::random(seed);
         network::reset(plan.round_trip / 2);
         let world = Rc::new(World::new(plan, mode));
         trace!(world, "{:?}", world.plan);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::cohorts;
 use crate::executor::{Process, Time};
 use crate::plan::Topology;
 use crate::workload::{Call, CallKind, FOREVER, Outcome};
@@ -73,8 +74,9 @@ impl Phase<'_> {
         let Call { id, ttl, granted_for, .. } = *call;
         // A try's deadline counts from its start (G2), even if a split vote took several rounds.
         let rounds = (call.returned - call.began) * (call.kind == CallKind::Try).into();
+        let inherited = cohorts::MAX_TIME.min(ttl / 10) * (!call.is_fair).into();
         assert!(
-            granted_for + rounds + self.prompt >= due,
+            granted_for + inherited + rounds + self.prompt >= due,
             "short lease: #{id} began with {granted_for:?} of {ttl:?}"
         );
     }
@@ -173,8 +175,11 @@ impl Phase<'_> {
         });
         let may_pass = |other: &Call| {
             let may_share = call.limit.min(other.limit) > 1;
+            // A cohort passes the waiters that the servers have.
+            let is_successor = !other.is_fair && self.may_follow_in_cohort(other);
             // A quorum has no order between clients.
             self.is_quorum() && other.process != call.process
+                || is_successor && (call.is_fair || other.process != call.process)
                 || may_be_local
                     && (other.process != call.process || other.returned >= last_second || may_share)
         };
@@ -198,7 +203,21 @@ impl Phase<'_> {
                 && other.kind != CallKind::Try
                 && call.began <= other.returned + self.prompt
         };
-        self.rivals(call).filter(is_ahead).count() >= 2
+        let is_unfair_user = |other: &Call| {
+            other.process == call.process
+                && !other.is_fair
+                && other.began <= call.returned
+                && call.began <= other.ended
+        };
+        self.rivals(call).filter(is_ahead).count() >= 2 || self.rivals(call).any(is_unfair_user)
+    }
+
+    /// Returns true if an unfair call of the same client had the lock just before this call.
+    fn may_follow_in_cohort(&self, call: &Call) -> bool {
+        self.rivals(call).any(|other| {
+            let (start, end) = self.occupation(other);
+            other.tag == call.tag && start <= call.returned && call.began <= end + cohorts::MAX_TIME
+        })
     }
 
     /// Returns the time in which a call may keep others from its locks.

@@ -43,6 +43,8 @@ pub(crate) enum Feature {
     Transaction,
     /// Some programs have more threads than their clients send to the servers.
     Crowd,
+    /// Most calls set `fair = false`. The last 20 of each 100 seeds have this feature.
+    Unfair,
 }
 
 /// The clocks whose speeds differ. They stay within the 1 % that fencelock allows.
@@ -75,8 +77,9 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn random(topology: Topology) -> Self {
+    pub(crate) fn random(seed: u64) -> Self {
         use Feature::*;
+        let topology = Topology::of(seed);
         let mut features = vec![
             Try,
             Timeout,
@@ -93,6 +96,9 @@ impl Plan {
         ];
         features
             .retain(|feature| chance(0.4) && (*feature, topology) != (Limits, Topology::Quorum));
+        if seed % 100 >= 80 {
+            features.extend([Unfair, Crowd]);
+        }
         let share = pick(&[0.2, 0.4, 0.8]);
         let ttl = Duration::from_millis(pick(&[
             500, 500, 2_000, 2_000, 2_000, 8_000, 8_000, 30_000, 60_000,

@@ -141,7 +141,7 @@ pub(crate) fn check_leases(world: &World) {
         }
         if !world.safety.borrow().has_amnesty(&call) {
             for name in &call.names {
-                let expiry = expiry_on_servers(world, name, id);
+                let expiry = expiry_on_servers(world, name, &call.tag);
                 assert!(
                     deadline <= expiry + ROUNDING,
                     "deadline: #{id} relies on {name:?} until {deadline:?}, but the servers only \
@@ -159,11 +159,10 @@ fn remaining(call: &Call) -> Duration {
 }
 
 /// Returns the time until which the primary, or a majority of the quorum, keeps a lease.
-fn expiry_on_servers(world: &World, name: &str, id: usize) -> Time {
+fn expiry_on_servers(world: &World, name: &str, tag: &str) -> Time {
     let servers = world.servers();
-    let tag = format!("#{id}");
     let expiry_in = |node: &Node, data: &Data| {
-        stored_expiry(data, name, &tag).map_or(Time::ZERO, |millis| node.time_of(millis * 1000))
+        stored_expiry(data, name, tag).map_or(Time::ZERO, |millis| node.time_of(millis * 1000))
     };
     if world.plan.topology != Topology::Quorum {
         let primary = &servers.nodes[servers.primary];

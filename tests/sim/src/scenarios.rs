@@ -159,7 +159,7 @@ async fn missed_releases(world: &Rc<World>) {
 }
 
 /// Starts a process that runs `work` with a lock of its own client. The future awaits its end.
-fn start<F: AsyncFnOnce(Lock) + 'static>(
+pub(crate) fn start<F: AsyncFnOnce(Lock) + 'static>(
     world: &Rc<World>,
     options: LockOptions,
     work: F,

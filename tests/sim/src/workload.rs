@@ -23,6 +23,9 @@ pub(crate) struct Call {
     pub(crate) names: Vec<&'static str>,
     pub(crate) kind: CallKind,
     pub(crate) limit: u32,
+    pub(crate) is_fair: bool,
+    /// The metadata, by which the checks find the lease on the servers. A cohort needs equal ones.
+    pub(crate) tag: String,
     pub(crate) ttl: Duration,
     /// The longest ttl that the call or its renewals have asked for.
     pub(crate) longest_ttl: Duration,
@@ -228,15 +231,17 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
     let timeout = plan.uses(Feature::Timeout, 0.5).then(|| plan.prompt() + up_to(longest_wait));
     let id = world.calls.borrow().len();
     let options = LockOptions::new().ttl(ttl).min_hold(min_hold).max_hold(max_hold);
-    // The servers store the metadata, so the checks can find this call's lease there.
-    let options = options.renew(has_watchdog).timeout(timeout).metadata(format!("#{id}"));
-    let options = if limit == u32::MAX { options.shared() } else { options.limit(limit) };
     let process = Process::current();
+    let may_be_unfair = limit == 1 && min_hold.is_zero() && has_watchdog;
+    let is_fair = !(may_be_unfair && plan.uses(Feature::Unfair, 0.8));
+    let tag = if is_fair { format!("#{id}") } else { format!("unfair {process:?}") };
+    let options = options.renew(has_watchdog).timeout(timeout).fair(is_fair).metadata(&*tag);
+    let options = if limit == u32::MAX { options.shared() } else { options.limit(limit) };
     trace!(
         world,
         "#{id} of {process:?} begins: {kind:?} {names:?}, ttl {ttl:?}, limit {limit}, \
          min_hold {min_hold:.0?}, max_hold {max_hold:.0?}, renew {has_watchdog}, \
-         timeout {timeout:.1?}"
+         timeout {timeout:.1?}, fair {is_fair}"
     );
     let lock = client.lock_all_with(&names, options).expect("the options are valid");
     world.calls.borrow_mut().push(Call {
@@ -245,6 +250,8 @@ fn new_call(world: &World, client: &Client, work: Work) -> (usize, Lock) {
         names,
         kind,
         limit,
+        is_fair,
+        tag,
         ttl,
         longest_ttl: ttl,
         min_hold,

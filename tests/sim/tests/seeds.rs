@@ -4,7 +4,7 @@ use std::thread;
 
 use fencelock_sim::{Mode, Report, Topology, simulate};
 
-const SEEDS: std::ops::Range<u64> = 0..80;
+const SEEDS: std::ops::Range<u64> = 0..92;
 
 fn run(seed: u64) -> Report {
     simulate(seed, Mode::Quiet).unwrap_or_else(|failure| panic!("{failure}"))
@@ -34,8 +34,8 @@ fn the_quorum_keeps_its_promises() {
 #[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
     let fingerprint = |seed| run(seed).fingerprint;
-    let backwards = thread::spawn(move || Vec::from_iter((1000..1008).rev().map(fingerprint)));
-    let mut forwards = Vec::from_iter((1000..1008).map(fingerprint));
+    let backwards = thread::spawn(move || Vec::from_iter((1000..928).rev().map(fingerprint)));
+    let mut forwards = Vec::from_iter((1000..928).map(fingerprint));
     forwards.reverse();
     assert_eq!(forwards, backwards.join().unwrap());
     assert_ne!(forwards[0], forwards[1]);

@@ -79,6 +79,9 @@ class LockOptions(TypedDict, total=False):
     """The number of leases that may exist at the same time. Default 1, an exclusive lock."""
     shared: bool
     """True: a reader. Any number of readers share the name, and exclusive locks exclude them."""
+    fair: bool
+    """False: a release passes the lock to this client's next waiter without a request, for up to
+    16 callers or 100 ms. Not with ``shared``, a ``limit``, ``min_hold`` or ``renew=False``."""
     metadata: str | None
     """A short text that ``inspect`` shows. Default: host, process id, language."""
     group: str | None

@@ -306,7 +306,7 @@ impl LockRecordContext for FileContext<'_> {
     }
 
     fn next_token(&mut self) -> Token {
-        self.last_token = unix_micros().max(self.last_token + 1);
+        self.last_token = unix_micros().max(self.last_token + Token::BLOCK);
         Token::new_clamped(self.last_token)
     }
 

@@ -22,6 +22,7 @@ use super::document::SCHEMA_VERSION;
 use crate::protocol::messages::{AcquireMode, LockRequest};
 use crate::protocol::owner::{ClientId, OwnerId};
 use crate::runtime::fork::ForkSafeLazy;
+use crate::token::Token;
 
 /// The maximum number of waiters per lock. Each one makes all updates of the lock slower.
 pub(super) const MAX_WAITERS: i32 = 1024;
@@ -491,7 +492,7 @@ fn save_state_stages() -> [Document; 3] {
 /// so tokens keep increasing even if the document is deleted.
 pub(super) fn next_token() -> Document {
     doc! { "$max": [
-        { "$add": ["$t", 1_i64] },
+        { "$add": ["$t", Token::BLOCK as i64] },
         { "$multiply": [{ "$toLong": "$$NOW" }, 1_000_i64] },
     ] }
 }

@@ -19,7 +19,6 @@ use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::options::LockOptions;
 use crate::protocol::messages::reported_limit;
-use crate::token::Token;
 
 /// The maximum number of waiters shown for one lock.
 const MAX_SHOWN_WAITERS: usize = 1000;
@@ -192,7 +191,7 @@ fn lock_info(name: &Name, mut waiters: Vec<ChildNode>, now: i64) -> LockInfo {
     let waiting = waiters.split_off(holder_count(&names));
     let holders = waiters.into_iter().map(|ChildNode { name, stat, data }| HolderInfo {
         state: if data.is_some() { LockState::Held } else { LockState::Foreign },
-        token: data.as_ref().and_then(|_| Token::new(u64::try_from(stat.czxid).ok()?)),
+        token: data.as_ref().and_then(|_| stat.token()),
         // The hold time is unknown, because a node's `ctime` records when the holder began to wait,
         // not when it got the lock.
         held: None,

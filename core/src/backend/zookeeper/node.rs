@@ -234,7 +234,7 @@ impl NodeTask<'_> {
             }
             Err(error) => return self.node.reject(error),
         };
-        let Some(token) = u64::try_from(stat.czxid).ok().and_then(Token::new) else {
+        let Some(token) = stat.token() else {
             // Servers before 3.5 don't return a `czxid` on create, so there is no token.
             let _ = self.delete_node(&path).await;
             return self.node.reject(RequestError::Unimplemented);

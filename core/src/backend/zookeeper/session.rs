@@ -26,6 +26,7 @@ use crate::config::settings::Settings;
 use crate::error::Result;
 use crate::runtime::clock::Instant;
 use crate::runtime::random::random_bytes;
+use crate::token::Token;
 
 /// The id of the process that started `zookeeper-client`'s reactor thread, or 0 before it starts.
 /// If the current process has a different id, it is a forked child and lacks that thread.
@@ -70,6 +71,13 @@ pub(super) struct NodeStat {
     pub(super) ephemeral_owner: i64,
     /// The creation time according to the leader's clock, in Unix milliseconds.
     pub(super) ctime: i64,
+}
+
+impl NodeStat {
+    /// Returns the first token of the node's block.
+    pub(super) fn token(&self) -> Option<Token> {
+        Token::new(u64::try_from(self.czxid).ok()?.checked_mul(Token::BLOCK)?)
+    }
 }
 
 impl From<zk::Stat> for NodeStat {

@@ -39,7 +39,8 @@ impl Crowd {
                 is_sent = false;
                 number
             };
-            let call = Call { number, limit, burst: 64, is_try, started, deadline };
+            let call =
+                Call { number, limit, burst: 64, is_try, cohort_key: None, started, deadline };
             self.queue.join(call, data, started);
             is_sent
         };

@@ -184,7 +184,7 @@ async fn g3_tokens_grow_by_count_when_the_clock_does_not_and_by_the_clock_withou
     let far = token.get() + 3_600_000_000;
     fixture.set(doc! { "t": far as i64 }).await;
     let (_, token) = fixture.hold(TTL).await;
-    assert_eq!(token.get(), far + 1);
+    assert_eq!(token.get(), far + 16);
     fixture.raw.delete_one(doc! { "_id": "n" }).await.unwrap();
     let before = fixture.now().await as u64 * 1_000;
     let (_, token) = fixture.hold(TTL).await;

@@ -26,6 +26,8 @@ local LOCK, QUEUE, RECORD = KEYS[1], KEYS[2], KEYS[3]
 -- QUEUE_TTL is a string, which saves a conversion each time it is passed to redis.call.
 local QUEUE_TTL, RECORD_TTL, ID_SCORE_BASE = '120000', 600000, 1e16
 local CLAIM_WINDOW, MAX_WAITER_TTL, MAX_HANDOVER_STEPS = 1000, 6000, 100
+-- An exclusive grant reserves this many tokens, for handovers within its client.
+local TOKEN_BLOCK = 16
 
 -- Returns the client id, ttl and limit in an owner value, or nothing if `value` isn't one.
 local function parse_owner(value)

@@ -180,9 +180,11 @@ local function grant(owner, ttl, limit, window)
   if flag == 'H' or flag == 'W' then
     lost_token = token
   end
-  token = math.max((token or 0) + 1, highest_seen + 1, now())
+  -- Only shared leases are granted together. With a block each, they would outrun the clock.
+  local step = has_granted and 1 or TOKEN_BLOCK
+  token = math.max((token or 0) + step, highest_seen + TOKEN_BLOCK, now())
   -- From 2^53 on, adding 1 wouldn't change the token.
-  assert(token < 2^53, 'the stored token of this lock is damaged')
+  assert(token + TOKEN_BLOCK <= 2^53, 'the stored token of this lock is damaged')
   lost_token = lost_token or token - 1
   has_granted = true
   if limit > 1 then

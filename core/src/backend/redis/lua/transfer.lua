@@ -29,8 +29,8 @@ if holder_id == id then
   ttl = math.max(ttl, redis.call('PTTL', LOCK))
 end
 if holder_id ~= id or not token then
-  token = math.max(old_token + 1, now())
-  assert(token < 2^53, 'the stored token of this lock is damaged')
+  token = math.max(old_token + TOKEN_BLOCK, now())
+  assert(token + TOKEN_BLOCK <= 2^53, 'the stored token of this lock is damaged')
   -- As after any grant, the waiters must know the new expiry and the new claim window.
   wake_each_client()
 end

@@ -269,11 +269,29 @@ async fn g3_tokens_grow_although_the_servers_clock_is_set_back() {
     let ahead = fixture.micros() + 3_600_000_000;
     fixture.set(keys("n").record, format!("{ahead} R {}", ahead - 5));
     let (holder, token) = fixture.hold(TTL).await;
-    assert_eq!(token.get(), ahead + 1);
+    assert_eq!(token.get(), ahead + 16);
     let waiting = waiter("n", TTL);
     expect_queued(fixture.enqueue(&waiting).await);
     fixture.redis.release(&holder, Some(token), false).await.unwrap();
-    assert_eq!(expect_granted(fixture.poll(&waiting).await).get(), ahead + 2);
+    assert_eq!(expect_granted(fixture.poll(&waiting).await).get(), ahead + 32);
+}
+
+#[tokio::test]
+async fn g3_the_fast_path_and_a_resume_skip_the_last_block() {
+    let mut fixture = Fixture::new().await;
+    let ahead = fixture.micros() + 3_600_000_000;
+    fixture.redis.inner.observe_token(ahead - 1);
+    fixture.set(keys("n").record, format!("{ahead} R {}", ahead - 5));
+    let (holder, token) = fixture.hold(TTL).await;
+    assert_eq!(token.get(), ahead + 16);
+    let detached = crate::protocol::messages::Predecessor {
+        owner: holder.owner,
+        token,
+        needs_tombstone: false,
+    };
+    let resumed = fixture.redis.transfer(detached, &waiter("n", TTL)).await.unwrap();
+    assert_eq!(expect_granted(resumed).get(), ahead + 32);
+    assert!(expect_granted(fixture.enqueue(&waiter("other", TTL)).await).get() >= ahead + 32);
 }
 
 #[tokio::test]
@@ -314,16 +332,16 @@ async fn g3_the_token_record_lasts_until_the_clock_has_passed_its_token() {
 async fn g3_large_tokens_are_not_rounded() {
     let mut fixture = Fixture::new().await;
     // Slightly below the largest integer that a double can hold exactly.
-    let last = (1_u64 << 53) - 10;
+    let last = (1_u64 << 53) - 33;
     fixture.set(keys("n").record, format!("{last} R 1"));
     let (waiter, token) = fixture.hold(TTL).await;
-    assert_eq!(token.get(), last + 1);
-    assert_eq!(fixture.record(), Some((last + 1, "H".to_owned(), 1)));
+    assert_eq!(token.get(), last + 16);
+    assert_eq!(fixture.record(), Some((last + 16, "H".to_owned(), 1)));
     assert_eq!(
         fixture.redis.release(&waiter, Some(token), false).await.unwrap(),
         crate::protocol::messages::ReleaseReply::Released
     );
-    assert_eq!(fixture.record(), Some((last + 1, "R".to_owned(), 1)));
+    assert_eq!(fixture.record(), Some((last + 16, "R".to_owned(), 1)));
 }
 
 #[tokio::test]

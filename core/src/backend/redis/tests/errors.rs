@@ -147,10 +147,10 @@ async fn g3_a_token_that_cannot_rise_is_an_error_and_does_not_spread_to_other_na
 
 #[tokio::test]
 async fn g3_a_token_just_below_the_limit_leaves_other_names_room_to_rise() {
-    for stored in [Token::LIMIT - 2, Token::LIMIT / 2 - 2] {
+    for stored in [Token::LIMIT - 32, Token::LIMIT / 2 - 32] {
         let mut fixture = Fixture::new().await;
         fixture.set(keys("n").record, format!("{stored} R 0000000000000001"));
-        assert_eq!(expect_granted(fixture.enqueue(&waiter("n", TTL)).await).get(), stored + 1);
+        assert_eq!(expect_granted(fixture.enqueue(&waiter("n", TTL)).await).get(), stored + 16);
         let mut last = None;
         for _ in 0..3 {
             let other = waiter("other", TTL);

@@ -35,7 +35,7 @@ async fn g3_the_token_is_the_transaction_that_created_the_node() {
         let [node] = fixture.nodes().await.try_into().unwrap();
         let path = format!("{}/{node}", fixture.directory());
         let stat = fixture.raw.check_stat(&path).await.unwrap().unwrap();
-        assert_eq!(token.get(), stat.czxid as u64, "{layout}");
+        assert_eq!(token.get(), stat.czxid as u64 * 16, "{layout}");
         fixture.release(&waiter).await;
         let (_, next) = fixture.hold(TTL).await;
         assert!(next > token);

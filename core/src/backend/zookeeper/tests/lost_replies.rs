@@ -21,7 +21,10 @@ async fn g7_a_node_whose_create_got_no_reply_is_found_again() {
         let (waiter, token) = fixture.hold(TTL).await;
         let [node] = fixture.nodes().await.try_into().unwrap();
         let path = format!("{}/{node}", fixture.directory());
-        assert_eq!(token.get(), fixture.raw.check_stat(&path).await.unwrap().unwrap().czxid as u64);
+        assert_eq!(
+            token.get(),
+            fixture.raw.check_stat(&path).await.unwrap().unwrap().czxid as u64 * 16
+        );
         assert_eq!(fixture.release(&waiter).await, ReleaseReply::Released);
         assert!(fixture.nodes().await.is_empty(), "{layout}");
     }

@@ -6,6 +6,8 @@
 local WAITER_TTL = 1000
 -- Tokens use a coarse clock, so that the servers usually choose the same one.
 local TICK = 10000
+-- A grant reserves this many tokens, for handovers within its client.
+local TOKEN_BLOCK = 16
 local ttl, new_round, mode = tonumber(ARGV[2]), tonumber(ARGV[4]), ARGV[5]
 
 read_status()
@@ -31,8 +33,8 @@ elseif holder or mode == 'behind' or has_mark('reserved')
   local age = math.max(now - voted_at, 0)
   return {holder and 'taken' or 'wanted', run_id, age, string.sub(holder or '', 1, 36)}
 else
-  token, round, voted_at = math.max(token + 1, now - now % TICK), new_round, now
-  assert(token < 2 ^ 53, 'the stored token of this lock is damaged')
+  token, round, voted_at = math.max(token + TOKEN_BLOCK, now - now % TICK), new_round, now
+  assert(token + TOKEN_BLOCK <= 2 ^ 53, 'the stored token of this lock is damaged')
   redis.call('SET', LOCK, caller, 'PX', ttl)
 end
 write_record()

@@ -1,0 +1,236 @@
+//! `fair = false`: handovers within a client keep all promises except the order between clients.
+//!
+//! A cohort ends after 100 ms, which a busy machine can miss. So these tests hold with and without
+//! a handover, or repeat until one happens. The simulator checks the exact times.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use fencelock::{Client, ErrorKind, Lease, LeaseEnd, Lock, LockOptions};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use tokio::sync::Mutex;
+
+use crate::common::{
+    Fixture, HANG_TIMEOUT, between_processes, expect_soon, ms, on_each_backend, spawn_waiter,
+    wait_until,
+};
+
+on_each_backend!(
+    g1_fair_and_unfair_callers_exclude_each_other_with_rising_tokens,
+    g7_a_successor_that_gives_up_at_the_handover_leaves_nothing,
+    g7_close_releases_a_grant_between_two_callers,
+    g6_a_client_passes_on_no_grant_that_it_has_revoked,
+);
+
+between_processes!(
+    g6_an_earlier_caller_cannot_touch_its_successor,
+    g6_concurrent_releases_spare_the_successor,
+    g3_a_forced_release_ends_the_successor_and_skips_its_block,
+    g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most,
+    g4_a_successor_that_is_never_polled_blocks_no_other,
+    g2_a_successor_is_renewed_until_its_own_max_hold_slow,
+    g12_a_successor_travels_and_its_cohort_waits,
+    a_first_caller_that_waits_again_is_no_deadlock,
+);
+
+fn unfair(client: &Client) -> Lock {
+    client.lock_with("a", LockOptions::new().fair(false)).unwrap()
+}
+
+/// Starts an acquire of a busy lock. The acquire only continues when you await it.
+fn waiter(lock: &Lock) -> BoxFuture<'static, fencelock::Result<Lease>> {
+    let lock = lock.clone();
+    let mut acquire = async move { lock.acquire().await }.boxed();
+    assert!(acquire.as_mut().now_or_never().is_none());
+    acquire
+}
+
+/// Returns a released lease, and the successor that has its grant.
+async fn hand_over(lock: &Lock) -> (Lease, Lease) {
+    let attempts = async {
+        loop {
+            let first = lock.acquire().await.unwrap();
+            let next = waiter(lock);
+            first.release().await.unwrap();
+            let next = next.await.unwrap();
+            if next.owner() == first.owner() {
+                return (first, next);
+            }
+            next.release().await.unwrap();
+        }
+    };
+    expect_soon("a handover", attempts).await
+}
+
+async fn g1_fair_and_unfair_callers_exclude_each_other_with_rising_tokens(fixture: Fixture) {
+    let clients = [fixture.client().await, fixture.client().await];
+    let last_token = Arc::new(Mutex::new(0));
+    let caller = |number: usize| {
+        let names: &[&str] = if number < 4 { &["a", "b"] } else { &["a"] };
+        let options = LockOptions::new().fair(number >= 18);
+        let lock = clients[number % 2].lock_all_with(names, options).unwrap();
+        let last_token = last_token.clone();
+        tokio::spawn(async move {
+            for _ in 0..5 {
+                let lease = lock.acquire().await.unwrap();
+                let mut last = last_token.try_lock().expect("one holder");
+                assert!(*last < lease.token().get());
+                *last = lease.token().get();
+                tokio::task::yield_now().await;
+                drop(last);
+                lease.release().await.unwrap();
+            }
+        })
+    };
+    for result in expect_soon("all turns", join_all((0..20).map(caller))).await {
+        result.unwrap();
+    }
+    let stats = &clients[0].stats()[0];
+    assert_eq!((stats.held, stats.waiting, stats.use_time.count()), (0, 0, 60));
+}
+
+async fn g7_a_successor_that_gives_up_at_the_handover_leaves_nothing(fixture: Fixture) {
+    let client = fixture.client().await;
+    let lock = unfair(&client);
+    let first = lock.acquire().await.unwrap();
+    let [second, third, fourth] = [(); 3].map(|()| waiter(&lock));
+    first.release().await.unwrap();
+    drop(second);
+    expect_soon("the lock", third).await.unwrap().release().await.unwrap();
+    drop(fourth);
+    expect_soon("the withdrawal", client.settled()).await;
+    assert!(client.inspect("a").await.unwrap().holders.is_empty());
+}
+
+async fn g7_close_releases_a_grant_between_two_callers(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let first = unfair(&client).acquire().await.unwrap();
+    let next = waiter(&unfair(&client));
+    first.release().await.unwrap();
+    let ((), next) = tokio::join!(biased; client.close(), next);
+    assert_eq!(next.unwrap_err().kind(), ErrorKind::Closed);
+    // The grant would expire only after 30 s.
+    let _lease = unfair(&other).acquire_timeout(ms(25_000)).await.unwrap();
+}
+
+async fn g6_a_client_passes_on_no_grant_that_it_has_revoked(fixture: Fixture) {
+    let client = fixture.client().await;
+    let first = unfair(&client).acquire().await.unwrap();
+    let next = waiter(&unfair(&client));
+    assert!(client.force_release("a").await.unwrap());
+    assert_eq!(first.release().await.unwrap_err().kind(), ErrorKind::Lost);
+    assert_ne!(expect_soon("the lock", next).await.unwrap().owner(), first.owner());
+}
+
+async fn g6_an_earlier_caller_cannot_touch_its_successor(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let (first, next) = hand_over(&unfair(&client)).await;
+    assert_eq!(next.token().get(), first.token().get() + 1);
+    assert_eq!(first.ended().await, LeaseEnd::Released);
+    first.release().await.unwrap();
+    assert_eq!(first.renew().await.unwrap_err().kind(), ErrorKind::Lost);
+    drop(first);
+    expect_soon("the background work", client.settled()).await;
+    assert!(unfair(&other).try_acquire().await.unwrap().is_none());
+    next.renew().await.unwrap();
+    client.close().await;
+    assert!(!next.is_held(), "the client still knew the successor");
+}
+
+async fn g6_concurrent_releases_spare_the_successor(fixture: Fixture) {
+    let lock = unfair(&fixture.client().await);
+    let mut lease = Arc::new(lock.acquire().await.unwrap());
+    for _ in 0..100 {
+        let next = waiter(&lock);
+        let release = |lease: Arc<Lease>| tokio::spawn(async move { lease.release().await });
+        for result in join_all([lease.clone(), lease].map(release)).await {
+            result.unwrap().unwrap();
+        }
+        lease = Arc::new(next.await.unwrap());
+        assert!(lock.try_acquire().await.unwrap().is_none());
+    }
+}
+
+async fn g3_a_forced_release_ends_the_successor_and_skips_its_block(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let (first, next) = hand_over(&unfair(&client)).await;
+    assert!(other.force_release("a").await.unwrap());
+    let later = other.lock("a").unwrap().acquire().await.unwrap();
+    assert!(later.token().get() >= first.token().get() + 16);
+    assert_eq!(next.renew().await.unwrap_err().kind(), ErrorKind::Lost);
+    assert_eq!((first.ended().await, next.ended().await), (LeaseEnd::Released, LeaseEnd::Lost));
+}
+
+async fn g5_a_lone_caller_waits_for_two_turns_of_a_crowd_at_most(fixture: Fixture) {
+    if !fixture.orders_clients() {
+        return;
+    }
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let lock = unfair(&client);
+    let first = lock.acquire().await.unwrap();
+    let grants = Arc::new(Mutex::new(BTreeSet::from([first.owner()])));
+    let caller = |_| {
+        let (acquire, grants) = (waiter(&lock), grants.clone());
+        tokio::spawn(async move {
+            let Ok(lease) = acquire.await else { return };
+            grants.lock().await.insert(lease.owner());
+        })
+    };
+    let _crowd: Vec<_> = (0..5_000).map(caller).collect();
+    // In the worst case, the crowd holds the lock and is also first in the queue.
+    wait_until("the crowd's entry", || async {
+        !other.inspect("a").await.unwrap().queue.is_empty()
+    })
+    .await;
+    let lone = spawn_waiter(&other, &other.lock("a").unwrap()).await;
+    first.release().await.unwrap();
+    let _lease = expect_soon("the lock", lone).await.unwrap();
+    assert!(grants.lock().await.len() <= 2);
+    client.close().await;
+}
+
+async fn g4_a_successor_that_is_never_polled_blocks_no_other(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let first = unfair(&client).acquire().await.unwrap();
+    let mut silent = waiter(&unfair(&client));
+    first.release().await.unwrap();
+    let later = unfair(&other).acquire_timeout(HANG_TIMEOUT).await.unwrap();
+    assert!(silent.as_mut().now_or_never().is_none());
+    later.release().await.unwrap();
+    assert!(expect_soon("the lock", silent).await.unwrap().token() > later.token());
+}
+
+async fn g2_a_successor_is_renewed_until_its_own_max_hold_slow(fixture: Fixture) {
+    let options = LockOptions::new().fair(false).ttl(ms(4_000)).max_hold(ms(6_000));
+    let lock = fixture.client().await.lock_with("a", options).unwrap();
+    let start = Instant::now();
+    let (_first, next) = hand_over(&lock).await;
+    expect_soon("the loss", next.lost()).await;
+    assert!(start.elapsed() >= ms(6_000));
+}
+
+async fn a_first_caller_that_waits_again_is_no_deadlock(fixture: Fixture) {
+    let client = fixture.client().await;
+    let _leases = hand_over(&unfair(&client)).await;
+    let _again = waiter(&unfair(&client));
+    assert_eq!(client.deadlocks().await.unwrap(), []);
+}
+
+async fn g12_a_successor_travels_and_its_cohort_waits(fixture: Fixture) {
+    let (client, worker) = (fixture.client().await, fixture.client().await);
+    let (_first, second) = hand_over(&unfair(&client)).await;
+    let mut third = waiter(&unfair(&client));
+    let text = match second.detach().await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => return,
+        result => result.unwrap(),
+    };
+    second.release().await.unwrap();
+    assert!(third.as_mut().now_or_never().is_none());
+    let third = tokio::spawn(third);
+    let resumed = worker.resume(&text).await.unwrap();
+    resumed.release().await.unwrap();
+    let third = expect_soon("the lock", third).await.unwrap().unwrap();
+    assert!(second.token() < resumed.token() && resumed.token() < third.token());
+}

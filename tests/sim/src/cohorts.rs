@@ -1,0 +1,142 @@
+//! Scenarios for `fair = false`. Random calls rarely fill a cohort, or meet its limits exactly.
+
+use std::cell::RefCell;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use fencelock::{Lease, Lock, LockOptions};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+
+use crate::executor::{Process, Time, chance, now, pick, sleep, up_to};
+use crate::plan::Topology;
+use crate::scenarios::start;
+use crate::world::{World, trace};
+use crate::{faults, outages};
+
+/// The longest time from a grant to its last handover, on a clock that drifts.
+pub(crate) const MAX_TIME: Duration = Duration::from_millis(101);
+
+struct Turn {
+    owner: String,
+    token: u64,
+    began: Time,
+    is_over: bool,
+}
+
+type Turns = Rc<RefCell<Vec<Turn>>>;
+
+/// Runs all scenarios on healthy servers.
+pub(crate) async fn run(world: &Rc<World>) {
+    hot_name(world).await;
+    silent_successor(world).await;
+    successor_in_an_outage(world).await;
+}
+
+fn options(world: &World) -> LockOptions {
+    LockOptions::new().ttl(world.plan.longest_ttl())
+}
+
+/// A crowd uses few grants, and a fair caller waits for two of them at most.
+async fn hot_name(world: &Rc<World>) {
+    trace!(world, "SCENARIO a hot name");
+    let (turns, prompt) = (Turns::default(), world.plan.prompt());
+    let (shared, all) = (world.clone(), turns.clone());
+    let work = Duration::from_millis(pick(&[0, 5, 50]));
+    let crowd = start(world, options(world).fair(false), async move |lock| {
+        take_turn(&lock, &all, work).await;
+        if chance(0.5) {
+            // Now only the blocks keep the tokens of two grants apart.
+            faults::step_clocks(&shared, None, -60_000_000);
+        }
+        join_all((0..100).map(|_| take_turn(&lock, &all, work))).await;
+    });
+    let (all, has_order) = (turns.clone(), world.plan.topology != Topology::Quorum);
+    let round_trip = world.plan.round_trip;
+    let lone = start(world, options(world), async move |lock| {
+        // The first wait also opens the subscription.
+        sleep(up_to(prompt)).await;
+        take_turn(&lock, &all, work).await;
+        for _ in 0..3 {
+            let queued = now() + round_trip * 4;
+            let token = take_turn(&lock, &all, work).await;
+            let all = all.borrow();
+            let ahead = all.iter().filter(|turn| queued < turn.began && turn.token < token);
+            let grants = Vec::from_iter(ahead).chunk_by(|a, b| a.owner == b.owner).count();
+            assert!(grants <= 2 || !has_order, "order: a lone caller waited for {grants} grants");
+        }
+    });
+    crowd.await;
+    lone.await;
+    let turns = turns.borrow();
+    let cohorts = Vec::from_iter(turns.chunk_by(|a, b| a.owner == b.owner));
+    assert!(cohorts.len() < turns.len() / 2, "cohort: the crowd needed {} grants", cohorts.len());
+    for cohort in cohorts {
+        let (size, time) = (cohort.len(), cohort[cohort.len() - 1].began - cohort[0].began);
+        assert!(size <= 16 && time <= MAX_TIME, "cohort: {size} callers in {time:?}");
+    }
+}
+
+/// Holds the lock for up to `work`, and returns the token.
+async fn take_turn(lock: &Lock, turns: &Turns, work: Duration) -> u64 {
+    let lease = lock.acquire().await.expect("all servers are up");
+    let (token, index) = (lease.token().get(), turns.borrow().len());
+    if let Some(last) = turns.borrow().last() {
+        assert!(last.is_over, "exclusion: {token} began during {}", last.token);
+        assert!(last.token < token, "tokens: {token} after {}", last.token);
+    }
+    turns.borrow_mut().push(Turn { owner: lease.owner(), token, began: now(), is_over: false });
+    sleep(up_to(work)).await;
+    turns.borrow_mut()[index].is_over = true;
+    lease.release().await.expect("all servers are up");
+    token
+}
+
+/// A successor whose program never polls it keeps the lock only until the cohort's end.
+async fn silent_successor(world: &Rc<World>) {
+    trace!(world, "SCENARIO a silent successor");
+    let shared = world.clone();
+    let holder = start(world, options(world).fair(false), async move |lock| {
+        let first = lock.acquire().await.expect("the lock is free");
+        let mut silent = pin!(lock.acquire());
+        assert!(silent.as_mut().now_or_never().is_none());
+        drop(first);
+        sleep(MAX_TIME + shared.plan.prompt()).await;
+        let rival = start(&shared, options(&shared), async |lock| {
+            let lease = lock.try_acquire().await.expect("all servers are up");
+            assert!(lease.is_some(), "leftovers: an unclaimed grant blocks the lock");
+        });
+        rival.await;
+    });
+    holder.await;
+}
+
+/// A late successor has its own ttl, and survives an outage just before the grant's renewal.
+async fn successor_in_an_outage(world: &Rc<World>) {
+    trace!(world, "SCENARIO a successor in an outage");
+    let (shared, ttl) = (world.clone(), world.plan.ttl);
+    let holder = start(world, LockOptions::new().fair(false).ttl(ttl), async move |lock| {
+        shared.clients.replace(vec![Process::current()]);
+        let first = lock.acquire().await.expect("the lock is free");
+        first.renew_for(ttl * 2).await.expect("all servers are up");
+        let second = succeed(&lock, first, Duration::ZERO).await;
+        assert!(second.remaining() <= ttl, "cohort: a successor got a longer ttl");
+        let lease = succeed(&lock, second, up_to(MAX_TIME)).await;
+        let left = lease.remaining();
+        assert!(left >= ttl.mul_f64(0.88), "short lease: a successor has {left:?} of {ttl:?}");
+        sleep(left - ttl.mul_f64(0.7)).await;
+        let outage = outages::inject(&shared).await;
+        assert!(lease.is_held() || outage.may_end_lease(ttl), "lost lease: ended in {outage:?}");
+    });
+    holder.await;
+}
+
+/// Waits for the lock while `holder` works.
+async fn succeed(lock: &Lock, holder: Lease, work: Duration) -> Lease {
+    let release = async move {
+        sleep(work).await;
+        drop(holder);
+    };
+    tokio::join!(biased; lock.acquire(), release).0.expect("all servers are up")
+}
