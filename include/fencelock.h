@@ -532,6 +532,14 @@ void fencelock_lock_options_set_limit(fencelock_lock_options *options, uint32_t 
 void fencelock_lock_options_set_shared(fencelock_lock_options *options, bool shared);
 
 /**
+ * Sets whether waiters get the lock in order across clients. With false, a release passes the lock
+ * to this client's next waiter without a request, for up to 16 callers or 100 ms.
+ *
+ * @param fair Default true. False only for an exclusive lock with renewals and without min_hold.
+ */
+void fencelock_lock_options_set_fair(fencelock_lock_options *options, bool fair);
+
+/**
  * Sets a short string that fencelock_inspect() shows with the holder.
  *
  * @param metadata UTF-8, copied: up to 256 bytes without control characters. Default: host,

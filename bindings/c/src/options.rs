@@ -416,6 +416,18 @@ pub extern "C" fn fencelock_lock_options_set_shared(
     set(options, |o: LockOptions| Ok(if shared { o.shared() } else { o }));
 }
 
+/// Sets whether waiters get the lock in order across clients. With false, a release passes the lock
+/// to this client's next waiter without a request, for up to 16 callers or 100 ms.
+///
+/// @param fair Default true. False only for an exclusive lock with renewals and without min_hold.
+#[unsafe(no_mangle)]
+pub extern "C" fn fencelock_lock_options_set_fair(
+    options: *mut fencelock_lock_options,
+    fair: bool,
+) {
+    set(options, |o: LockOptions| Ok(o.fair(fair)));
+}
+
 /// Sets a short string that fencelock_inspect() shows with the holder.
 ///
 /// @param metadata UTF-8, copied: up to 256 bytes without control characters. Default: host,

@@ -166,6 +166,8 @@ static fencelock_lock_options *lock_options(const struct run *run) {
         fencelock_lock_options_set_limit(options, (uint32_t)json_integer_value(value));
     if ((value = json_object_get(run->step, "shared")) != NULL)
         fencelock_lock_options_set_shared(options, json_is_true(value));
+    if ((value = json_object_get(run->step, "fair")) != NULL)
+        fencelock_lock_options_set_fair(options, json_is_true(value));
     if ((value = json_object_get(run->step, "renew")) != NULL)
         fencelock_lock_options_set_renew(options, json_is_true(value));
     char *metadata = optional_text(run, run->step, "metadata");

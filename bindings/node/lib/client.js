@@ -34,6 +34,7 @@ const LOCK_OPTIONS = {
   minHold: check.number,
   limit: check.count,
   shared: check.flag,
+  fair: check.flag,
   metadata: check.text,
   group: check.text,
 }

@@ -84,6 +84,11 @@ export interface LockOptions {
   limit?: number
   /** `true` = a reader. Any number of readers share the name, and exclusive locks exclude them. */
   shared?: boolean
+  /**
+   * `false` = a release passes the lock to this client's next waiter without a request, for up to
+   * 16 callers or 100 ms. Not with `shared`, a `limit`, `minHold` or `renew: false`.
+   */
+  fair?: boolean
   /** A short text that `inspect` shows; default: host, process id, language. */
   metadata?: string
   /** The group in `stats` that counts this lock; default: the name up to its first `/`. */

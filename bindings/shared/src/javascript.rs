@@ -41,6 +41,9 @@ pub fn lock_options(mut given: Options) -> Result<LockOptions> {
     if let Some(ttl) = take_time(&mut given, "ttl", duration::TTL_RANGE)? {
         options = options.ttl(ttl);
     }
+    if let Some(fair) = given.remove("fair") {
+        options = options.fair(fair == "true");
+    }
     if let Some(renew) = given.remove("renew") {
         options = options.renew(renew == "true");
     }

@@ -33,6 +33,9 @@ pub struct LockOptions {
     /// The timeout of an acquire that has none of its own, in seconds; forever by default.
     #[uniffi(default = None)]
     pub timeout: Option<f64>,
+    /// False lets a release pass the lock to this client's next waiter without a request.
+    #[uniffi(default = true)]
+    pub fair: bool,
 }
 
 impl LockOptions {
@@ -41,7 +44,7 @@ impl LockOptions {
         let min_hold = seconds(self.min_hold, "min_hold", MIN_HOLD_RANGE)?;
         let mut options =
             fencelock::LockOptions::new().renew(self.renew).max_hold(max_hold).min_hold(min_hold);
-        options = options.timeout(seconds(self.timeout, "timeout", TIMEOUT_RANGE)?);
+        options = options.fair(self.fair).timeout(seconds(self.timeout, "timeout", TIMEOUT_RANGE)?);
         if let Some(limit) = self.limit {
             options = options.limit(limit);
         }

@@ -55,6 +55,7 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
     renew: bool,
     limit: jint,
     shared: bool,
+    fair: bool,
     metadata: JByteArray<'l>,
     group: JByteArray<'l>,
     out: JLongArray<'l>,
@@ -68,8 +69,12 @@ extern "system" fn Java_dev_fencelock_Native_lock<'l>(
             ("min_hold", MIN_HOLD_RANGE),
         ];
         let [timeout, ttl, max_hold, min_hold] = bytes::times(env, &times, allowed)?;
-        let mut options =
-            LockOptions::new().timeout(timeout).renew(renew).max_hold(max_hold).min_hold(min_hold);
+        let mut options = LockOptions::new()
+            .timeout(timeout)
+            .renew(renew)
+            .fair(fair)
+            .max_hold(max_hold)
+            .min_hold(min_hold);
         // Java has no optional `int`, so this value stands for a missing limit.
         if limit != jint::MIN {
             options = options.limit(arguments::limit(limit.into())?);

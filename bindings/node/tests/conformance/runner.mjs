@@ -28,6 +28,7 @@ const LOCK = {
   min_hold_ms: ['minHold', millis],
   limit: ['limit', plain],
   shared: ['shared', plain],
+  fair: ['fair', plain],
   metadata: ['metadata', plain],
 }
 const WAIT = { timeout_ms: ['timeout', millis] }

@@ -9,7 +9,7 @@ import java.util.Objects;
  */
 public final class LockOptions {
     private static final LockOptions DEFAULTS =
-            new LockOptions(null, null, true, null, null, null, false, null, null);
+            new LockOptions(null, null, true, null, null, null, false, true, null, null);
 
     final Duration timeout;
     final Duration ttl;
@@ -18,6 +18,7 @@ public final class LockOptions {
     final Duration minHold;
     final Integer limit;
     final boolean shared;
+    final boolean fair;
     final String metadata;
     final String group;
 
@@ -29,6 +30,7 @@ public final class LockOptions {
             Duration minHold,
             Integer limit,
             boolean shared,
+            boolean fair,
             String metadata,
             String group) {
         this.timeout = timeout;
@@ -38,6 +40,7 @@ public final class LockOptions {
         this.minHold = minHold;
         this.limit = limit;
         this.shared = shared;
+        this.fair = fair;
         this.metadata = metadata;
         this.group = group;
     }
@@ -63,7 +66,7 @@ public final class LockOptions {
      */
     public LockOptions timeout(Duration timeout) {
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -76,7 +79,7 @@ public final class LockOptions {
     public LockOptions ttl(Duration ttl) {
         Objects.requireNonNull(ttl, "ttl");
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -88,7 +91,7 @@ public final class LockOptions {
      */
     public LockOptions renew(boolean renew) {
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -100,7 +103,7 @@ public final class LockOptions {
      */
     public LockOptions maxHold(Duration maxHold) {
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -114,7 +117,7 @@ public final class LockOptions {
      */
     public LockOptions minHold(Duration minHold) {
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -127,7 +130,7 @@ public final class LockOptions {
      */
     public LockOptions limit(int limit) {
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -138,7 +141,20 @@ public final class LockOptions {
      */
     public LockOptions shared() {
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, true, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, true, fair, metadata, group);
+    }
+
+    /**
+     * Sets whether waiters get the lock in order across clients, as by default. With false, a
+     * release passes the lock to this client's next waiter without a request, for up to 16 callers
+     * or 100 ms. Each caller gets its own token.
+     *
+     * @param fair false only for an exclusive lock with renewals and without {@link #minHold}
+     * @return these options with this order
+     */
+    public LockOptions fair(boolean fair) {
+        return new LockOptions(
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -151,7 +167,7 @@ public final class LockOptions {
     public LockOptions metadata(String metadata) {
         Objects.requireNonNull(metadata, "metadata");
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 
     /**
@@ -164,6 +180,6 @@ public final class LockOptions {
     public LockOptions group(String group) {
         Objects.requireNonNull(group, "group");
         return new LockOptions(
-                timeout, ttl, renew, maxHold, minHold, limit, shared, metadata, group);
+                timeout, ttl, renew, maxHold, minHold, limit, shared, fair, metadata, group);
     }
 }

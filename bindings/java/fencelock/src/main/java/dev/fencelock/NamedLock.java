@@ -93,6 +93,7 @@ public final class NamedLock implements Lock, TransactionRunner {
                                                 options.renew,
                                                 limit,
                                                 options.shared,
+                                                options.fair,
                                                 metadata,
                                                 group,
                                                 out))

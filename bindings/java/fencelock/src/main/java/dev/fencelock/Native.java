@@ -97,6 +97,7 @@ final class Native {
             boolean renew,
             int limit,
             boolean shared,
+            boolean fair,
             byte[] metadata,
             byte[] group,
             long[] out);

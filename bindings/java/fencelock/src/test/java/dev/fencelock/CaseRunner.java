@@ -197,6 +197,9 @@ final class CaseRunner implements AutoCloseable {
         if (step.has("limit")) {
             options = options.limit(step.get("limit").asInt());
         }
+        if (step.has("fair")) {
+            options = options.fair(step.get("fair").asBoolean());
+        }
         if (step.path("shared").asBoolean()) {
             options = options.shared();
         }

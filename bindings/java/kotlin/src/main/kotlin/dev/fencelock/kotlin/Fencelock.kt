@@ -40,6 +40,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
      *   first slash
      * @param timeout how long [Lock.acquire] and [Lock.withLock] wait, unless the call has its own
      *   timeout. 0 to 10 years; zero makes one attempt; null = forever
+     * @param fair false lets a release pass the lock to this client's next waiter without a request,
+     *   for up to 16 callers or 100 ms. Not with `shared`, a `limit`, `minHold` or `renew = false`
      * @throws InvalidArgumentException if a name or an option is not allowed
      */
     public fun lock(
@@ -53,7 +55,8 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         metadata: String? = null,
         group: String? = null,
         timeout: Duration? = null,
-    ): Lock = lockAll(listOf(name), ttl, renew, maxHold, minHold, limit, shared, metadata, group, timeout)
+        fair: Boolean = true,
+    ): Lock = lockAll(listOf(name), ttl, renew, maxHold, minHold, limit, shared, metadata, group, timeout, fair)
 
     /**
      * Returns a lock over several names, which it acquires together or not at all. All clients
@@ -74,6 +77,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
         metadata: String? = null,
         group: String? = null,
         timeout: Duration? = null,
+        fair: Boolean = true,
     ): Lock {
         val options = LockOptions(
             ttl?.seconds(),
@@ -86,6 +90,7 @@ public class Fencelock private constructor(internal val client: Client) : AutoCl
             metadata?.requireUtf8("metadata"),
             group?.requireUtf8("group"),
             timeout?.seconds(),
+            fair,
         )
         val lock = translateErrors { client.lock(names.map { it.requireUtf8("name") }, options) }
         return Lock(this, names.first(), lock)

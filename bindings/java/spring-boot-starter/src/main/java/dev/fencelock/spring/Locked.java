@@ -127,6 +127,14 @@ public @interface Locked {
     boolean shared() default false;
 
     /**
+     * Sets whether callers get the lock in order across instances. With false, an instance passes
+     * the lock among its own waiting threads without a request, for up to 16 callers or 100 ms.
+     *
+     * @return false for a hot name; not with {@link #shared}, {@link #limit} or {@link #minHold}
+     */
+    boolean fair() default true;
+
+    /**
      * The shortest time for which the name stays taken, counted from the acquire. To run a short
      * job on only one instance, also set {@link #skipIfLocked}.
      *

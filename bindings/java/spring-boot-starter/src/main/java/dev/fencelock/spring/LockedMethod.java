@@ -145,6 +145,7 @@ final class LockedMethod {
 
     private LockSettings parseSettings(Locked locked) {
         LockOptions options = LockOptions.defaults().minHold(parseTime("minHold", locked.minHold()));
+        options = options.fair(locked.fair());
         if (locked.shared()) {
             options = options.shared();
         }

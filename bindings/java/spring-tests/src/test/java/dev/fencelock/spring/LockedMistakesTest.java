@@ -131,6 +131,10 @@ class LockedMistakesTest {
         @Reports("not both")
         public void sharedWithLimit() {}
 
+        @Locked(value = "a", fair = false, shared = true)
+        @Reports("fair=false can't be combined with shared")
+        public void unfairReader() {}
+
         @Locked(value = "a", shared = true, fence = true)
         @Reports("needs an exclusive lock")
         public void sharedWithFence() {}
