@@ -65,6 +65,7 @@ def run(folder: Path, *command: str | Path, **variables: str) -> str:
 
 
 def python(code: str, folder: Path) -> str:
+    shutil.copy(ROOT / "examples/python/group_commit.py", folder)
     program = folder / "page.py"
     database = "from database import *  # noqa\n" if "engine" in code else ""
     program.write_text(f"from stubs import *  # noqa\n{database}{code}")

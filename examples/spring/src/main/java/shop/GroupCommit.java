@@ -1,0 +1,73 @@
+package shop;
+
+import dev.fencelock.spring.Locks;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+
+/** Group commit: one fenced transaction serves all buyers that wait in this process. */
+public final class GroupCommit<O, R> {
+    private final class Batch {
+        final List<O> orders = new ArrayList<>();
+        final CompletableFuture<List<R>> results = new CompletableFuture<>();
+    }
+
+    private final Locks locks;
+    private final String name;
+    private final Function<List<O>, List<R>> sell;
+    /** The batch that waits for the lock and still accepts orders, or null. */
+    private Batch open;
+
+    /** Creates the queue of one lock. {@code sell} runs in the transaction, and returns one result per order. */
+    public GroupCommit(Locks locks, String name, Function<List<O>, List<R>> sell) {
+        this.locks = locks;
+        this.name = name;
+        this.sell = sell;
+    }
+
+    /**
+     * Returns the order's result after the commit. An interrupt doesn't end the wait, and stays set.
+     *
+     * @throws java.util.concurrent.CompletionException if the batch has failed; the cause is its error
+     */
+    public R buy(O order) {
+        return add(order).join();
+    }
+
+    private synchronized CompletableFuture<R> add(O order) {
+        if (open == null) {
+            Batch batch = new Batch();
+            // The batch has its own thread, so it never joins a buyer's transaction or gets its interrupt.
+            new Thread(() -> run(batch), "group commit").start();
+            open = batch;
+        }
+        int index = open.orders.size();
+        open.orders.add(order);
+        return open.results.thenApply(results -> results.get(index));
+    }
+
+    private synchronized void close(Batch batch) {
+        if (open == batch) {
+            open = null;
+        }
+    }
+
+    private void run(Batch batch) {
+        try {
+            batch.results.complete(locks.inTransaction(name, status -> sellAll(batch)));
+        } catch (Throwable error) {
+            close(batch);
+            batch.results.completeExceptionally(error);
+        }
+    }
+
+    private List<R> sellAll(Batch batch) {
+        close(batch);
+        List<R> results = new ArrayList<>(sell.apply(new ArrayList<>(batch.orders)));
+        if (results.size() != batch.orders.size()) {
+            throw new IllegalStateException("sell must return one result per order");
+        }
+        return results;
+    }
+}
