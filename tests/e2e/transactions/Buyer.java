@@ -13,6 +13,15 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.locks.LockSupport;
 import javax.sql.DataSource;
 import org.mariadb.jdbc.MariaDbDataSource;
 import org.postgresql.ds.PGSimpleDataSource;
@@ -20,10 +29,13 @@ import org.redisson.Redisson;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
+import shop.GroupCommit;
 
 /** A buyer in Java. shop.py describes its input and output. */
 class Buyer {
     private static final BufferedReader LINES = new BufferedReader(new InputStreamReader(System.in));
+    private static final int THREADS = 3;
+    private static final Duration WORK = Duration.ofMillis(10);
 
     private final DataSource shop;
     private final String locks;
@@ -31,6 +43,7 @@ class Buyer {
     private final int attempts;
     private RedissonClient redisson;
     private SpringBuyer spring;
+    private GroupCommit<String, Integer> group;
 
     private Buyer(String locks, String database, int attempts) throws SQLException {
         this.shop = pausing(shop(database));
@@ -53,13 +66,28 @@ class Buyer {
     }
 
     private void serve(Fencelock client, String product, String way, Duration ttl) throws Exception {
-        NamedLock lock = client.lock(product, LockOptions.defaults().ttl(ttl));
+        NamedLock lock = client.lock(product, LockOptions.defaults().ttl(ttl).fair(!way.contains("unfair")));
         if (way.equals("redisson") && redisson == null) {
             redisson = redisson(URI.create(locks), ttl);
-        } else if (way.equals("spring") && spring == null) {
+        } else if (way.startsWith("spring") && spring == null) {
             spring = SpringBuyer.start(locks, jdbcUrl(database), ttl);
         }
+        if (way.contains("group commit")) {
+            group = spring.groupCommit(product, (connection, orders) -> sellMany(connection, product, orders));
+        }
         waitAt("ready");
+        int count = way.endsWith(" in threads") ? THREADS : 1;
+        Callable<Void> buyer = () -> keepBuying(lock, product, way);
+        ExecutorService threads = Executors.newFixedThreadPool(count);
+        List<Future<Void>> outcomes = threads.invokeAll(Collections.nCopies(count, buyer));
+        threads.shutdown();
+        for (Future<Void> outcome : outcomes) {
+            outcome.get();
+        }
+        System.out.println("done");
+    }
+
+    private Void keepBuying(NamedLock lock, String product, String way) throws Exception {
         for (int attempt = 0; attempt < Math.max(1, attempts); attempt++) {
             try {
                 if (buy(lock, product, way) == 0) {
@@ -68,7 +96,8 @@ class Buyer {
             } catch (Exception error) {
                 if (attempts > 0) {
                     System.err.println(way + ": " + error);
-                    String kind = error.getClass().getSimpleName().replace("Exception", "");
+                    Throwable cause = error instanceof CompletionException ? error.getCause() : error;
+                    String kind = cause.getClass().getSimpleName().replace("Exception", "");
                     System.out.println("error " + kind);
                 } else if (error instanceof LockLostException) {
                     at("lost");
@@ -77,7 +106,7 @@ class Buyer {
                 }
             }
         }
-        System.out.println("done");
+        return null;
     }
 
     /** Buys a unit if there is one. Returns the stock that the buyer has read. */
@@ -86,6 +115,8 @@ class Buyer {
             case "transaction" -> lock.inTransaction(shop, connection -> inOne(connection, product));
             case "two transactions" -> inTwo(lock, product);
             case "spring" -> spring.buy(product, connection -> inOne(connection, product));
+            case "spring group commit in threads" -> group.buy(product);
+            case "unfair in threads" -> lock.inTransaction(shop, connection -> sellMany(connection, product, 1).get(0));
             case "redisson" -> underRedisson(redisson.getLock(product), product);
             default -> throw new AssertionError("no such way: " + way);
         };
@@ -121,6 +152,17 @@ class Buyer {
         at("read");
         sell(connection, product, stock);
         return stock;
+    }
+
+    /** Reads the stock once, and returns the stock that each order has found. */
+    private static List<Integer> sellMany(Connection connection, String product, int orders) throws SQLException {
+        List<Integer> stocks = new ArrayList<>();
+        for (int stock = read(connection, product); stocks.size() < orders; stock = Math.max(0, stock - 1)) {
+            LockSupport.parkNanos(stock == 0 ? 0 : WORK.toNanos());
+            sell(connection, product, stock);
+            stocks.add(stock);
+        }
+        return stocks;
     }
 
     private static int read(Connection connection, String product) throws SQLException {

@@ -1,14 +1,18 @@
 import dev.fencelock.spring.Locked;
+import dev.fencelock.spring.Locks;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.List;
 import javax.sql.DataSource;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.annotation.Transactional;
+import shop.GroupCommit;
 
-/** The Spring Boot application in which a Java buyer makes the purchases of the way "spring". */
+/** The Spring Boot application in which a Java buyer makes the purchases of Spring's ways. */
 @EnableAutoConfiguration
 class SpringBuyer {
     /** Reads the stock, sells a unit, and returns the stock that it has read. */
@@ -16,9 +20,16 @@ class SpringBuyer {
         int run(Connection connection) throws Exception;
     }
 
-    private final DataSource pool;
+    /** Does the same for several orders. */
+    interface Purchases {
+        List<Integer> run(Connection connection, int orders) throws SQLException;
+    }
 
-    SpringBuyer(DataSource pool) {
+    private final DataSource pool;
+    private final Locks locks;
+
+    SpringBuyer(DataSource pool, Locks locks) {
+        this.locks = locks;
         this.pool = pool;
     }
 
@@ -33,6 +44,12 @@ class SpringBuyer {
                         "--spring.main.banner-mode=off");
         context.getBean(DataSource.class).getConnection().close(); // starts the pool before any lock is held
         return context.getBean(SpringBuyer.class);
+    }
+
+    public GroupCommit<String, Integer> groupCommit(String product, Purchases purchases) {
+        JdbcTemplate shop = new JdbcTemplate(pool);
+        return new GroupCommit<>(
+                locks, product, orders -> shop.execute((Connection bound) -> purchases.run(bound, orders.size())));
     }
 
     @Locked(value = "#{#product}", fence = true)

@@ -1,17 +1,26 @@
 """A buyer in Python. shop.py describes its input and output."""
 
+import os
 import random
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 
 import fencelock
 import redis
 import sqlalchemy
-from shop import read, sell
+from shop import ROOT, read, sell
 from sqlalchemy import Connection, Engine, event, text
 from sqlalchemy.exc import OperationalError
 
+sys.path.append(str(ROOT / "examples/python"))
+from group_commit import GroupCommit
+
+THREADS = 3
+WORK = 0.01
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 locks, database = sys.argv[1:3]
 attempts = int(sys.argv[3])
@@ -108,6 +117,50 @@ def buy(engine: Engine, product: str, way: str, ttl: float) -> int:
     return stock
 
 
+def shared_purchase(product: str, way: str, ttl: float) -> Callable[[], int]:
+    """Returns a function like ``buy`` for all threads of this process."""
+    lock = client.lock(product, ttl=ttl, timeout=60, fair="unfair" not in way)
+
+    @contextmanager
+    def unfenced() -> Iterator[Connection]:
+        with lock, engine.begin() as connection:
+            yield connection
+
+    def sell_many(connection: Connection, orders: list[None]) -> list[int]:
+        first = read(connection, product)
+        stocks = [max(0, first - sold) for sold in range(len(orders))]
+        for stock in filter(None, stocks):
+            time.sleep(WORK)
+            sell(connection, product, stock)
+        return stocks
+
+    def sell_one() -> int:
+        with transaction() as connection:
+            return sell_many(connection, [None])[0]
+
+    transaction = unfenced if "plain" in way else lambda: lock.transaction(engine)
+    group = GroupCommit(transaction, sell_many)
+    return (lambda: group.submit(None).result()) if "group commit" in way else sell_one
+
+
+def keep_buying(way: str, purchase: Callable[[], int]) -> None:
+    for _ in range(attempts or 1):
+        try:
+            if purchase() == 0:
+                break
+        except Exception as error:
+            if attempts:
+                print(f"{way}: {error!r}", file=sys.stderr)
+                # A single write keeps the lines of threads apart.
+                os.write(sys.stdout.fileno(), f"error {type(error).__name__}\n".encode())
+            elif isinstance(error, fencelock.LockLost):
+                at("lost")
+            elif way.startswith("evicting") and isinstance(error, OperationalError):
+                at("disconnected")
+            else:
+                raise
+
+
 server = redis.Redis.from_url(locks.partition("?")[0])
 # PgBouncer can't keep prepared statements before its version 1.21.
 settings = {"prepare_threshold": None} if database.startswith("postgresql") else {}
@@ -119,18 +172,10 @@ with fencelock.connect(locks) as client:
     while line := sys.stdin.readline():
         product, way, ttl = line.split(",")
         wait_at("ready")
-        for _ in range(attempts or 1):
-            try:
-                if buy(engine, product, way, float(ttl)) == 0:
-                    break
-            except Exception as error:
-                if attempts:
-                    print(f"{way}: {error!r}", file=sys.stderr)
-                    print("error", type(error).__name__, flush=True)
-                elif isinstance(error, fencelock.LockLost):
-                    at("lost")
-                elif way.startswith("evicting") and isinstance(error, OperationalError):
-                    at("disconnected")
-                else:
-                    raise
+        if way.endswith(" in threads"):
+            purchases = [shared_purchase(product, way, float(ttl))] * THREADS
+            with ThreadPoolExecutor(THREADS) as threads:
+                list(threads.map(partial(keep_buying, way), purchases))
+        else:
+            keep_buying(way, partial(buy, engine, product, way, float(ttl)))
         print("done", flush=True)

@@ -1,9 +1,10 @@
 """Sells out products while buyers are paused and killed, and while Redis loses its data.
 
-usage: testkit run redis,postgresql,mariadb python tests/e2e/transactions/chaos.py [MINUTES]
+usage: testkit run redis,postgresql,mariadb python tests/e2e/transactions/chaos.py [TABLE [MINUTES]]
 
+TABLE is "sales" or "hot-sales". Without it, both run.
 Fails unless every round sells out, and each safe way sells every unit exactly once. A run that
-passes rewrites the tables in results.md. The buyers' errors are in target/chaos/buyers.log.
+passes rewrites the tables in results.md. The buyers' errors are in target/chaos/TABLE.log.
 """
 
 import os
@@ -29,15 +30,16 @@ class Row:
     languages: tuple[str, ...] = ("python",)
     is_safe: bool = False
     has_faults: bool = True
+    is_control: bool = False
+    """True if the row must oversell, or the faults prove nothing."""
 
 
-CONTROL = Row("a plain fencelock lock around the transaction", ("plain lock",))
 ROWS = [
     Row("`lock.transaction` in Python, Node and Java", ("transaction",), LANGUAGES, is_safe=True),
     Row("`@Locked(fence = true) @Transactional` in Spring", ("spring",), ("java",), is_safe=True),
     Row("`SELECT … FOR UPDATE`", ("for update",), is_safe=True),
     Row("the database's advisory lock", ("advisory lock",), is_safe=True),
-    CONTROL,
+    Row("a plain fencelock lock around the transaction", ("plain lock",), is_control=True),
     Row("Redisson's `RLock` with its watchdog, around the transaction", ("redisson",), ("java",)),
     Row("redis-py's `Lock` around the transaction", ("redis-py",)),
     Row(
@@ -59,16 +61,33 @@ ROWS = [
         has_faults=False,
     ),
 ]
+HOT_ROWS = [
+    Row(
+        "`lock.transaction` with `fair=False`, in Python and Java",
+        ("unfair in threads",),
+        ("python", "java"),
+        is_safe=True,
+    ),
+    Row("group commit in Python", ("group commit in threads",), is_safe=True),
+    Row("group commit in Spring", ("spring group commit in threads",), ("java",), is_safe=True),
+    Row(
+        "`fair=False` and group commit without the fence",
+        ("plain unfair in threads", "plain group commit in threads"),
+        is_control=True,
+    ),
+]
+# The rows and the default minutes of each table.
+TABLES = {"sales": (ROWS, 10.0), "hot-sales": (HOT_ROWS, 3.5)}
 DATABASES = ["postgresql", "mariadb"]
 Sales = dict[Row, list[Round]]
 
 
-def play(kind: str, end: float, log: IO[str]) -> tuple[str, Sales]:
+def play(kind: str, rows: list[Row], end: float, log: IO[str]) -> tuple[str, Sales]:
     """Runs all ways in turn on one database, so that they meet the same load."""
     # Each shop has its own Redis database, or its faults would hit the other shop too.
     server = urlsplit(os.environ["FENCELOCK_TEST_REDIS_URL"])
     locks = server._replace(path=f"/{1 + DATABASES.index(kind)}").geturl()
-    turn = [(row, way, language) for row in ROWS for way in row.ways for language in row.languages]
+    turn = [(row, way, language) for row in rows for way in row.ways for language in row.languages]
     sales: Sales = defaultdict(list)
     with new_shop(kind) as shop, ExitStack() as stack:
         crowds = {
@@ -86,8 +105,7 @@ def play(kind: str, end: float, log: IO[str]) -> tuple[str, Sales]:
 
 def figures(sales: Sales) -> str:
     lines = []
-    for row in ROWS:
-        rounds = sales[row]
+    for row, rounds in sales.items():
         errors = sum((one.errors for one in rounds), Counter[str]())
         kinds = ", ".join(f"{count} `{kind}`" for kind, count in errors.most_common())
         oversold = f"{sum(one.is_oversold for one in rounds)} of {len(rounds)}"
@@ -104,24 +122,26 @@ def details(database: str, sales: Sales) -> str:
     )
 
 
-def main(minutes: float) -> None:
+def main(name: str, minutes: str = "") -> None:
+    rows, default_minutes = TABLES[name]
     java_buyer()  # compiles before two threads need the class
     folder = ROOT / "target" / "chaos"
     folder.mkdir(parents=True, exist_ok=True)
-    end = time.monotonic() + 60 * minutes
-    with (folder / "buyers.log").open("w") as log, ThreadPoolExecutor() as threads:
-        shops = dict(threads.map(lambda kind: play(kind, end, log), DATABASES))
+    end = time.monotonic() + 60 * float(minutes or default_minutes)
+    with (folder / f"{name}.log").open("w") as log, ThreadPoolExecutor() as threads:
+        shops = dict(threads.map(lambda kind: play(kind, rows, end, log), DATABASES))
     report = "\n\n".join(details(database, sales) for database, sales in shops.items())
     print(report)
-    total = {row: [one for sales in shops.values() for one in sales[row]] for row in ROWS}
+    total = {row: [one for sales in shops.values() for one in sales[row]] for row in rows}
     if broken := [
-        row.title for row in ROWS if any(one.complaint(row.is_safe) for one in total[row])
+        row.title for row in rows if any(one.complaint(row.is_safe) for one in total[row])
     ]:
         sys.exit(f"these ways failed the audit: {'; '.join(broken)}")
-    if not any(one.is_oversold for one in total[CONTROL]):
+    if not any(one.is_oversold for row in rows if row.is_control for one in total[row]):
         sys.exit("even the plain lock never oversold, so the faults prove nothing; run for longer")
-    publish("sales", report)
+    publish(name, report)
 
 
 if __name__ == "__main__":
-    main(float(sys.argv[1]) if len(sys.argv) > 1 else 10)
+    for selected in sys.argv[1:2] or TABLES:
+        main(selected, *sys.argv[2:])

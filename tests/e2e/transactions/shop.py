@@ -7,6 +7,7 @@ A buyer is called with LOCKS DATABASE ATTEMPTS. For each input line PRODUCT,WAY,
   A buyer that evicts also waits after "disconnected".
 - Otherwise it's in a crowd, and buys until the stock is empty. It prints "error KIND" for each
   attempt that raises.
+- If the way ends with "in threads", three threads buy, and each sale takes 10 ms longer.
 """
 
 import functools
@@ -50,7 +51,7 @@ def java_buyer() -> str:
     jar = modules / "fencelock/target/fencelock-0.1.0.jar"
     starter = modules / "spring-boot-starter/target/fencelock-spring-boot-starter-0.1.0.jar"
     path = f"{jar}:{starter}:{libraries}"
-    sources = HERE.glob("*.java")
+    sources = [*HERE.glob("*.java"), ROOT / "examples/spring/src/main/java/shop/GroupCommit.java"]
     subprocess.run(["javac", "-parameters", "-cp", path, "-d", folder, *sources], check=True)
     return f"{folder}:{path}"
 

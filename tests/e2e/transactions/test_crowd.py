@@ -28,6 +28,19 @@ def test_a_sale_in_spring_passes() -> None:
     assert sale("java", way="spring") == Round(orders=UNITS, stock=0)
 
 
+@pytest.mark.parametrize(
+    ("language", "way"),
+    [
+        ("python", "unfair"),
+        ("java", "unfair"),
+        ("python", "group commit"),
+        ("java", "spring group commit"),
+    ],
+)
+def test_a_sale_in_threads_passes(language: str, way: str) -> None:
+    assert sale(language, way=f"{way} in threads") == Round(orders=UNITS, stock=0)
+
+
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_buyers_that_sell_nothing_fail_and_their_errors_count(language: str) -> None:
     outcome = sale(language, "ALTER TABLE orders ADD CHECK (false)")
