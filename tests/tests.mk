@@ -65,7 +65,7 @@ endif
 needs = $(if $(BUILT),,testkit $(1))
 
 # Builds a binding for the tests: unoptimised, and apart from the builds that the README installs.
-dev-% test-% chaos soak: export FENCELOCK_NODE_MODULE := test.node
+dev-% test-% chaos chaos-sales soak: export FENCELOCK_NODE_MODULE := test.node
 dev-%:
 	@$(MAKE) $* PROFILE=dev PREFIX=$(DEV_PREFIX) MVN_GOAL=package
 
@@ -210,9 +210,12 @@ chaos: tools-chaos tools-c $(call needs,dev-c dev-python dev-node dev-java inter
 	tests/chaos/run.sh
 	$(MAKE) outages BUILT=yes
 	FUZZ_SECONDS=20 $(CORE_SERVERS) cargo test $(CRATES) --test fuzz -- --nocapture --test-threads 1 $(if $(NO_JAVA),--skip zookeeper)
-	$(WITH_POSTGRESQL),mariadb $(VENV)/python tests/e2e/transactions/chaos.py
+	$(MAKE) chaos-sales BUILT=yes
 	$(C_LIBRARY)
 	$(SERVERS) redis $(CTEST) valgrind -j 2
+
+chaos-sales: $(call needs,dev-python dev-java interop $(if $(filter hot-sales,$(K)),,dev-node)) ## the sale under faults; K=sales or K=hot-sales selects a table
+	$(SERVERS) redis,postgresql,mariadb $(VENV)/python tests/e2e/transactions/chaos.py $(if $(K),$(K) $(MINUTES))
 
 outages: tools-redis tools-mongodb tools-zookeeper $(call needs,dev-python interop) ## the cost of outages, next to other locks; K selects rows
 	FENCELOCK_TEST_KIT=$(DEV_OUT)/testkit $(VENV)/python tests/chaos/outages/table.py $(if $(K),'$(K)')
@@ -223,5 +226,5 @@ soak: $(call needs,dev-python dev-node dev-java interop) ## three languages sell
 mutants: testkit ## break one rule of core at a time; a test must catch each. K selects by name
 	$(CORE_SERVERS) tests/chaos/mutate.py $(if $(K),'$(K)')
 
-bench: tools-bench testkit ## measure the speeds that the pages publish, as ratios in one run
-	tests/bench/run.sh
+bench: ## measure the speeds that the pages publish, as ratios in one run; K selects tables
+	tests/bench/run.sh $(K)

@@ -1,6 +1,11 @@
-"""Runs one crowd of asyncio tasks for the benchmark. `src/sections/crowd.rs` describes it.
+"""Runs one crowd of asyncio tasks for `tables.py`.
 
-usage: crowd.py URL LOCK CLIENTS CALLERS TIMEOUT  (seconds, or 0 to wait forever)
+usage: crowd.py URL LOCK CLIENTS CALLERS TIMEOUT CONTROLS
+
+The callers take one name again and again, and pause after each TIMEOUT; 0 seconds mean none.
+CONTROLS more tasks time out on a held asyncio.Lock. A bystander locks other names meanwhile.
+Prints the grants per second, the longest wait for a grant, the bystander's median wait, the wait
+for the name after the crowd, and the number of errors other than timeouts.
 """
 
 import asyncio
@@ -41,22 +46,37 @@ async def connect(url: str, kind: str) -> Locks:
     sys.exit(f"unknown lock {kind}")
 
 
-async def main(url: str, kind: str, client_count: int, callers: int, patience: float) -> None:
+async def main(
+    url: str, kind: str, client_count: int, callers: int, patience: int, controls: int
+) -> None:
     clients = [await connect(url, kind) for _ in range(client_count)]
     name = f"bench/{uuid.uuid4()}"
     counts: Counter[str] = Counter()
     waits: list[float] = []
+    grant_waits = [0.0]
     is_over = False
+    held = asyncio.Lock()
+    await held.acquire()
 
     async def call(lock: Locks) -> None:
         await asyncio.sleep(random.uniform(0, PAUSE))
         while not is_over:
+            began = time.monotonic()
             try:
                 async with lock(name, patience or None):
                     counts["grants"] += 1
+                    grant_waits.append(time.monotonic() - began)
             except Exception as error:
                 counts["timeouts" if type(error).__name__ in TIMEOUTS else "errors"] += 1
                 await asyncio.sleep(PAUSE)
+
+    async def time_out() -> None:
+        await asyncio.sleep(random.uniform(0, PAUSE))
+        while not is_over:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(1):
+                    await held.acquire()
+            await asyncio.sleep(PAUSE)
 
     async def use(name: str) -> float:
         began = time.monotonic()
@@ -71,6 +91,7 @@ async def main(url: str, kind: str, client_count: int, callers: int, patience: f
             await asyncio.sleep(0.05)
 
     tasks = [asyncio.create_task(call(clients[i % client_count])) for i in range(callers)]
+    tasks += [asyncio.create_task(time_out()) for _ in range(controls)]
     tasks.append(asyncio.create_task(stand_by()))
     await asyncio.sleep(WARM_UP)
     began, grants_before, waits_before = time.monotonic(), counts["grants"], len(waits)
@@ -82,7 +103,8 @@ async def main(url: str, kind: str, client_count: int, callers: int, patience: f
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks, timeout=MAX_RECOVERY)
-    print(json.dumps([rate, bystander, await use(name), counts["errors"]]), flush=True)
+    figures = [rate, max(grant_waits), bystander, await use(name), counts["errors"]]
+    print(json.dumps(figures), flush=True)
 
 
-asyncio.run(main(sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4]), float(sys.argv[5])))
+asyncio.run(main(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:])))

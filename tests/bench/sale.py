@@ -1,132 +1,110 @@
-"""One instance of a service that sells a product. `src/sections/sale.rs` sends the commands.
+"""A worker of `tables.py`, whose callers buy one product. `callers.py` describes the requests.
 
 usage: sale.py REDIS_URL POSTGRESQL_URL
 
 The buyers share a connection pool with a bystander that needs no lock.
 """
 
-import json
 import random
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
 from statistics import mean, median
+from time import monotonic as now
+from typing import Any
 
-import fencelock
-import redis
-from fencelock import _native
-from psycopg import Connection
+from callers import ARRIVAL, any_lock, client, in_threads, serve
 from psycopg_pool import ConnectionPool
+from sqlalchemy import create_engine
 
-BUYERS = 12
+sys.path.append(str(Path(__file__).resolve().parents[2] / "examples/python"))
+from group_commit import GroupCommit
+
 POOL = 4
-SECONDS = 1.2
-UNITS = 10_000_000
 HANG = 60
+# A function that runs a statement in a transaction, and the stock that the transaction has read.
+Shelf = tuple[Callable[..., Any], int]
 
-client, redis_py = fencelock.connect(sys.argv[1]), redis.Redis.from_url(sys.argv[1])
 pool = ConnectionPool(sys.argv[2], min_size=POOL, open=True)
+engine = create_engine(sys.argv[2].replace(":", "+psycopg:", 1), pool_size=POOL, max_overflow=0)
 mutex = threading.Lock()
 
 
-def create() -> str:
-    """Creates the tables, and returns the server's version."""
-    with pool.connection() as db:
-        db.execute(_native.fence_table("postgresql"))
-        db.execute("CREATE TABLE product (name text PRIMARY KEY, stock int)")
-        db.execute("CREATE TABLE orders (product text)")
-        return "{}.{}".format(*divmod(db.info.server_version, 10_000))
-
-
-def offer(product: str) -> None:
-    with pool.connection() as db:
-        db.execute("INSERT INTO product VALUES (%s, %s)", [product, UNITS])
-
-
-def audit(product: str) -> tuple[int, int]:
-    """Returns the orders, and the units that have left the stock."""
-    select = "SELECT (SELECT count(*) FROM orders WHERE product = name), stock FROM product"
-    with pool.connection() as db:
-        [(orders, stock)] = db.execute(f"{select} WHERE name = %s", [product]).fetchall()
-    return orders, UNITS - stock
-
-
 @contextmanager
-def begin(way: str, product: str) -> Iterator[Connection]:
+def begin(way: str, product: str) -> Iterator[Shelf]:
+    """Locks the product, begins a transaction, and reads the stock."""
     with ExitStack() as stack:
-        if way == "fence":
-            yield stack.enter_context(client.lock(product, timeout=HANG).transaction(pool))
-            return
-        if way == "plain":
-            stack.enter_context(client.lock(product, timeout=HANG))
-        if way == "redis-py":
-            stack.enter_context(redis_py.lock(product, timeout=HANG))
-        if way == "mutex":
+        if "mutex" in way:
             stack.enter_context(mutex)
-        db = stack.enter_context(pool.connection())
-        if way == "advisory":
-            db.execute("SELECT pg_advisory_xact_lock(hashtext(%s))", [product])
-        yield db
+        if "redis-py" in way:
+            stack.enter_context(any_lock(way, product))
+        transaction: AbstractContextManager[Any]
+        if "fence" in way:
+            lock = client.lock(product, timeout=HANG, fair="unfair" not in way)
+            transaction = lock.transaction(engine) if "alchemy" in way else lock.transaction(pool)
+        else:
+            transaction = engine.begin() if "alchemy" in way else pool.connection()
+        db = stack.enter_context(transaction)
+        execute = db.exec_driver_sql if "alchemy" in way else db.execute
+        if "advisory" in way:
+            execute("SELECT pg_advisory_xact_lock(hashtext(%s))", (product,))
+        clause = "FOR UPDATE" if "row" in way else ""
+        [(stock,)] = execute(f"SELECT stock FROM product WHERE name = %s {clause}", (product,))
+        yield execute, stock
 
 
-def buy(way: str, product: str, work: float, end: float) -> list[tuple[float, float]]:
-    """Returns the start and the end of each sale."""
-    clause = "FOR UPDATE" if way in ("for update", "mutex") else ""
-    select = f"SELECT stock FROM product WHERE name = %s {clause}"
-    sales = []
-    while (began := time.monotonic()) < end:
-        with begin(way, product) as db:
-            [(stock,)] = db.execute(select, [product]).fetchall()
-            if work:
-                time.sleep(work)
-            db.execute("UPDATE product SET stock = %s WHERE name = %s", [stock - 1, product])
-            db.execute("INSERT INTO orders (product) VALUES (%s)", [product])
-        sales.append((began, time.monotonic()))
-    return sales
+def sell(product: str, work: float, shelf: Shelf, orders: list[None]) -> list[tuple[float, float]]:
+    """Returns the start and the end of the work on each order."""
+    execute, stock = shelf
+    spans = []
+    for _ in orders:
+        entered = now()
+        if work:
+            time.sleep(work)
+        spans.append((entered, now()))
+    execute("UPDATE product SET stock = %s WHERE name = %s", (stock - len(orders), product))
+    execute("INSERT INTO orders SELECT %s FROM generate_series(1, %s::int)", (product, len(orders)))
+    return spans
 
 
-def stand_by(end: float) -> float:
-    """Returns the median seconds of an unrelated query, with its wait for a connection."""
-    waits = []
-    for _ in ticks(end):
-        began = time.monotonic()
-        with pool.connection() as db:
-            db.execute("SELECT 1")
-        waits.append(time.monotonic() - began)
-    return median(waits)
+def sample(end: float, measure: Callable[[], float]) -> list[float]:
+    """Measures at random moments, so that two samplers don't fall into step."""
+    time.sleep(ARRIVAL)
+    values = [measure()]
+    while now() < end:
+        values.append(measure())
+        time.sleep(random.uniform(0.02, 0.08))
+    return values
 
 
-def ticks(end: float) -> Iterator[None]:
-    """Yields at random moments, so that two samplers don't fall into step."""
-    while time.monotonic() < end:
-        yield
-        time.sleep(random.uniform(0.01, 0.04))
+def stand_by() -> float:
+    """Returns the seconds that a bystander waits for a connection."""
+    began = now()
+    with pool.connection():
+        return now() - began
 
 
-def sell(way: str, product: str, work_ms: int) -> list[float]:
-    """Returns all sales, the rate, the longest sale, the busy connections and ``stand_by``.
+def run(way: str, product: str, buyers: int, work: float, end: float) -> object:
+    group = GroupCommit(partial(begin, way, product), partial(sell, product, work))
 
-    The rate ignores sales after the end of the turn, when a lock that polls often stays free.
-    """
-    end = time.monotonic() + SECONDS
-    with ThreadPoolExecutor(BUYERS + 1) as threads:
-        buyers = [threads.submit(buy, way, product, work_ms / 1e3, end) for _ in range(BUYERS)]
-        bystander = threads.submit(stand_by, end)
-        busy = mean(POOL - pool.get_stats()["pool_available"] for _ in ticks(end))
-        sales = [sale for buyer in buyers for sale in buyer.result()]
-    rate = sum(ended < end for _, ended in sales) / SECONDS
-    longest = max(ended - began for began, ended in sales)
-    return [len(sales), rate, longest, busy, bystander.result()]
+    def buy() -> tuple[float, float]:
+        if "group" in way:
+            return group.submit(None).result()
+        with begin(way, product) as shelf:
+            return sell(product, work, shelf, [None])[0]
+
+    with ThreadPoolExecutor() as threads:
+        waits = threads.submit(sample, end, stand_by)
+        busy = threads.submit(sample, end, lambda: POOL - pool.get_stats()["pool_available"])
+        calls = in_threads(buyers, end, buy)
+    return {"calls": calls, "busy": mean(busy.result()), "bystander": median(waits.result())}
 
 
 with pool:
     pool.wait()
-    print("null", flush=True)
-    commands: dict[str, Callable[..., object]]
-    commands = {"create": create, "offer": offer, "sell": sell, "audit": audit}
-    for line in sys.stdin:
-        name, *arguments = json.loads(line)
-        print(json.dumps(commands[name](*arguments)), flush=True)
+    serve(run)

@@ -1,4 +1,4 @@
-//! Draws measured times and rates as SVG.
+//! Draws measured times as SVG.
 
 use fencelock_chaos::samples::Samples;
 use svg::Document;
@@ -17,7 +17,6 @@ const GRID_COLOUR: &str = "#e2e8f0";
 const P50_COLOUR: &str = "#2563eb";
 const P99_COLOUR: &str = "#94a3b8";
 const BAND_COLOUR: &str = "#93c5fd";
-const BAR_COLOURS: [&str; 3] = [P50_COLOUR, "#f59e0b", P99_COLOUR];
 
 /// Draws a band from p10 to p90 for each series, with lines at p50 and p99, on a logarithmic axis.
 pub(crate) fn quantiles(title: &str, unit: &str, series: &[(&str, Samples)]) -> String {
@@ -57,39 +56,6 @@ pub(crate) fn quantiles(title: &str, unit: &str, series: &[(&str, Samples)]) -> 
     }
     let legend: &[_] = &[(P50_COLOUR, "p50"), (BAND_COLOUR, "p10 to p90"), (P99_COLOUR, "p99")];
     frame(title, unit, series.len(), legend, &ticks).add(rows).to_string()
-}
-
-/// Draws a group of bars for each row, on a linear axis. `None` leaves a gap.
-pub(crate) fn bars(
-    title: &str,
-    unit: &str,
-    legend: &[&str],
-    rows: &[(String, Vec<Option<f64>>)],
-) -> String {
-    let max =
-        rows.iter().flat_map(|(_, values)| values.iter().flatten()).fold(1.0, |a, b| b.max(a));
-    let step = (max / 6.0 * 4.0).ceil() / 4.0;
-    let steps = (max / step).ceil();
-    let x = |value: f64| PLOT_LEFT + PLOT_WIDTH * value / (step * steps);
-    let ticks = (0..=steps as u32).map(|i| f64::from(i) * step);
-    let ticks: Vec<_> = ticks.map(|tick| (x(tick), tick_label(tick))).collect();
-
-    let height = (ROW_HEIGHT - 5.0) / legend.len() as f64;
-    let mut group = Group::new();
-    for (i, (name, values)) in rows.iter().enumerate() {
-        let top = PLOT_TOP + ROW_HEIGHT * i as f64;
-        group = group.add(label(name, top));
-        for (j, (value, colour)) in values.iter().zip(BAR_COLOURS).enumerate() {
-            let Some(value) = *value else { continue };
-            let y = top + 2.0 + height * j as f64;
-            let figure = text(x(value) + 4.0, y + height - 1.0, &format!("{value:.2}"));
-            group = group
-                .add(bar(PLOT_LEFT, y, x(value) - PLOT_LEFT, height - 1.0, colour))
-                .add(figure.set("font-size", 9));
-        }
-    }
-    let legend: Vec<_> = BAR_COLOURS.into_iter().zip(legend.iter().copied()).collect();
-    frame(title, unit, rows.len(), &legend, &ticks).add(group).to_string()
 }
 
 fn frame(

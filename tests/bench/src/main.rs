@@ -1,28 +1,26 @@
-//! Measures the speeds that the pages publish. Each figure is a ratio within one run. Its two sides
-//! take turns, so that a machine that is slow for a while is slow for both.
+//! Measures each language and each backend on loopback; `tables.py` measures over a link. The two
+//! sides of a ratio take turns, so that a machine that is slow for a while is slow for both.
 //!
 //! A new section needs a function in `sections`, a variant of [`Section`], and a line in `run.sh`.
 
 mod chart;
 mod comparison;
 mod driver;
-mod link;
-mod rust_crowd;
 mod rust_driver;
 mod sections;
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum};
 use fencelock_chaos::waiter_pool;
 
-use crate::sections::{backends, crowd, peers, sale};
+use crate::sections::{backends, peers};
 
 #[derive(Parser)]
 #[command(about = "Measures fencelock next to other locks. tests/bench/run.sh starts it")]
 enum Command {
-    /// Prints the Markdown of one section, and writes it to OUT/SECTION.md
+    /// Prints the Markdown of one section, and writes its picture to OUT
     Measure {
         section: Section,
         out: PathBuf,
@@ -47,16 +45,11 @@ enum Section {
     ZookeeperLanguages,
     /// A free lock and a handover on each backend, next to Redis
     Backends,
-    /// Ten thousand callers of one name on each server, next to redis-py, Redisson and Curator
-    Crowd,
-    /// A fenced sale, next to redis-py and the locks of PostgreSQL
-    Sale,
 }
 
 #[derive(Subcommand)]
 enum Role {
     Driver { url: String, lock: String },
-    Crowd { url: String, lock: String, clients: usize, callers: usize, timeout: u64 },
     WaiterPool { url: String, name: String },
 }
 
@@ -73,18 +66,12 @@ fn main() -> Result<()> {
                     Section::ZookeeperPeers => peers::zookeeper_from_rust(rounds / 2).await,
                     Section::ZookeeperLanguages => peers::zookeeper_from_java(rounds).await,
                     Section::Backends => backends::measure(rounds / 3).await,
-                    Section::Crowd => crowd::measure(rounds.div_ceil(10), &out).await,
-                    Section::Sale => sale::measure(rounds.div_ceil(6), &out).await,
                 }
             })?;
             print!("{markdown}");
-            let name = section.to_possible_value().context("the section has no name")?;
-            Ok(std::fs::write(out.join(name.get_name()).with_extension("md"), markdown)?)
+            Ok(())
         }
         Command::Agent(Role::Driver { url, lock }) => rust_driver::run(&runtime, &url, &lock),
-        Command::Agent(Role::Crowd { url, clients, callers, timeout, .. }) => {
-            runtime.block_on(rust_crowd::run(&url, clients, callers, timeout))
-        }
         Command::Agent(Role::WaiterPool { url, name }) => {
             runtime.block_on(waiter_pool::run_agent(&url, &name))
         }

@@ -9,7 +9,10 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::process::spawn;
+use crate::programs::variable;
 
+/// The variable that names a folder on a disk, for servers with durable writes.
+const DISK: &str = "FENCELOCK_TEST_DISK";
 const MEMORY_FILE_SYSTEM: &str = "/dev/shm";
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
@@ -36,11 +39,20 @@ impl DataDir {
     /// Creates a folder on a memory file system, because on a disk every write waits for fsync.
     ///
     /// A small memory file system, as in a container, would fill up. Then the folder is on disk.
+    /// The same holds for [durable](Self::is_durable) servers.
     pub fn prefer_memory() -> Self {
+        if let Some(disk) = variable(DISK) {
+            return Self::create_in(disk.as_ref());
+        }
         let is_usable = access(MEMORY_FILE_SYSTEM, Access::WRITE_OK).is_ok()
             && statvfs(MEMORY_FILE_SYSTEM)
                 .is_ok_and(|fs| fs.f_bavail * fs.f_frsize > MIN_FREE_BYTES);
         if is_usable { Self::create_in(MEMORY_FILE_SYSTEM.as_ref()) } else { Self::on_disk() }
+    }
+
+    /// Returns true if PostgreSQL, MongoDB and ZooKeeper must wait for a disk, as in production.
+    pub fn is_durable() -> bool {
+        variable(DISK).is_some()
     }
 
     /// Creates a folder in the system's temporary folder.

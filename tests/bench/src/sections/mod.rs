@@ -1,9 +1,7 @@
 //! The measurements. Each section returns the Markdown that a page shows.
 
 pub(crate) mod backends;
-pub(crate) mod crowd;
 pub(crate) mod peers;
-pub(crate) mod sale;
 
 use anyhow::{Context, Result};
 

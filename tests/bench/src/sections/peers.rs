@@ -143,7 +143,7 @@ fn two_drivers(language: Language, url: &str, lock: &str) -> Result<[Driver; 2]>
 }
 
 /// Returns the URL of one ZooKeeper follower, because two of three clients connect to a follower.
-pub(super) fn follower_url() -> Result<String> {
+fn follower_url() -> Result<String> {
     let url = server_url("ZOOKEEPER")?;
     for host in url.trim_start_matches("zookeeper://").trim_end_matches('/').split(',') {
         let mut socket = TcpStream::connect(host).with_context(|| host.to_owned())?;

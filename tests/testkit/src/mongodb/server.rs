@@ -49,14 +49,16 @@ impl MongoServer {
         let mut command = Command::new(programs::mongod());
         command
             .args(["--bind_ip", "127.0.0.1", "--nounixsocket", "--wiredTigerCacheSizeGB", "0.25"])
-            // A journal starts with 300 MB by default, which a memory file system would really use.
-            .args(["--wiredTigerEngineConfigString", "log=(prealloc=false,file_max=8MB)"])
             // This enables fail points, and makes members name themselves in their handshakes.
             .args(["--setParameter", "enableTestCommands=1"])
             .args(["--setParameter", "diagnosticDataCollectionEnabled=false"])
             .args(["--port", &port.number().to_string(), "--dbpath"])
             .arg(dir.path())
             .args(arguments);
+        if !DataDir::is_durable() {
+            // A journal starts with 300 MB by default, which a memory file system would really use.
+            command.args(["--wiredTigerEngineConfigString", "log=(prealloc=false,file_max=8MB)"]);
+        }
         if has_key_file {
             let file = dir.path().join("key");
             std::fs::write(&file, "c2VzYW1lLXNlc2FtZQ==").unwrap();

@@ -86,9 +86,11 @@ impl ZooKeeperServer {
             std::fs::write(dir.path().join("jaas.conf"), jaas).unwrap();
             command.arg(format!("-Djava.security.auth.login.config={path}/jaas.conf"));
         }
-        command
+        if !DataDir::is_durable() {
             // The data needn't survive a crash of the machine, and a killed process loses no write.
-            .arg("-Dzookeeper.forceSync=no")
+            command.arg("-Dzookeeper.forceSync=no");
+        }
+        command
             // Otherwise, a member may take a minute to repeat a vote that a partition has dropped.
             .arg("-Dzookeeper.fastleader.maxNotificationInterval=400")
             .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")

@@ -1,4 +1,4 @@
-//! PostgreSQL with a superuser `shop`, its replica, and PgBouncer. No data needs to survive a crash.
+//! PostgreSQL with a superuser `shop`, its replica, and PgBouncer.
 
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -84,10 +84,12 @@ fn serve(variable: &'static str, dir: DataDir) -> Result<Service, EarlyExit> {
     let mut command = without_root(&program("postgres"), dir.path());
     command
         .args(["-p", &number, "--listen_addresses=127.0.0.1", "--unix_socket_directories="])
-        .args(["--fsync=off", "--full_page_writes=off", "--synchronous_commit=off"])
         // The slot makes the primary keep its log until a slow replica has received it.
         .args(["--wal_receiver_create_temp_slot=on", "--max_connections=300", "-D"])
         .arg(dir.path().join("data"));
+    if !DataDir::is_durable() {
+        command.args(["--fsync=off", "--full_page_writes=off", "--synchronous_commit=off"]);
+    }
     // After SIGKILL, the server's shared memory would stay allocated.
     let mut process = ServerProcess::start_with_stop_signal(command, dir, Signal::QUIT);
     let mut probe = Command::new(program("pg_isready"));

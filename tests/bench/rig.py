@@ -1,0 +1,89 @@
+"""The processes and the links of `tables.py`."""
+
+import json
+import os
+import select
+import socket
+import subprocess
+import sys
+import tempfile
+import timeit
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median
+from typing import Any
+from urllib.parse import urlsplit
+
+import pymongo
+
+HERE = Path(__file__).resolve().parent
+TARGET = HERE.parents[1] / "target"
+HANG = 120
+
+
+class Process(subprocess.Popen[bytes]):
+    """A child that replies to each line of JSON with another one."""
+
+    def send(self, *request: object) -> None:
+        assert self.stdin
+        os.write(self.stdin.fileno(), f"{json.dumps(request)}\n".encode())
+
+    def receive(self) -> Any:
+        assert self.stdout and select.select([self.stdout], [], [], HANG)[0], f"{self} hangs"
+        return json.loads(self.stdout.readline() or sys.exit(f"{self} has failed"))
+
+
+class Rig(ExitStack):
+    """Starts processes, and kills them at the end of its block."""
+
+    def start(self, *command: object, **variables: str) -> Process:
+        pipe, env = subprocess.PIPE, os.environ | variables
+        process = Process(list(map(str, command)), stdin=pipe, stdout=pipe, env=env)
+        self.callback(self.enter_context(process).kill)
+        return process
+
+    def workers(self, count: int, file: str, *urls: str, **variables: str) -> list[Process]:
+        """Starts workers, and waits until they are ready. `callers.py` describes them."""
+        command = [sys.executable, HERE / file]
+        if file.endswith(".java"):
+            libraries = (TARGET / "interop/classpath").read_text()
+            # The second compiler would still take most of a small machine during the measurement.
+            command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{TARGET}/bench:{libraries}"]
+            command.append(Path(file).stem)
+        workers = [self.start(*command, *urls, **variables) for _ in range(count)]
+        for worker in workers:
+            worker.receive()
+        return workers
+
+    def link(self, server: str) -> str:
+        """Returns the URL of a server behind a new link, without the options of the tests."""
+        url = urlsplit(os.environ[f"FENCELOCK_TEST_{server.upper()}_URL"])
+        ports = [int(host.rpartition(":")[2]) for host in url.netloc.split(",")]
+        # Two of three ZooKeeper clients connect to a follower.
+        port = next(filter({"MongoDB": is_primary, "ZooKeeper": is_follower}.get(server), ports))
+        host = f"{url.netloc.partition(':')[0]}:{self.start(TARGET / 'bench/link', port).receive()}"
+        query = "directConnection=true" if server == "MongoDB" else ""
+        return url._replace(netloc=host, query=query).geturl()
+
+    def describe(self) -> str:
+        """Measures the link and the disk."""
+        port = urlsplit(self.link("Redis")).port or 0
+        wire = self.enter_context(socket.create_connection(("127.0.0.1", port)))
+        pings = timeit.repeat(lambda: (wire.send(b"PING\r\n"), wire.recv(64)), number=1, repeat=200)
+        with tempfile.NamedTemporaryFile(dir=os.environ["FENCELOCK_TEST_DISK"]) as file:
+            fd = os.open(file.name, os.O_WRONLY | os.O_DSYNC)
+            self.callback(os.close, fd)
+            writes = timeit.repeat(lambda: os.pwrite(fd, bytes(8192), 0), number=1, repeat=200)
+        ping, write = median(pings) * 1e3, median(writes) * 1e3
+        return f"A `PING` over the link took {ping:.2f} ms, and a durable write {write:.2f} ms."
+
+
+def is_primary(port: int) -> bool:
+    with pymongo.MongoClient[Any]("127.0.0.1", port, directConnection=True) as member:
+        return member.is_primary
+
+
+def is_follower(port: int) -> bool:
+    with socket.create_connection(("127.0.0.1", port)) as wire:
+        wire.sendall(b"srvr")
+        return "Mode: follower" in wire.makefile().read()

@@ -1,0 +1,260 @@
+"""Measures over a link of 1 ms, and prints one table of results.md. `run.sh` starts it.
+
+usage: tables.py SECTION ROUNDS
+
+A way is a list of words, such as "redis-py mutex", from which a worker builds its lock.
+"""
+
+import os
+import sys
+import time
+import uuid
+from bisect import bisect
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from itertools import pairwise, product
+from pathlib import Path
+from statistics import median
+from typing import Any, TypeVar
+
+import psycopg
+from fencelock import _native
+from rig import HERE, Process, Rig
+
+PROCESSES = 4
+CALLERS = 12
+WARM_UP = 0.4
+SECONDS = 1.5
+WORK = {"Empty body": 0.0, "5 ms of work": 0.005}
+
+FENCELOCK = {"fencelock": "fencelock", "unfair": "fencelock, `fair=False`"}
+PEERS = {
+    "Redis": ["redis-py", "Redisson"],
+    "MongoDB": ["findAndModify"],
+    "ZooKeeper": ["Curator"],
+}
+IN_JAVA = ("Redisson", "Curator")
+SALES = {
+    "row": "`SELECT … FOR UPDATE`",
+    "row mutex": "`FOR UPDATE` behind a mutex",
+    "advisory": "`pg_advisory_xact_lock`",
+    "redis-py": "redis-py, without a fence",
+    "redis-py mutex": "redis-py behind a mutex, without a fence",
+    "fence": "`lock.transaction`",
+    "fence unfair": "`lock.transaction`, `fair=False`",
+    "fence group": "group commit on `lock.transaction`",
+    "row group": "group commit on `FOR UPDATE`",
+}
+# The clients, the callers, their timeout, and the callers of a held asyncio.Lock; see crowd.py.
+CROWDS = {
+    "8 callers": (4, 8, 0, 0),
+    "10,000, patient": (4, 10_000, 0, 0),
+    "10,000, for 1 s each": (4, 10_000, 1, 0),
+    "Control: `asyncio.Lock`": (4, 8, 0, 10_000),
+    "200 clients": (200, 200, 0, 0),
+}
+
+Key = TypeVar("Key")
+Rows = Iterator[list[str]]
+
+
+@dataclass
+class Run:
+    """The outcome of one lock in one round."""
+
+    replies: list[Any]
+    calls: list[list[float]]
+    start: float
+    rate: float
+    longest: float
+
+
+def contend(
+    workers: list[Process],
+    way: str,
+    callers: int,
+    work: float = 0,
+    seconds: float = SECONDS,
+    name: str = "",
+    warm_up: float = WARM_UP,
+) -> Run:
+    """Runs this many callers in each worker, and checks the exclusion."""
+    name = name or f"bench/{uuid.uuid4()}"
+    start = time.monotonic() + warm_up
+    for worker in workers:
+        worker.send(way, name, callers, work, start + seconds)
+    replies = [worker.receive() for worker in workers]
+    calls = [call for reply in replies for call in reply["calls"]]
+    blocks = sorted(call[1:3] for call in calls)
+    assert all(left <= entered for (_, left), (entered, _) in pairwise(blocks)), f"{way}: overlap"
+    rate = sum(start <= entered < start + seconds for entered, _ in blocks) / seconds
+    return Run(replies, calls, start, rate, max(call[3] - call[0] for call in calls))
+
+
+def in_rounds(keys: list[Key], rounds: int, run: Callable[[Key], Run]) -> dict[Key, list[Run]]:
+    """Runs all keys in each round. Every other round has the reverse order."""
+    runs: dict[Key, list[Run]] = {key: [] for key in keys}
+    for number in range(rounds):
+        for key in reversed(keys) if number % 2 else keys:
+            runs[key].append(run(key))
+            print(f"round {number + 1}, {key}: {runs[key][-1].rate:.0f}/s", file=sys.stderr)
+    return runs
+
+
+def rate(runs: list[Run]) -> float:
+    return median(run.rate for run in runs)
+
+
+def cells(runs: list[Run], base: list[Run]) -> list[str]:
+    longest = max(run.longest for run in runs)
+    return [f"{rate(runs) / rate(base):.2f} ({rate(runs):,.0f}/s)", f"{longest:.2f} s"]
+
+
+def start_locks(rig: Rig, server: str, count: int) -> dict[str, list[Process]]:
+    """Returns warm workers for each lock of a server."""
+    url = rig.link(server)
+    workers = dict.fromkeys(FENCELOCK, rig.workers(count, "callers.py", url))
+    for peer in PEERS[server]:
+        workers[peer] = rig.workers(count, "Callers.java" if peer in IN_JAVA else "callers.py", url)
+    for way in workers:
+        contend(workers[way], way, CALLERS if count > 1 else 1, seconds=0.1)
+    return workers
+
+
+def hot(server: str, rig: Rig, rounds: int) -> Rows:
+    workers = start_locks(rig, server, PROCESSES)
+    peers: dict[str, str] = {}
+    for peer in PEERS[server]:
+        peers |= {peer: peer, f"{peer} mutex": f"{peer} behind a mutex"}
+        if peer not in IN_JAVA:
+            peers[f"{peer} mutex eager"] = f"{peer} behind a mutex, polling every 1 ms"
+
+    def run(key: tuple[float, str]) -> Run:
+        work, way = key
+        return contend(workers[way.split()[0]], way, CALLERS, work)
+
+    runs = in_rounds(list(product(WORK.values(), FENCELOCK | peers)), rounds, run)
+    best = {work: max((runs[work, way] for way in peers), key=rate) for work in WORK.values()}
+    yield [f"On {server}", *(cell for title in WORK for cell in (title, "Longest wait"))]
+    for way, title in (FENCELOCK | peers).items():
+        yield [title, *(cell for work in best for cell in cells(runs[work, way], best[work]))]
+
+
+def sale(rig: Rig, rounds: int) -> Rows:
+    settings = {"psycopg": ("", 0.0), "SQLAlchemy": ("alchemy", 0.0), "5 ms of work": ("", 0.005)}
+    url = rig.link("PostgreSQL")
+    db = rig.enter_context(psycopg.connect(url, autocommit=True))
+    for setting in ("fsync", "synchronous_commit"):
+        assert db.execute(f"SHOW {setting}").fetchone() == ("on",), f"{setting} is off"
+    db.execute(_native.fence_table("postgresql"))
+    db.execute("CREATE TABLE product (name text PRIMARY KEY, stock int)")
+    db.execute("CREATE TABLE orders (product text)")
+    workers = rig.workers(PROCESSES, "sale.py", rig.link("Redis"), url)
+
+    def run(key: tuple[str, str], seconds: float = SECONDS) -> Run:
+        (driver, work), name, units = settings[key[0]], f"product/{uuid.uuid4()}", 10**7
+        db.execute("TRUNCATE product, orders, fencelock_fence")
+        db.execute("INSERT INTO product VALUES (%s, %s)", [name, units])
+        sold = contend(workers, f"{key[1]} {driver}", CALLERS, work, seconds, name)
+        [(orders, stock)] = db.execute("SELECT (SELECT count(*) FROM orders), stock FROM product")
+        assert len(sold.calls) == orders == units - stock, f"{key}: the sales don't add up"
+        return sold
+
+    for key in product(["psycopg", "SQLAlchemy"], ["row", "redis-py mutex", "fence"]):
+        run(key, 0.1)  # warms up
+    runs = in_rounds(list(product(settings, SALES)), rounds, run)
+    columns = [cell for title in settings for cell in (title, "Longest wait")]
+    yield ["The buyers used", *columns, "Busy connections", "Bystander"]
+    for way, title in SALES.items():
+        figures = [cell for one in settings for cell in cells(runs[one, way], runs[one, "row"])]
+        replies = [reply for one in runs["psycopg", way] for reply in one.replies]
+        busy = sum(reply["busy"] for reply in replies) / rounds
+        wait = median(reply["bystander"] for reply in replies)
+        yield [title, *figures, f"{busy:.0f} of 16", f"{wait * 1e3:.0f} ms"]
+
+
+def lone(rig: Rig, rounds: int) -> Rows:
+    seconds = rounds * 2 / 3
+    yield ["Lock", "Body", "Crowd", "Lone calls", "Median ahead", "Most ahead", "Longest wait"]
+    for server in PEERS:
+        many, one = rig.workers(2, "callers.py", rig.link(server))
+        # The first wait of a client opens more connections.
+        contend([many, one], "fencelock", 2, seconds=0.1)
+        for way, (body, work) in product(FENCELOCK, WORK.items()):
+            name = f"bench/{uuid.uuid4()}"
+            many.send(f"{way} tasks", name, 5000, work, 0)
+            many.receive()
+            run = contend([one], way, 1, work, seconds, name, warm_up=0.1)
+            many.send()
+            grants_until = partial(bisect, sorted(call[1] for call in many.receive()["calls"]))
+            ahead = [grants_until(call[1]) - grants_until(call[0]) for call in run.calls]
+            grants = grants_until(run.start + seconds) - grants_until(run.start)
+            counts = [f"{count:.0f}" for count in (len(ahead), median(ahead), max(ahead))]
+            title = f"{server}: {FENCELOCK[way]}"
+            yield [title, body, f"{grants / seconds:,.0f}/s", *counts, f"{run.longest:.3f} s"]
+
+
+def free(rig: Rig, rounds: int) -> Rows:
+    workers: dict[tuple[str, str], Process] = {}
+    for server in PEERS:
+        workers |= {(server, way): one for way, [one] in start_locks(rig, server, 1).items()}
+        if folder := os.environ.get("BASELINE"):
+            [earlier] = rig.workers(1, "callers.py", rig.link(server), PYTHONPATH=folder)
+            workers[server, f"fencelock at `{Path(folder).name}`"] = earlier
+
+    def run(key: tuple[str, str]) -> Run:
+        return contend([workers[key]], key[1], 1, seconds=0.15, warm_up=0.1)
+
+    times = {
+        key: median(call[3] - call[0] for one in runs for call in one.calls)
+        for key, runs in in_rounds(list(workers), 3 * rounds, run).items()
+    }
+    yield ["A free lock", "Acquire and release", "Time, with the best peer as 1"]
+    for (server, way), seconds in times.items():
+        ratio = seconds / min(times[server, peer] for peer in PEERS[server])
+        yield [f"{server}: {FENCELOCK.get(way, way)}", f"{seconds * 1e3:.2f} ms", f"{ratio:.2f}"]
+
+
+def node_link(rig: Rig, rounds: int) -> Rows:
+    """Yields one row for the table of `src/sections/peers.rs`."""
+    url, locks = rig.link("Redis"), ("fencelock", "redis-semaphore")
+    times = {rig.start("node", HERE / "driver.mjs", url, lock): list[int]() for lock in locks}
+    for _, driver in product(range(10 * rounds), times):
+        driver.send("cycles", 60)
+        times[driver] += driver.receive()
+    own, peer = (median(nanos) / 1e3 for nanos in times.values())
+    figures = [f"{own / peer:.2f}", f"{own:.0f} against {peer:.0f} µs"]
+    yield ["Node, acquire, over the link", "redis-semaphore's Mutex", *figures]
+
+
+def crowd(rig: Rig, rounds: int) -> Rows:
+    def run(*arguments: object) -> Any:
+        with Rig() as own:
+            return own.start(sys.executable, HERE / "crowd.py", *arguments).receive()
+
+    yield ["Lock", *CROWDS, "Bystander", "Free after", "Errors"]
+    for server, lock in [("Redis", "redis-py"), *product(PEERS, ["fencelock"])]:
+        url = rig.link(server)
+        runs = [run(url, lock, *sizes) for sizes in CROWDS.values()]
+        rates, waits, bystanders, recoveries, errors = zip(*runs, strict=True)
+        figures = [f"{one:,.0f}/s, {wait:.1f} s" for one, wait in zip(rates, waits, strict=True)]
+        worst = [f"{max(bystanders) * 1e3:,.0f} ms", f"{max(recoveries):.1f} s", str(sum(errors))]
+        yield [f"{server}: {lock}", *figures, *worst]
+
+
+SECTIONS: dict[str, Callable[[Rig, int], Rows]] = {
+    **{f"hot-{server.lower()}": partial(hot, server) for server in PEERS},
+    "sale": sale,
+    "lone": lone,
+    "free": free,
+    "node-link": node_link,
+    "crowd": crowd,
+}
+
+with Rig() as rig:
+    rows = list(SECTIONS[sys.argv[1]](rig, int(sys.argv[2])))
+    lines = [f"| {' | '.join(row)} |" for row in rows]
+    if len(rows) > 1:
+        lines = [lines[0], "|---|" + "--:|" * (len(rows[0]) - 1), *lines[1:], "", rig.describe()]
+    print("\n".join(lines))
