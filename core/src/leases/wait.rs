@@ -331,7 +331,11 @@ impl<'a, 'b> Waiter<'a, 'b> {
     /// Removes the waiter from the backend and returns `error`. If it is a timeout, adds the lock's
     /// holder to the message.
     async fn give_up(&mut self, error: Error) -> Error {
-        let (client, withdrawal) = (self.acquire.client, self.leave());
+        let (client, mut withdrawal) = (self.acquire.client, self.leave());
+        // The backend only replaces a silent connection once its request is dropped.
+        if let (Some(withdrawal), ErrorKind::Unavailable) = (&mut withdrawal, error.kind()) {
+            withdrawal.tombstone |= withdrawal.in_flight.take().is_some();
+        }
         let withdrawing = async {
             if let Some(withdrawal) = withdrawal {
                 withdrawal.run(client).await;

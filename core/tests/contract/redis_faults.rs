@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{Client, ClientOptions, LockState};
+use fencelock_testkit::proxy::Proxy;
 use fencelock_testkit::redis::RedisServer;
 use redis::Value;
 
@@ -72,6 +73,17 @@ async fn g2_broken_connections_do_not_end_the_renewals_slow() {
     }
     lease.release().await.unwrap();
     assert_eq!(client.inspect("a").await.unwrap().state, LockState::Free);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g4_a_silent_connection_fails_only_one_try_slow() {
+    let server = RedisServer::start();
+    let proxy = Proxy::to(server.port());
+    let client = Client::connect(&proxy.redis_url()).await.unwrap();
+    proxy.pause_connections();
+    let error = lock(&client, "a", ms(30_000)).try_acquire().await.unwrap_err();
+    assert_eq!(error.kind().code(), "UNAVAILABLE");
+    assert!(lock(&client, "b", ms(30_000)).try_acquire().await.unwrap().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
