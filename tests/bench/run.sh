@@ -5,7 +5,7 @@
 #
 # --quick                     runs few rounds, and changes no page
 # BUILT=yes                   uses the builds that are installed, which must be optimised
-# BASELINE=FOLDER             adds an unzipped earlier wheel to `free`; name the folder after its commit
+# BASELINE=FOLDER             adds an unzipped earlier wheel to `hot-*` and `free`; name it after its commit
 # FENCELOCK_TEST_DISK=FOLDER  holds the servers' data, instead of /var/tmp
 set -euo pipefail
 cd "$(dirname "$0")/../.."

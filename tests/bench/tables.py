@@ -29,6 +29,8 @@ SECONDS = 1.5
 WORK = {"Empty body": 0.0, "5 ms of work": 0.005}
 
 FENCELOCK = {"fencelock": "fencelock", "unfair": "fencelock, `fair=False`"}
+BASELINE = os.environ.get("BASELINE", "")
+BUILDS = FENCELOCK | ({"earlier": f"fencelock at `{Path(BASELINE).name}`"} if BASELINE else {})
 PEERS = {
     "Redis": ["redis-py", "Redisson"],
     "MongoDB": ["findAndModify"],
@@ -115,6 +117,8 @@ def start_locks(rig: Rig, server: str, count: int) -> dict[str, list[Process]]:
     """Returns warm workers for each lock of a server."""
     url = rig.link(server)
     workers = dict.fromkeys(FENCELOCK, rig.workers(count, "callers.py", url))
+    if BASELINE:
+        workers["earlier"] = rig.workers(count, "callers.py", url, PYTHONPATH=BASELINE)
     for peer in PEERS[server]:
         workers[peer] = rig.workers(count, "Callers.java" if peer in IN_JAVA else "callers.py", url)
     for way in workers:
@@ -134,10 +138,10 @@ def hot(server: str, rig: Rig, rounds: int) -> Rows:
         work, way = key
         return contend(workers[way.split()[0]], way, CALLERS, work)
 
-    runs = in_rounds(list(product(WORK.values(), FENCELOCK | peers)), rounds, run)
+    runs = in_rounds(list(product(WORK.values(), BUILDS | peers)), rounds, run)
     best = {work: max((runs[work, way] for way in peers), key=rate) for work in WORK.values()}
     yield [f"On {server}", *(cell for title in WORK for cell in (title, "Longest wait"))]
-    for way, title in (FENCELOCK | peers).items():
+    for way, title in (BUILDS | peers).items():
         yield [title, *(cell for work in best for cell in cells(runs[work, way], best[work]))]
 
 
@@ -199,9 +203,6 @@ def free(rig: Rig, rounds: int) -> Rows:
     workers: dict[tuple[str, str], Process] = {}
     for server in PEERS:
         workers |= {(server, way): one for way, [one] in start_locks(rig, server, 1).items()}
-        if folder := os.environ.get("BASELINE"):
-            [earlier] = rig.workers(1, "callers.py", rig.link(server), PYTHONPATH=folder)
-            workers[server, f"fencelock at `{Path(folder).name}`"] = earlier
 
     def run(key: tuple[str, str]) -> Run:
         return contend([workers[key]], key[1], 1, seconds=0.15, warm_up=0.1)
@@ -213,7 +214,7 @@ def free(rig: Rig, rounds: int) -> Rows:
     yield ["A free lock", "Acquire and release", "Time, with the best peer as 1"]
     for (server, way), seconds in times.items():
         ratio = seconds / min(times[server, peer] for peer in PEERS[server])
-        yield [f"{server}: {FENCELOCK.get(way, way)}", f"{seconds * 1e3:.2f} ms", f"{ratio:.2f}"]
+        yield [f"{server}: {BUILDS.get(way, way)}", f"{seconds * 1e3:.2f} ms", f"{ratio:.2f}"]
 
 
 def node_link(rig: Rig, rounds: int) -> Rows:
