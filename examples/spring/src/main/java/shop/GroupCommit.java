@@ -5,6 +5,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Group commit: one fenced transaction serves all buyers that wait in this process. */
 public final class GroupCommit<O, R> {
@@ -30,15 +31,19 @@ public final class GroupCommit<O, R> {
      * Returns the order's result after the commit. An interrupt doesn't end the wait, and stays set.
      *
      * @throws java.util.concurrent.CompletionException if the batch has failed; the cause is its error
+     * @throws IllegalStateException inside a transaction, whose rows the batch might wait for
      */
     public R buy(O order) {
+        if (TransactionSynchronizationManager.isActualTransactionActive()) {
+            throw new IllegalStateException("the batch has its own transaction; call buy outside of yours");
+        }
         return add(order).join();
     }
 
     private synchronized CompletableFuture<R> add(O order) {
         if (open == null) {
             Batch batch = new Batch();
-            // The batch has its own thread, so it never joins a buyer's transaction or gets its interrupt.
+            // The batch has its own thread, so an interrupted buyer can't strand the others.
             new Thread(() -> run(batch), "group commit").start();
             open = batch;
         }

@@ -27,6 +27,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests the recipe on SQLite. An order is a letter, and its result is the capital letter. */
 @Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
@@ -122,6 +123,13 @@ class GroupCommitTest {
         assertEachFails(buyers, FencelockException.class);
         assertThrows(CompletionException.class, () -> sales.buy("c"));
         assertEquals(List.of(), stored());
+    }
+
+    @Test
+    void aBuyerInsideATransactionIsRejected() {
+        TransactionTemplate own = shop.getBean(TransactionTemplate.class);
+        assertThrows(IllegalStateException.class, () -> own.execute(status -> sales.buy("a")));
+        assertEquals(List.of(), batches);
     }
 
     private List<String> sell(List<String> orders) {
