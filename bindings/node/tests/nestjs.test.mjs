@@ -13,10 +13,7 @@ const require = createRequire(import.meta.url)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 
 test('g1 the recipe for NestJS sells under the lock', async (t) => {
-  const page = readFileSync(
-    new URL('../../../core/docs/recipes/nestjs.md', import.meta.url),
-    'utf8',
-  )
+  const page = readFileSync(new URL('../../../core/docs/frameworks.md', import.meta.url), 'utf8')
   const name = uniqueName()
   const recipe = /^```ts\n(.*?)^```$/ms
     .exec(page)[1]

@@ -39,19 +39,17 @@ CLAIMS = [
         "tests/e2e/docs/test_fencing.py",
         "databases.md",
     ),
-    Claim("core/docs/recipes/fastapi.md", ["python"], "tests/e2e/docs/test_recipes.py", "fastapi"),
-    Claim(
-        "core/docs/recipes/django-celery.md",
-        ["python"],
-        "tests/e2e/docs/test_recipes.py",
-        "django-celery",
+    *(
+        Claim(page, ["python"], "tests/e2e/docs/test_recipes.py", heading, heading)
+        for page, heading in [
+            ("core/docs/frameworks.md", "FastAPI"),
+            ("core/docs/frameworks.md", "Django"),
+            ("core/docs/jobs.md", "Celery"),
+            ("core/docs/jobs.md", "From a request to a job"),
+            ("core/docs/jobs.md", "APScheduler"),
+        ]
     ),
-    Claim(
-        "core/docs/recipes/cron-systemd.md",
-        ["python", "java"],
-        "tests/e2e/docs/test_recipes.py",
-        "cron-systemd",
-    ),
+    Claim("core/docs/jobs.md", ["java"], "tests/e2e/docs/test_recipes.py", "jobs.md"),
     Claim("core/README.md", ["rust"], "core/src/lib.rs", "README.md"),
     Claim("bindings/cli/README.md", ["sh"], "bindings/cli/tests/cli/readme.rs", "Usage", "Usage"),
     Claim(
@@ -74,15 +72,20 @@ CLAIMS = [
         "Sell the last unit once",
     ),
     Claim(
-        "core/docs/recipes/webflux.md",
+        "core/docs/frameworks.md",
         ["java"],
         "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/DocsTest.java",
-        "webflux.md",
+        "frameworks.md",
+        "WebFlux",
     ),
     Claim(
-        "core/docs/recipes/nestjs.md", ["ts"], "bindings/node/tests/nestjs.test.mjs", "nestjs.md"
+        "core/docs/frameworks.md",
+        ["ts"],
+        "bindings/node/tests/nestjs.test.mjs",
+        "frameworks.md",
+        "NestJS",
     ),
-    Claim("core/docs/recipes/node-orms.md", ["js"], "bindings/node/tests/orms.test.mjs", "orms.md"),
+    Claim("core/docs/node-orms.md", ["js"], "bindings/node/tests/orms.test.mjs", "orms.md"),
     *(
         Claim(
             f"core/docs/migrate/{page}",

@@ -10,6 +10,7 @@ SRC = CORE / "src"
 def layers() -> dict[str, int]:
     """Returns the row of each top-level module in the table. The top row is 0."""
     section = (CORE / "ARCHITECTURE.md").read_text("utf-8").partition("## Layers")[2]
+    section = section.partition("\n## ")[0]
     rows = re.findall(r"^\| (`.*?) \|", section, re.MULTILINE)
     return {name: row for row, cell in enumerate(rows) for name in re.findall(r"`(\w+)", cell)}
 

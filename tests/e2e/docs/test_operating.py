@@ -1,4 +1,4 @@
-"""errors.md quotes the log correctly and lists every error code. operate.md handles TERM."""
+"""operate.md quotes the log correctly and lists every error code. deploy.md handles TERM."""
 
 import re
 import signal
@@ -12,7 +12,7 @@ import pages
 import programs
 import pytest
 
-PAGE = "core/docs/errors.md"
+PAGE = "core/docs/operate.md"
 WARNING = re.compile(r'tracing::(?:warn|error)!\((?:.*?)"([^"]+)"\s*\)', re.DOTALL)
 
 
@@ -75,7 +75,7 @@ def test_the_handler_of_term_releases(language: str) -> None:
     code = HOLD[language].replace("URL", repr(url)).replace("NAME", repr(name))
     # Node finds the package by its path in this repository.
     code = code.replace("'fencelock'", repr(str(pages.ROOT / "bindings/node/index.mjs")))
-    code = pages.code("core/docs/operate.md", language) + code
+    code = pages.code("core/docs/deploy.md", language) + code
     command = [*START[language], code]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=pages.ROOT) as holder:
         assert holder.stdout is not None and holder.stdout.readline() == "held\n"

@@ -1,10 +1,10 @@
-"""options.md names exactly the options that the code has."""
+"""api.md names exactly the options that the code has."""
 
 import re
 
 import pages
 
-PAGE = "core/docs/options.md"
+PAGE = "core/docs/api.md"
 # Options that bindings set for their users.
 HIDDEN = {"language", "set"}
 

@@ -7,9 +7,12 @@ from pathlib import Path
 import pages
 import programs
 
+JOBS = "core/docs/jobs.md"
+FRAMEWORKS = "core/docs/frameworks.md"
 
-def run(recipe: str, imports: str, calls: str, folder: Path) -> None:
-    code = pages.code(f"core/docs/recipes/{recipe}.md", "python")
+
+def run(page: str, headings: list[str], imports: str, calls: str, folder: Path) -> None:
+    code = "\n".join(pages.code(page, "python", heading) for heading in headings)
     # The id is a part of the lock's name, and the server is shared.
     product = f"PRODUCT = {random.getrandbits(30)}"
     programs.run_page("python", "\n".join([imports, code, product, calls]), folder)
@@ -27,7 +30,7 @@ with TestClient(app) as browser:
     with client.lock(f"product/{PRODUCT}"):
         assert browser.post(path).status_code == 503
 """
-    run("fastapi", "from fastapi_service import *", calls, tmp_path)
+    run(FRAMEWORKS, ["FastAPI"], "from fastapi_service import *", calls, tmp_path)
 
 
 def test_a_django_view_and_a_celery_task_sell_each_unit_once(tmp_path: Path) -> None:
@@ -39,7 +42,7 @@ assert sell_later.apply([PRODUCT]).get()
 assert [buy(HttpRequest(), PRODUCT).status_code for _ in range(2)] == [201, 409]
 assert Fence.objects.count() == 1
 """
-    run("django-celery", "from django_service import Product", calls, tmp_path)
+    run(FRAMEWORKS, ["Django"], "from django_service import Product", calls, tmp_path)
 
 
 def test_celery_and_apscheduler_skip_a_job_whose_lock_is_busy(tmp_path: Path) -> None:
@@ -67,7 +70,7 @@ for _ in range(2):
 assert done[2:] == ["carts"]
 """
     own = "done = []\nsend_parcel = done.append\ndelete_old_carts = lambda: done.append('carts')"
-    run("cron-systemd", own, calls, tmp_path)
+    run(JOBS, ["Celery", "APScheduler"], own, calls, tmp_path)
 
 
 def test_g12_a_celery_worker_runs_a_job_once_that_is_delivered_twice(tmp_path: Path) -> None:
@@ -109,10 +112,7 @@ if __name__ == "__main__":
         finally:
             worker.terminate()
 """
-    run("cron-systemd", "", calls, tmp_path)
-
-
-JOBS = "core/docs/recipes/cron-systemd.md"
+    run(JOBS, ["Celery", "From a request to a job"], "", calls, tmp_path)
 
 
 def test_a_scheduled_method_runs_once_for_two_ticks(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ ZOOKEEPER = os.environ["FENCELOCK_TEST_ZOOKEEPER_URL"].removeprefix("zookeeper:/
 
 IMPORTS = "package page;\nimport dev.fencelock.*;\n"
 TEMPLATES = {
-    "README.md": """
+    "Two releases": """
 public final class Release1 {
     public static void locked(
             java.util.concurrent.locks.Lock old,
@@ -33,7 +33,7 @@ public final class Release1 {
     }
 }
 """,
-    "shedlock.md": """
+    "From ShedLock": """
 public final class Nightly {
     @interface Scheduled { String cron(); }
     @interface SchedulerLock { String name(); String lockAtMostFor(); }
@@ -54,11 +54,12 @@ public final class Nightly {
 
 @pytest.fixture(scope="session")
 def classes(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """Compiles all pages at once and returns the class path."""
+    """Compiles all blocks at once and returns the class path."""
     libraries = (INTEROP / "classpath").read_text(encoding="utf-8")
     sources, built = tmp_path_factory.mktemp("sources"), tmp_path_factory.mktemp("classes")
-    for page, template in TEMPLATES.items():
-        text = (ROOT / "core" / "docs" / "migrate" / page).read_text(encoding="utf-8")
+    page = (ROOT / "core/docs/migrate/README.md").read_text(encoding="utf-8")
+    for heading, template in TEMPLATES.items():
+        text = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
         (code,) = re.findall(r"^```java\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
         title = re.findall(r"class (\w+)", template)[0]
         (sources / f"{title}.java").write_text(IMPORTS + template % code)

@@ -19,7 +19,7 @@ DECLARED = {
 
 @pytest.mark.parametrize("language", DECLARED)
 def test_each_function_of_the_page_is_declared(language: str) -> None:
-    table = (ROOT / "core/docs/languages.md").read_text().split("\n## Functions\n")[1]
+    table = (ROOT / "core/docs/api.md").read_text().split("\n## Functions\n")[1]
     rows = re.findall(r"^\|(.*)\|$", table.split("\n## ")[0], re.MULTILINE)
     header, _, *verbs = [[cell.strip() for cell in row.split("|")] for row in rows]
     declared = "\n".join(file.read_text() for file in DECLARED[language])

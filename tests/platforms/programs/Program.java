@@ -7,7 +7,7 @@ import java.util.Scanner;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 
-/** The Java program of the platform tests. tests/platforms/README.md describes its commands. */
+/** The Java program of the platform tests. tests/README.md describes its commands. */
 class Program {
     public static void main(String[] arguments) throws Exception {
         if (arguments[0].equals("cases")) {

@@ -1,4 +1,4 @@
-/* The C program of the platform tests. tests/platforms/README.md describes its commands. */
+/* The C program of the platform tests. tests/README.md describes its commands. */
 #include <fencelock.h>
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-// The JavaScript program of the platform tests. tests/platforms/README.md describes its commands.
+// The JavaScript program of the platform tests. tests/README.md describes its commands.
 
 import { readFileSync } from 'node:fs'
 import { argv } from 'node:process'

@@ -1,4 +1,4 @@
-"""The Python program of the platform tests. tests/platforms/README.md describes its commands."""
+"""The Python program of the platform tests. tests/README.md describes its commands."""
 
 import asyncio
 import json

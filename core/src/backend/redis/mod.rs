@@ -7,7 +7,7 @@
 //!
 //! Each call is one request. fencelock retries it only if the server rejected it before the script
 //! wrote anything. That happens if the server lacks the script, has become a replica, or redirects
-//! to another cluster node. `PROTOCOL.md` explains the steps.
+//! to another cluster node. `../PROTOCOL.md` explains the steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

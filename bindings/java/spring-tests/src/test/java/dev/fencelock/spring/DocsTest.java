@@ -67,7 +67,7 @@ class DocsTest {
                         "    }",
                         "    %s",
                         "}");
-        String recipe = read("../../../core/docs/recipes/webflux.md");
+        String recipe = read("../../../core/docs/frameworks.md");
         compile(String.format(around, block(recipe)));
         URL[] urls = {folder.toUri().toURL()};
         try (URLClassLoader loader = new URLClassLoader(urls, getClass().getClassLoader());
