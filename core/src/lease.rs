@@ -53,6 +53,7 @@ impl Lease {
     ///
     /// For a lease over several names, it is the token of the first one; see
     /// [`tokens`](Lease::tokens).
+    #[allow(clippy::misnamed_getters)] // the field `token` belongs to the whole cohort
     pub fn token(&self) -> Token {
         self.0.leases.first().fencing_token
     }
