@@ -34,8 +34,8 @@ fn the_quorum_keeps_its_promises() {
 #[test]
 fn a_seed_repeats_its_history_on_any_thread_and_in_any_order() {
     let fingerprint = |seed| run(seed).fingerprint;
-    let backwards = thread::spawn(move || Vec::from_iter((1000..928).rev().map(fingerprint)));
-    let mut forwards = Vec::from_iter((1000..928).map(fingerprint));
+    let backwards = thread::spawn(move || Vec::from_iter((1000..1008).rev().map(fingerprint)));
+    let mut forwards = Vec::from_iter((1000..1008).map(fingerprint));
     forwards.reverse();
     assert_eq!(forwards, backwards.join().unwrap());
     assert_ne!(forwards[0], forwards[1]);
