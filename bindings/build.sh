@@ -17,6 +17,8 @@ parts=${*:-node java uniffi c cli python python3.14t}
 root=${CARGO_TARGET_DIR:-$PWD/target}
 built=$root/${profile/dev/debug}
 options=(--profile "$profile" --locked)
+# Users of a package can't choose features, so it gets the login that is too slow to build each day.
+[[ $profile != release || $target == wasm32-* ]] || options+=(--features fencelock/mongodb-aws)
 
 set_cargo() { # KEY VALUE: sets a key of the target in cargo's configuration
     export "CARGO_TARGET_$(echo "$target" | tr 'a-z-' 'A-Z_')_$1=$2"

@@ -87,7 +87,7 @@ const UNSUPPORTED_OPTIONS: &[(&str, &str)] = &[
     #[cfg(not(feature = "mongodb-aws"))]
     (
         "authmechanism=mongodb-aws",
-        "turn on the cargo feature \"mongodb-aws\" of the crate fencelock",
+        "build with the cargo feature \"fencelock/mongodb-aws\", as `make dist` does",
     ),
     ("sslinvalidhostnameallowed=", HOST_NAMES),
     ("tlsallowinvalidhostnames=", HOST_NAMES),
