@@ -6,7 +6,14 @@ usage: tests/conformance/cases.py LANGUAGE
 First checks every case against format.toml. A misspelt word is therefore an error, and never a test
 that checks nothing.
 
-With FENCELOCK_TEST_TIER=quick, it prints only the tests of the quick tier. See the README.
+With FENCELOCK_TEST_TIER=quick, it prints only the tests of the quick tier.
+
+To add a language, list it under the capabilities in format.toml, and write a runner:
+
+1. Make one test of each printed entry, under its `name`. Skip an entry that has a text in `skip`.
+2. Give each test an empty space of its `backend`, and make sure that FENCELOCK_URL isn't set.
+3. Run the `steps` in order, and allow each 30 s. If your timers may fire early, wait longer.
+4. If a step fails, print its number and its JSON. At the end, close all clients.
 """
 
 import json

@@ -13,7 +13,7 @@ import { Semaphore } from 'redis-semaphore'
 import { ConflictError, connect } from '../index.mjs'
 import { directory, ownRedis, Program, serverUrl, uniqueName } from './support.mjs'
 
-const PAGE = readFileSync(new URL('../../../core/docs/migrate/redis.md', import.meta.url), 'utf8')
+const PAGE = readFileSync(new URL('../../../core/docs/migrate/README.md', import.meta.url), 'utf8')
 const ROUNDS = 25
 const KEY = 'locks:product/123'
 

@@ -1,4 +1,4 @@
-// Tests of node-orms.md. Each adapter comes from the page's own text.
+// Tests of frameworks.md. Each adapter comes from the page's own text.
 
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
@@ -16,8 +16,8 @@ const { LIBRARIES } = libraries
 const UNFENCED = { code: 'UNFENCED' }
 const FORGOTTEN = 'Queries that forget `tx`'
 
-const PAGE = readFileSync(join(ROOT, 'core/docs/node-orms.md'), 'utf8')
-const BLOCKS = PAGE.split('\n## ').flatMap((section) =>
+const PAGE = readFileSync(join(ROOT, 'core/docs/frameworks.md'), 'utf8')
+const BLOCKS = PAGE.split('\n### ').flatMap((section) =>
   [...section.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => [section.split('\n')[0], code]),
 )
 

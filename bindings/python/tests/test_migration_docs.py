@@ -20,7 +20,7 @@ import fencelock
 from conftest import server_url
 from support import Program
 
-PAGES = Path(__file__).resolve().parents[3] / "core" / "docs" / "migrate"
+PAGE = Path(__file__).resolve().parents[3] / "core" / "docs" / "migrate" / "README.md"
 ROUNDS = 12
 
 COUNT = """
@@ -52,11 +52,9 @@ def product_locked():
 """
 
 
-def code(page: str, heading: str | None = None) -> str:
-    """Returns the Python of a page, or of one of its sections."""
-    text = (PAGES / page).read_text(encoding="utf-8")
-    if heading:
-        text = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+def code(heading: str) -> str:
+    """Returns the Python of one section of the page."""
+    text = PAGE.read_text(encoding="utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return "\n".join(re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
 
 
@@ -113,13 +111,13 @@ def product_locked():
 
 
 @pytest.mark.parametrize("old", [REDIS_PY, SET_NX])
-@pytest.mark.parametrize("heading", ["redis-py: change one import", "All others: split the key"])
+@pytest.mark.parametrize("heading", ["From redis-py", "From `SET NX` or redsync"])
 def test_g1_old_and_new_share_a_redis_key(tmp_path: Path, old: str, heading: str) -> None:
     own = {
         "redis://127.0.0.1/0": server_url("redis").rstrip("/") + "/0",
         "product/123": f"product/{uuid.uuid4()}",
     }
-    new = code("redis.md", heading) + NEW
+    new = code(heading) + NEW
     assert_none_is_lost([replaced(old, own), replaced(new, own)], tmp_path)
 
 
@@ -186,7 +184,7 @@ def zookeeper() -> Iterator[dict[str, str]]:
 def test_g1_old_and_new_share_a_zookeeper_path(
     zookeeper: dict[str, str], tmp_path: Path, old: str, layout: str
 ) -> None:
-    new = code("zookeeper.md").replace("node_layout=kazoo", f"node_layout={layout}") + NEW
+    new = code("From a ZooKeeper lock").replace("node_layout=kazoo", f"node_layout={layout}") + NEW
     old = old.replace("PREFIX", "")
     assert_none_is_lost([replaced(old, zookeeper), replaced(new, zookeeper)], tmp_path)
 
@@ -234,17 +232,17 @@ def mongodb() -> Iterator[dict[str, str]]:
         server.drop_database(database)
 
 
-def two_releases(old: str, page: str, own: dict[str, str]) -> list[str]:
+def two_releases(old: str, heading: str, own: dict[str, str]) -> list[str]:
     """Returns the three releases of the method."""
-    new = code(page)
-    both = f"from contextlib import contextmanager\n{code('README.md')}"
+    new = code(heading)
+    both = f"from contextlib import contextmanager\n{code('Two releases')}"
     return [replaced(release, own) for release in (old, old + new + both, new + NEW)]
 
 
 def test_g1_two_releases_replace_a_counter_in_mongodb(
     mongodb: dict[str, str], tmp_path: Path
 ) -> None:
-    release0, release1, release2 = two_releases(COUNTER + OLD, "mongodb.md", mongodb)
+    release0, release1, release2 = two_releases(COUNTER + OLD, "From a MongoDB counter", mongodb)
     assert_none_is_lost([release0, release1], tmp_path)
     assert_none_is_lost([release1, release2], tmp_path)
 
@@ -256,7 +254,7 @@ def test_g1_two_releases_replace_nodes_with_a_prefix(
     own = zookeeper | {"fl.root=/locks": f"fl.root={zookeeper['/locks']}/new"}
     old = (BY_HAND + OLD).replace("PREFIX", "lock_")
     own = dict(sorted(own.items(), key=lambda pair: -len(pair[0])))
-    release0, release1, release2 = two_releases(old, "zookeeper.md", own)
+    release0, release1, release2 = two_releases(old, "From a ZooKeeper lock", own)
     assert_none_is_lost([release0, release1], tmp_path)
     assert_none_is_lost([release1, release2], tmp_path)
 
@@ -273,7 +271,7 @@ def test_the_path_of_the_old_code_is_root_and_name(
     zookeeper: dict[str, str], path: str, root: str, name: str
 ) -> None:
     """Checks a table of the page."""
-    text = (PAGES / "zookeeper.md").read_text(encoding="utf-8")
+    text = PAGE.read_text(encoding="utf-8")
     assert f"| path `{path}` | `fl.root={root}`, name `{name}`" in text
     own = zookeeper["/locks"]
     if root == "/":

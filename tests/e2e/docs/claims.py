@@ -85,26 +85,25 @@ CLAIMS = [
         "frameworks.md",
         "NestJS",
     ),
-    Claim("core/docs/node-orms.md", ["js"], "bindings/node/tests/orms.test.mjs", "orms.md"),
-    *(
-        Claim(
-            f"core/docs/migrate/{page}",
-            ["java"],
-            "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/MigrationPagesTest.java",
-            page,
-        )
-        for page in ["redis.md", "mongodb.md", "zookeeper.md"]
-    ),
-    Claim("core/docs/migrate/*.md", ["java"], "tests/e2e/interop/test_java_pages.py", "migrate"),
-    Claim("core/docs/migrate/*.md", ["js"], "bindings/node/tests/migrate.test.mjs", "migrate"),
+    Claim("core/docs/frameworks.md", ["js"], "bindings/node/tests/orms.test.mjs", "frameworks.md"),
     Claim(
-        "core/docs/migrate/*.md",
+        "core/docs/migrate/hand-written.md",
+        ["java"],
+        "bindings/java/spring-tests/src/test/java/dev/fencelock/spring/Release.java",
+        "hand-written.md",
+    ),
+    Claim(
+        "core/docs/migrate/README.md", ["java"], "tests/e2e/interop/test_java_pages.py", "migrate"
+    ),
+    Claim("core/docs/migrate/README.md", ["js"], "bindings/node/tests/migrate.test.mjs", "migrate"),
+    Claim(
+        "core/docs/migrate/README.md",
         ["python"],
         "bindings/python/tests/test_migration_docs.py",
         "migrate",
     ),
     Claim(
-        "bindings/uniffi/README.md",
+        "bindings/java/README.md",
         ["kotlin"],
         "bindings/java/kotlin/src/test/kotlin/dev/fencelock/kotlin/DocsTest.kt",
         "README",
@@ -120,7 +119,7 @@ CLONE = [
     Claim("CONTRIBUTING.md", ["sh"], "tests/tests.mk", "test:"),
     Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Installation"),
     Claim("bindings/*/README.md", ["sh"], "tests/tests.mk", "test:", "Testing"),
-    Claim("bindings/uniffi/README.md", ["sh"], "Makefile", "uniffi-generator:", "Generating Swift"),
+    Claim("bindings/java/README.md", ["sh"], "Makefile", "uniffi-generator:", "Generating Swift"),
     Claim("examples/README.md", ["sh"], "tests/e2e/examples/test_examples.py", "FENCELOCK_URL"),
 ]
 

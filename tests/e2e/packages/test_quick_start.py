@@ -111,7 +111,7 @@ def test_jar(dist: Path, workdir: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_kotlin_jar(dist: Path, workdir: Path) -> None:
     """Uses the compiler and the libraries that Maven has fetched to build the jar."""
-    code = programs.of_this_run(pages.code("bindings/uniffi/README.md", "kotlin", "Usage"))
+    code = programs.of_this_run(pages.code("bindings/java/README.md", "kotlin", "Kotlin"))
     imports, body = code.split("\n\n", 1)
     stubs = "fun update(token: ULong) = check(token > 0uL)"
     main = f"suspend fun main() {{\n{body}\n}}"

@@ -1,4 +1,44 @@
-#![doc = include_str!("../README.md")]
+//! Runs fencelock's client and Lua scripts on virtual time. `tests/README.md` has the commands.
+//!
+//! The simulator is a `Host`: it gives fencelock its clock, tasks, randomness and sockets. Apart
+//! from that, it only uses the public API.
+//!
+//! # One history
+//!
+//! The seed picks the servers, a ttl, the delays, the speeds of the clocks, and a subset of the
+//! features and faults. Two to four programs then make random calls in these phases:
+//!
+//! 1. A storm of faults:
+//!    - links: cuts, resets, late requests, late and lost replies, lost pushes
+//!    - clients: pauses, crashes, clocks that drift
+//!    - servers: freezes, failovers, restarts with all, old or no data, `FLUSHALL`, full memory,
+//!      missing permissions, clocks that drift or jump
+//! 2. Up to 40 idle days, in which clocks may be set back and a quorum may restart.
+//! 3. A calm, in which one client or one spare server may fail. The first three phases may repeat.
+//! 4. Outages that lose no data, one at a time.
+//! 5. Scenarios and travelling leases. The last 20 of each 100 seeds test `fair=false` instead.
+//!
+//! # The checks
+//!
+//! | Module | Checks |
+//! |---|---|
+//! | `safety` | deadlines against the servers' expiries, limits of holders, rising tokens |
+//! | `database` | no unit is sold twice, and `transaction` reports the true result |
+//! | `liveness` | in a calm: no failure, a full ttl, prompt handovers in order |
+//! | `outages` | a short outage loses no lease, and fails no call |
+//! | `scenarios` | short timeouts, dead and slow waiters, a majority that forgets a lease |
+//! | `travel` | at most one resume succeeds |
+//! | `cohorts` | the limits of a cohort, and the wait of a lone caller |
+//! | `history` | no call hangs, no lock is left, and an idle client sends nothing |
+//!
+//! The checks make the same exceptions as the guarantees. After lost data, a clock that jumps
+//! forward or a `force_release`, calls that have begun may overlap for one ttl. A quorum gets no
+//! such exception while one server has data, and transactions never get one.
+//!
+//! An outage's length includes twelve round trips for a new connection. A call must succeed if the
+//! outage ends 1 s before its timeout, or 3 s if a connection stays silent. With Sentinel and a ttl
+//! below a second, a cut lasts until TCP has recovered. A release may report an unknown outcome if
+//! the outage was long enough to end the next holder's lease.
 
 use std::hash::Hasher;
 use std::panic::catch_unwind;

@@ -1,4 +1,4 @@
-//! Runs many seeds on all cores, or prints the history of one; see README.md.
+//! Runs many seeds on all cores, or prints the history of one; see `tests/README.md`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -74,7 +74,7 @@ function adapterFor(target, isolation) {
   }
   throw new InvalidArgumentError(
     'target must be a pool of pg or mysql2, or an adapter { dialect, begin, execute }. The page ' +
-      'core/docs/node-orms.md has adapters for Prisma, Drizzle, TypeORM, Sequelize and others',
+      'core/docs/frameworks.md has adapters for Prisma, Drizzle, TypeORM, Sequelize and others',
   )
 }
 

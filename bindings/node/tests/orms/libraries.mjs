@@ -1,4 +1,4 @@
-// Opens each library of node-orms.md, by the heading of its recipe. An entry returns:
+// Opens each library of frameworks.md, by the heading of its recipe. An entry returns:
 //
 // - `names`, the variables that the recipe uses
 // - `read`, `sell`, `commit` and `fail`, as scenarios.mjs describes them

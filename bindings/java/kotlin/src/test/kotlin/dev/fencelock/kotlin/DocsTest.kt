@@ -50,7 +50,7 @@ class DocsTest {
 
     @Test
     fun usageMatchesTheReadme() {
-        val readme = Path.of("../../uniffi/README.md").readText().replace(Regex("(?m)^import .*\\n"), "")
+        val readme = Path.of("../README.md").readText().replace(Regex("(?m)^import .*\\n"), "")
         val blocks = Regex("(?ms)^```kotlin\\n(.*?)^```").findAll(readme)
         val here = Path.of("src/test/kotlin/dev/fencelock/kotlin/DocsTest.kt").readText()
         val ours = here.substringAfter("/* README */\n").substringBefore("        /* README ends */")

@@ -177,14 +177,14 @@ class MigrationPagesTest {
             database.run("DROP TABLE fencelock_fence"); // the page's settings create it
             String url = Database.serverUrl("redis");
 
-            String code = replace(section("redis.md", "Before"), "lock:product", id + ":product");
+            String code = replace(section("Redis", "Before"), "lock:product", id + ":product");
             Release before = release(replace(code, "10, 10, TimeUnit.SECONDS", "50, 50, TimeUnit.MILLISECONDS"));
             String property = (App.BOOT == 2 ? "spring.redis.url=" : "spring.data.redis.url=") + url;
             old1 = before.start(app().with(App.REDIS), property);
             old2 = before.start(app().with(App.REDIS), property);
             redis = old1.bean(StringRedisTemplate.class);
 
-            code = replace(section("redis.md", "After"), "prefix=lock:", "prefix=" + id + ":");
+            code = replace(section("Redis", "After"), "prefix=lock:", "prefix=" + id + ":");
             Release after = release(replace(code, "redis://127.0.0.1/", url));
             new1 = after.start(app());
             new2 = after.start(app());
@@ -247,15 +247,15 @@ class MigrationPagesTest {
         @BeforeAll
         void start() throws IOException {
             shop = createShop(url);
-            String oldCode = section("mongodb.md", "Before");
-            String newCode = replace(section("mongodb.md", "After"), PAGE_URL, ownLocks(url));
+            String oldCode = section("MongoDB", "Before");
+            String newCode = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(url));
 
             // The old lock isn't renewed, so it could expire on a busy machine.
             oldCode = replace(oldCode, "10_000", "600_000");
             Release before = release(oldCode);
             old1 = before.start(app(url));
             old2 = before.start(app(url));
-            both = release(section("mongodb.md", "Roll it out") + newCode + oldCode).start(app(url));
+            both = release(section("MongoDB", "Roll it out") + newCode + oldCode).start(app(url));
             after = release(newCode);
             new1 = after.start(app(url));
             new2 = after.start(app(url));
@@ -335,7 +335,7 @@ class MigrationPagesTest {
         void g1AStandaloneServerSellsEachUnitOnceWithoutTheFence() throws IOException {
             String server = Database.serverUrl("mongodb_standalone");
             MongoDatabase database = createShop(server);
-            String code = replace(section("mongodb.md", "After"), PAGE_URL, ownLocks(server));
+            String code = replace(section("MongoDB", "After"), PAGE_URL, ownLocks(server));
             code = replace(code, "@Bean", "");
             code = replace(code, "@Transactional", "");
             code = replace(code, ", fence = true", "");
@@ -360,7 +360,7 @@ class MigrationPagesTest {
             closeLater(zk::close);
             closeLater(() -> zk.deleteRecursive("/" + id));
 
-            String service = section("zookeeper.md", "Spring");
+            String service = section("ZooKeeper", "ZooKeeper");
             Release before = release(service + own("Before"));
             old1 = before.start(app());
             old2 = before.start(app());
@@ -370,7 +370,7 @@ class MigrationPagesTest {
         }
 
         private String own(String heading) throws IOException {
-            return replace(replace(section("zookeeper.md", heading), "127.0.0.1:2181", hosts), "/locks", "/" + id);
+            return replace(replace(section("ZooKeeper", heading), "127.0.0.1:2181", hosts), "/locks", "/" + id);
         }
 
         private App app() {
@@ -417,7 +417,7 @@ class MigrationPagesTest {
 
         @Test
         void g11WithTheAnnotationAPauseGivesOutDistinctCodes() throws IOException {
-            String code = section("zookeeper.md", "Spring") + own("After");
+            String code = section("ZooKeeper", "ZooKeeper") + own("After");
             code = replace(replace(code, "orderLock.lock();", ""), "orderLock.unlock();", "");
             String annotations = "@dev.fencelock.spring.Locked(value = \"order-code\", fence = true) @Transactional ";
             Release fenced = release(replace(code, "public String next", annotations + "public String next"));

@@ -85,13 +85,15 @@ final class Release implements AutoCloseable {
         settings = yaml.getObject().entrySet().stream().map(Object::toString).collect(Collectors.toList());
     }
 
-    /** Returns the text of a page from the heading that begins with these words to the next heading. */
-    static String section(String page, String heading) throws IOException {
-        String text = new String(Files.readAllBytes(Paths.get("../../../core/docs/migrate", page)), UTF_8);
-        return Stream.of(text.split("\n#+ "))
+    /** Returns the text below a heading, in the page's part about a backend. */
+    static String section(String backend, String heading) throws IOException {
+        byte[] page = Files.readAllBytes(Paths.get("../../../core/docs/migrate/hand-written.md"));
+        return Stream.of(new String(page, UTF_8).split("\n## "))
+                .filter(part -> part.startsWith(backend))
+                .flatMap(part -> Stream.of(part.split("\n### ")))
                 .filter(section -> section.startsWith(heading))
                 .findFirst()
-                .orElseThrow(() -> new AssertionError(page + " has no heading " + heading));
+                .orElseThrow(() -> new AssertionError(backend + " has no heading " + heading));
     }
 
     /** Replaces a part, which the text must have. */
